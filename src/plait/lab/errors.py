@@ -47,7 +47,6 @@ def require(*extra: str) -> None:
         "busybox": "busybox",
         "dockerd": "docker.io",
         "docker": "docker.io",
-        "docker-compose": "docker-compose",
         "musl-gcc": "musl-tools",
         "gobgpd": "gobgpd",
         "vtysh": "frr",

@@ -28,7 +28,7 @@ MakeNetwork = Callable[..., str]
 def lab() -> Iterator[Lab]:
     """Three hosts with uplinks and agents, shared by all tests that leave them as they found them."""
     try:
-        require("dockerd", "docker", "docker-compose")
+        require("dockerd", "docker")
     except LabError as error:
         pytest.skip(str(error))
     with Lab.up(lab_name(), hosts=3, outside=True) as lab:

@@ -20,7 +20,6 @@ from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
 from plait.lab.meeting import unmet
 from plait.lab.outside import FAR_V4
-from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 from plait.model.policy import Direction, Protocol
@@ -301,22 +300,21 @@ def _problems(lab: Lab, host: str) -> str:
 
 def test_compose_brings_up_a_project(tmp_path: Path, engines: Engines) -> None:
     (tmp_path / "docker-compose.yml").write_text(_COMPOSE)
-    compose = ("docker-compose", "--project-name", "shop", "--project-directory", str(tmp_path))
+    project = ("--project-name", "shop", "--project-directory", str(tmp_path))
     file = ("--file", str(tmp_path / "docker-compose.yml"))
     h1, h2 = engines["h1"], engines["h2"]
-    run([*compose, *file, "up", "--detach"], env=h1.env)
+    h1.compose(*project, *file, "up", "--detach")
     h2.docker(
         "network", "create", "-d", "plait", "--ipam-driver", "plait", "-o", "plait.network=back", "back"
     )
     start(h2, "back", "other")
     ask = ("exec", "other", "wget", "-q", "-O", "-", "http://data:8080/")
     wait_until(lambda: says(h2, *ask) == PAGE.decode(), "another host finds the project's server")
-    assert "1 packets received" in h1.docker("exec", "shop_front_1", "ping", "-c", "1", "data")
-    run([*compose, *file, "down", "--timeout", "0"], env=h1.env)
+    assert "1 packets received" in h1.docker("exec", "shop-front-1", "ping", "-c", "1", "data")
+    h1.compose(*project, *file, "down", "--timeout", "0")
 
 
 _COMPOSE = """
-version: "2.4"
 services:
   front:
     image: lab

@@ -8,7 +8,6 @@ from tests.unit.manifest.stores import apply, export
 
 from plait.lab.daemons.image import IMAGE
 from plait.lab.lab import Lab
-from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 
@@ -22,10 +21,7 @@ def test_compose_runs_in_the_network_of_a_file_and_pruning_leaves_containers_alo
     at_first = lab.frontend.run(export)
 
     def compose(*words: str) -> None:
-        run(
-            ["docker-compose", "-p", "it", "-f", str(EXAMPLE / "compose.yaml"), *words],
-            env={**h1.env, "IMAGE": IMAGE},
-        )
+        h1.compose("-p", "it", "-f", str(EXAMPLE / "compose.yaml"), *words, env={"IMAGE": IMAGE})
 
     def changes(text: str, *, prune: bool = False) -> list[str]:
         report = lab.frontend.run(lambda intent: apply(intent, text, prune=prune))
@@ -33,13 +29,13 @@ def test_compose_runs_in_the_network_of_a_file_and_pruning_leaves_containers_alo
 
     def fetches(container: str, at: str) -> str:
         return says(
-            h1, "exec", f"it_{container}_1", "busybox", "timeout", "1", "wget", "-qO-", f"http://{at}/"
+            h1, "exec", f"it-{container}-1", "busybox", "timeout", "1", "wget", "-qO-", f"http://{at}/"
         ).strip()
 
     changes(file)
     try:
         compose("up", "--detach")
-        data = f"{address(h1, 'it_data_1', 'it_back')}:9000"
+        data = f"{address(h1, 'it-data-1', 'it_back')}:9000"
         wait_until(lambda: fetches("visitor", "shop") == "web", "the file's service leads to the container")
         wait_until(lambda: fetches("web", data) == "data", "the file's router and rule let web in")
         assert fetches("visitor", data) == ""

@@ -10,7 +10,8 @@ import os
 import shutil
 import signal
 import socket
-from collections.abc import Iterable
+import sys
+from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
@@ -34,6 +35,8 @@ _SETTINGS = ("--change", 'CMD ["/bin/sh"]', "--change", "EXPOSE 80")
 _BESIDE = Path(shutil.which("dockerd") or "dockerd").parent.parent / "bin"
 _CLIENT = shutil.which("docker", path=f"{_BESIDE}:{os.environ.get('PATH', '')}") or "docker"
 """The client that came with dockerd: a much newer one refuses answers that it can't translate."""
+COMPOSE = Path(sys.prefix) / "bin" / "docker-compose"
+"""Compose 2, which `make setup` puts beside this Python. The one in Debian 12's PATH is Compose 1."""
 
 # $1 is the host's folder. Images are on a tmpfs, because an overlay can't be on another one.
 _MAKE_DISK = """
@@ -164,6 +167,12 @@ class Engine:
     def docker(self, *arguments: str, timeout_s: float = 60) -> str:
         """Standard output of the `docker` command, without the line's end. Raises CommandError."""
         return run((_CLIENT, *arguments), env=self.env, timeout_s=timeout_s).rstrip("\n")
+
+    def compose(self, *arguments: str, env: Mapping[str, str] | None = None, timeout_s: float = 60) -> str:
+        """Standard output of Compose, with more variables in `env`. Raises CommandError, LabError."""
+        if not COMPOSE.exists():
+            raise LabError(f"{COMPOSE} not found: make setup")
+        return run((str(COMPOSE), *arguments), env={**self.env, **(env or {})}, timeout_s=timeout_s)
 
     def ask(self, method: str, path: str, body: object = None) -> Any:
         """Return the answer of the engine's API, decoded. Raises LabError with its reason."""
