@@ -3,7 +3,7 @@
 floating address         its endpoint, at that endpoint's own host; or a port of it that is published, at a
                          gateway host
 a host's address         a port that is published there, at an endpoint or a service
-an endpoint's own        IPv6 that a router leads out untranslated
+an endpoint's own        on a physical network; or IPv6 that a router leads out untranslated
 
 A client outside is in no group.
 """
@@ -20,9 +20,11 @@ from plait.diagnose.to_outside import external_subnet, no_uplink, no_way_back
 from plait.intent.lookup import names
 from plait.intent.lookup.outside import external_networks
 from plait.intent.lookup.reading import decoded
+from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
 from plait.model.external import AT_FLOATING, FloatingAddress, Publication, V6Way
 from plait.model.policy import Protocol
+from plait.model.segments import physical_of
 from plait.model.topology import span
 from plait.model.verdict import ECHO_REQUEST, Attempt
 from plait.store import keys
@@ -82,6 +84,9 @@ async def enter(store: Store, records: QuestionRecords, asked: Asked) -> Enterin
         floats = await records.read([keys.floating(owner)]) if owner else {}
         for floating in decoded(FloatingAddress, floats):
             return await _floating(records, entering, network, floating)
+        for port in await records.holders(id, asked.address):
+            entering = msgspec.structs.replace(entering, leads_to="an endpoint's own address")
+            return await _to_port(records, entering, network, port, asked.address, asked.number)
         return _unassigned(entering, await names.describe_port(store, owner.encode()) if owner else "")
     for id in externals if ":" in asked.address else ():
         routed = await _routed(store, records, entering, id)
@@ -275,6 +280,19 @@ async def _to_port(
     )
     stored, unready = records.reading.stored(), await records.unready()
     arrival = ConnectionCheck(stored, unready).arrive(port, attempt)
-    reason = unready.get(port.id) or no_uplink(stored, network, entering.host)
-    reason = reason or no_way_back(stored, network, port, inside) or arrival.reason
+    if port.network == network.id:
+        no_way = _not_on_wire(stored, network, port, entering)
+    else:
+        no_way = no_uplink(stored, network, entering.host) or no_way_back(stored, network, port, inside)
+    reason = unready.get(port.id) or no_way or arrival.reason
     return msgspec.structs.replace(entering, attempt=attempt, arrival=arrival, reason=reason)
+
+
+def _not_on_wire(stored: Stored, network: Network, port: Port, entering: Entering) -> str:
+    """Return why an endpoint of a physical network and the client can't exchange packets; "" if they can."""
+    host = stored.hosts.get(entering.host)
+    if host is not None and not any(physical_of(each) in host.uplinks for each in network.segments):
+        segments = " or ".join(map(repr, network.segments))
+        return f"host {host.name!r} has no uplink to {segments}: add one to its bridge_mappings"
+    hop, _ = ConnectionCheck(stored, {}).places(port, entering.address, entering.client)
+    return hop.reason and f"its answer does not come back: {hop.reason}"

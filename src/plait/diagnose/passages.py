@@ -7,11 +7,15 @@ import msgspec
 from plait.diagnose.explanation import Remark, explain
 from plait.diagnose.path import Path, Site, trace_from_outside, trace_path
 from plait.flows import packet as packets
+from plait.flows.address_numbers import mac_number
 from plait.flows.connection import FIRST, State
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Port
 from plait.model.view.way import FirstHop
+
+MAC_OUTSIDE = "02:00:00:00:00:fe"
+"""Stands in for the MAC of the next hop outside, which only ARP and ND would show."""
 
 
 class Passage(msgspec.Struct, frozen=True):
@@ -61,7 +65,9 @@ class Passages:
     def ask(self, asker: Port, own: str, hop: FirstHop, address: str) -> int | None:
         """The MAC that an endpoint learns of its first hop, if any."""
         asked = (hop.machine or address) if hop.gateway is None else hop.gateway.address
-        return answered_mac(self.send(asker, question_text(asked), packets.request(asker.mac, own, asked)))
+        path = self.send(asker, question_text(asked), packets.request(asker.mac, own, asked))
+        # A machine that Plait does not know may answer, and any MAC will do for it.
+        return mac_number(MAC_OUTSIDE) if path.departures else answered_mac(path)
 
     @property
     def is_denied(self) -> bool:

@@ -17,7 +17,7 @@ from plait.diagnose.agent_knowledge import NOTHING, AgentKnowledge
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.from_outside import Asked, enter
 from plait.diagnose.mirrors import mirror_notes
-from plait.diagnose.passages import Passage, Passages
+from plait.diagnose.passages import MAC_OUTSIDE, Passage, Passages
 from plait.diagnose.path import Departure, Path, Site, address_of
 from plait.diagnose.probe import Kind, Probe
 from plait.diagnose.question import QuestionRecords, same_family
@@ -34,9 +34,6 @@ from plait.model.view.facets import Neighbour
 from plait.model.view.way import FirstHop, Way
 from plait.store.api import Store
 from plait.wire.internet import ETHERNET_HEADER_BYTES
-
-MAC_OUTSIDE = "02:00:00:00:00:fe"
-"""Stands in for the MAC of the next hop outside, which only ARP and ND would show."""
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
@@ -190,9 +187,6 @@ class _Tracing:
             return self._no_first_hop(hop)
         self._add_notes(hop, way)
         mac = self._passages.ask(self._source, own, hop, self._address)
-        if self._passages.last.path.departures:
-            # A machine that Plait does not know may answer, and any MAC will do for it.
-            mac = mac_number(MAC_OUTSIDE)
         if mac is None:
             return self._unanswered(hop)
         if self._probe.kind is Kind.ARP:

@@ -10,12 +10,12 @@ import msgspec
 from plait.diagnose import remedy
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.from_outside import Asked, Entering, enter
-from plait.diagnose.passages import Passages, answered_mac, question_text
+from plait.diagnose.passages import MAC_OUTSIDE, Passages, answered_mac, question_text
 from plait.diagnose.path import Path, address_of
 from plait.diagnose.probe import Kind, Probe
 from plait.diagnose.question import QuestionRecords
 from plait.diagnose.to_outside import external_subnet
-from plait.diagnose.trace import MAC_OUTSIDE, Verdict
+from plait.diagnose.trace import Verdict
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.connection import ANSWER

@@ -17,7 +17,7 @@ from tests.lab.test_trace import plait
 from plait.intent import Intent, IntentError
 from plait.lab.endpoint import Endpoint
 from plait.lab.flowwatch import FlowWatch
-from plait.lab.host import PHYSICAL
+from plait.lab.host import PHYSICAL, plait_command
 from plait.lab.lab import Lab
 from plait.lab.switch import run
 from plait.lab.traffic import crafted
@@ -104,6 +104,15 @@ def test_endpoints_and_machines_of_a_vlan_reach_each_other(a: Endpoint, b: Endpo
             assert answers(end.namespace, address), f"{end.name} reaches the machine at {address}"
         for address in end.addresses:
             assert answers(machine, address), f"the machine reaches {address} of {end.name}"
+
+
+def test_why_and_trace_from_outside_pass_when_a_machine_reaches_an_endpoint(
+    lab: Lab, a: Endpoint, machine: str
+) -> None:
+    for client, address in ((MACHINE_V4, a.v4), (MACHINE_V6, a.v6)):
+        assert answers(machine, address)
+        for command in ("why", "trace"):
+            lab.host("h2").run(plait_command(), command, "--from-outside", client, address)
 
 
 def test_two_vlans_with_equal_addresses_stay_apart(lab: Lab, a: Endpoint, machine: str) -> None:

@@ -543,3 +543,25 @@ def test_services_in_a_large_network_cost_no_more_reads(world) -> None:
 
     few, many = asyncio.run(count())
     assert few == many
+
+
+@pytest.mark.parametrize(
+    ("client", "address"),
+    [(CLIENT, "203.0.113.30"), ("203.0.113.9", "203.0.113.30"), (CLIENT6, "2001:db8::30")],
+)
+def test_an_endpoint_on_a_physical_network_is_reached_from_outside_as_its_rules_allow(
+    world, client: str, address: str
+) -> None:
+    own = ("--address", "203.0.113.30", "--address", "2001:db8::30")
+    world.ok("port", "create", "lan", "--network", "wan", "--host", "h1", *own)
+    say_up(world, "lan")
+    ends = ("--from-outside", client, address)
+    assert "has no uplink to 'public'" in fails(world, *ends, "--port", "80")[0]["reason"]
+    world.put(Put(keys.host("h1"), encode(LiveHost(name="h1", vtep=VTEPS["h1"], uplinks=("public",)))))
+    assert "an endpoint's own address" in passes(world, *ends, "--port", "80")[1]
+    world.ok("trace", *ends, "--tcp", "80")
+    assert address in world.ok("who", "lan").out.partition("outside")[2]
+    world.ok("group", "member", "add", "servers", "lan")
+    say_up(world, "lan")
+    assert "into lan: denied" in fails(world, *ends, "--port", "80")[1]
+    assert "'servers' denies" in world("trace", *ends, "--tcp", "80").out

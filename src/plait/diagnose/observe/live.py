@@ -12,9 +12,9 @@ import msgspec
 
 from plait.diagnose.observe.inquiry import inquire
 from plait.diagnose.observe.naming import Names
+from plait.diagnose.passages import MAC_OUTSIDE
 from plait.diagnose.path import address_of
 from plait.diagnose.probe import Probe
-from plait.diagnose.trace import MAC_OUTSIDE
 from plait.diagnose.trace import Verdict as Computed
 from plait.intent.errors import IntentError
 from plait.model.observation import Hop, LiveProbe, Reason, Sample, Stage, Verdict

@@ -82,7 +82,8 @@ async def _entrances(store: Store, stored: Stored, port: Port) -> AsyncIterator[
     """Yield the ways in that may lead to the port, also by a service."""
     own = addresses_of(stored)[port.id]
     floating = [each.address for each in stored.floating.values() if each.inside in own]
-    for address in (*sorted(floating), *(each for each in own if ":" in each)):
+    is_physical = stored.networks[port.network].physical is not None
+    for address in (*sorted(floating), *(each for each in own if is_physical or ":" in each)):
         yield _Entrance([address])
     uses = await uses_of(store, port.id)
     published = list(uses.publications)
