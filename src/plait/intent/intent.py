@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from plait.intent.routing.routers import Routers
     from plait.intent.routing.routes import Routes
     from plait.intent.services.backends import Backends
+    from plait.intent.services.declarations import Declarations
     from plait.intent.services.services import Services
 
 
@@ -184,6 +185,12 @@ class Intent:
         from plait.intent.services.services import Services
 
         return Services(self.store, self.project)
+
+    @cached_property
+    def declarations(self) -> "Declarations":
+        from plait.intent.services.declarations import Declarations
+
+        return Declarations(self.store, self.project, self.backends, self.published)
 
     @cached_property
     def backends(self) -> "Backends":

@@ -3,6 +3,7 @@
 Service          its addresses, ports, and how a client's backend is chosen
 Backend          one endpoint of a service, with its weight
 BackendHealth    the health of a backend, as its host found it
+Declaration      what a container's labels ask of its service
 """
 
 from enum import StrEnum
@@ -84,11 +85,44 @@ class ServicePort(msgspec.Struct, frozen=True, gc=False):
             )
 
 
+class Readiness(StrEnum):
+    """A container's state in its engine. `UNREADY`: not healthy yet, unhealthy, or paused."""
+
+    READY = "ready"
+    STOPPING = "stopping"
+    UNREADY = "unready"
+
+
+class DeclaredPublication(msgspec.Struct, frozen=True, gc=False):
+    """Port `number` on the external `network` (an id), which is to lead to the service's port `target`."""
+
+    network: str
+    protocol: Protocol
+    number: int
+    target: int
+
+
+class Declaration(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """What a container's labels ask of its service, and the container's state.
+
+    `sequence` is higher for a backend that was added later. `is_drained`: the declarations have drained the
+    backend, and not a user.
+    """
+
+    ports: tuple[ServicePort, ...]
+    health: HealthCheck | None = None
+    published: tuple[DeclaredPublication, ...] = ()
+    readiness: Readiness = Readiness.READY
+    sequence: int = 0
+    is_drained: bool = False
+
+
 class Service(Entity, frozen=True, kw_only=True, gc=False):
     """One address of a family, of a subnet of `network`, in front of many endpoints.
 
     Reached from the network, and from all that routers join with it. `mac` answers for the addresses inside
-    the network. `aliases`: names besides its own.
+    the network. `aliases`: names besides its own. `declared`: the ports and the health check that labels gave
+    it last; None if a user created it.
     """
 
     kind: ClassVar[str] = "service"
@@ -103,6 +137,7 @@ class Service(Entity, frozen=True, kw_only=True, gc=False):
     affinity: Affinity = Affinity.NONE
     health: HealthCheck | None = None
     aliases: tuple[str, ...] = ()
+    declared: Declaration | None = None
 
     def __post_init__(self) -> None:
         checks.name(self.id, "service id")
@@ -136,7 +171,8 @@ class Service(Entity, frozen=True, kw_only=True, gc=False):
 class Backend(Entity, frozen=True, kw_only=True, gc=False):
     """One endpoint of a service, at `port`. New connections are distributed over slots, and a backend has as
     many slots as its weight. It keeps the numbers of its slots, so that a change of one backend moves no
-    connections of another. `is_draining`: it keeps its connections and gets no new ones."""
+    connections of another. `is_draining`: it keeps its connections and gets no new ones. `declared`: None
+    if a user added it."""
 
     kind: ClassVar[str] = "backend"
 
@@ -146,6 +182,7 @@ class Backend(Entity, frozen=True, kw_only=True, gc=False):
     ips: tuple[str, ...]
     slots: tuple[int, ...]
     is_draining: bool = False
+    declared: Declaration | None = None
 
     def __post_init__(self) -> None:
         checks.name(self.service, "service id")

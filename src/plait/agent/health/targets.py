@@ -42,6 +42,9 @@ def _checked(lens: Lens, backend: Backend) -> Checked | None:
     service = lens.service(backend.service)
     if service is None or service.health is None or service.checked_port is None:
         return None
+    if backend.declared is not None and backend.declared.is_drained:
+        # A check that failed during the container's start would count for an interval after it is healthy.
+        return None
     station = lens.station(backend.port)
     if station is None or station.ofport is None or lens.host_services() is None:
         return Checked(service.id, backend.port, service.health, ())

@@ -20,7 +20,7 @@ from plait.intent.lookup.reading import Reading, below
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Network, Port
-from plait.model.services import MAX_SLOTS, MAX_WEIGHT, Backend, Service
+from plait.model.services import MAX_SLOTS, MAX_WEIGHT, Backend, Declaration, Service
 from plait.model.view.way import no_router_on
 from plait.store import keys
 from plait.store.api import Item, KeyAt, PrefixUnchanged, Put, Store
@@ -77,8 +77,10 @@ class Backends:
     _places: dict[tuple[str, str], tuple[str, str]] = field(default_factory=dict, repr=False, compare=False)
     """Where the records of services and ports stood, by what they were asked for as."""
 
-    async def add(self, service: str, port: str, *, weight: int = 1) -> Backend:
-        """Put a port behind a service.
+    async def add(
+        self, service: str, port: str, *, weight: int = 1, declared: Declaration | None = None
+    ) -> Backend:
+        """Put a port behind a service. With `declared` it is drained until the service is settled.
 
         Raises NotFound, Taken (it is there already), Full, IntentError (out of the service's reach), Invalid.
         """
@@ -105,6 +107,8 @@ class Backends:
                 network=at.network,
                 ips=at.ips,
                 slots=_more_slots(of, backends, weight),
+                is_draining=declared is not None,
+                declared=None if declared is None else _newest(declared, backends),
             )
             compares, writes = born(records.of_backend(backend))
             return Plan(backend, (*found.unchanged, found.same_backends, *compares), tuple(writes))
@@ -141,6 +145,12 @@ class Backends:
             return Plan(before, (is_there,), tuple(gone(removed)))
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")
+
+    async def reaches(self, service: Service, port: Port) -> bool:
+        """Whether the port is in the service's network, or in one that routers join with it."""
+        if port.network == service.network:
+            return True
+        return service.network in await Reading(self.store).surroundings([port])
 
     async def _change(
         self, service: str, port: str, change: Callable[[Service, Backend, _BackendsByPort], Backend]
@@ -198,9 +208,7 @@ class Backends:
 
     async def _check_reach(self, of: Service, at: Port) -> None:
         """Raises IntentError if packets for the service could not get on to the port."""
-        if at.network == of.network:
-            return
-        if of.network not in await Reading(self.store).surroundings([at]):
+        if not await self.reaches(of, at):
             wanted = [keys.network(at.network), keys.network(of.network)]
             found = (await self.store.get(wanted)).items
             networks = [decode(Network, found[key].value) for key in wanted if key in found]
@@ -221,6 +229,12 @@ def _places_of_ids(service: str, port: str) -> tuple[str, str] | None:
     """Return the keys of both records, if these can be ids."""
     of_key, at_key = names.record_key(Service, service), names.record_key(Port, port)
     return None if of_key is None or at_key is None else (of_key, at_key)
+
+
+def _newest(declared: Declaration, backends: _BackendsByPort) -> Declaration:
+    """Return the declaration of a new backend."""
+    last = max((each.declared.sequence for each in backends.values() if each.declared), default=0)
+    return msgspec.structs.replace(declared, sequence=last + 1, is_drained=True)
 
 
 def _check_weight(weight: int) -> None:

@@ -22,6 +22,7 @@ class ServiceSpec(msgspec.Struct, frozen=True, kw_only=True):
     """A requested service: `network` and `subnets` by name or id; Plait chooses the fields left out.
 
     Without `addresses` and `subnets` it gets one address of each IP version that the network has subnets of.
+    `is_declared`: its ports and its health check follow the labels of its containers.
     """
 
     name: str
@@ -32,6 +33,7 @@ class ServiceSpec(msgspec.Struct, frozen=True, kw_only=True):
     affinity: Affinity = Affinity.NONE
     health: HealthCheck | None = None
     aliases: tuple[str, ...] = ()
+    is_declared: bool = False
 
 
 class HealthCheckChange(msgspec.Struct, frozen=True, kw_only=True):

@@ -30,7 +30,7 @@ from plait.model import addresses, checks, spelling
 from plait.model.codec import decode
 from plait.model.dns_names import names_of_service
 from plait.model.entities import Subnet
-from plait.model.services import Affinity, Backend, Service, ServicePort
+from plait.model.services import Affinity, Backend, Declaration, Service, ServicePort
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
 
@@ -167,6 +167,7 @@ class _Making:
             affinity=spec.affinity,
             health=spec.health,
             aliases=spec.aliases,
+            declared=Declaration(ports=spec.ports, health=spec.health) if spec.is_declared else None,
         )
         service_spec.check(service)
         if not fixed:

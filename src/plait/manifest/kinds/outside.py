@@ -9,6 +9,7 @@ from typing import Self
 from plait.intent import Intent
 from plait.intent.external.publishing import parse_number, parse_numbers
 from plait.intent.networks.qos import Kind
+from plait.intent.services.declarations import is_declared
 from plait.manifest.kinds import values
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.fields import REQUIRED, option
@@ -121,7 +122,7 @@ class PublishedObject(Object):
         follows=("port",),
     )
     is_anonymous: bool = field(default=False, compare=False)
-    """Whether the store has no name for it. Engines give none, and files always give one."""
+    """Whether no user has named it. Engines give no name or that of labels, and files always give one."""
 
     @property
     def label(self) -> str:
@@ -145,9 +146,10 @@ class PublishedObject(Object):
                 address=each.floating and entities.name(FloatingAddress, each.floating),
                 host=each.host,
                 inside=each.inside,
-                is_anonymous=each.name == each.id,
+                is_anonymous=each.name == each.id or is_declared(each),
             )
-            yield found if each.name in (each.id, found._usual_name) else replace(found, name=each.name)
+            is_unnamed = found.is_anonymous or each.name == found._usual_name
+            yield found if is_unnamed else replace(found, name=each.name)
 
     def identified(self, world: World) -> Iterable[Self]:
         numbers = parse_numbers(self.number)
