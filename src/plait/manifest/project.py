@@ -18,11 +18,9 @@ from plait.manifest.kinds.ports import PortObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject
 from plait.manifest.kinds.services import BackendObject, ServiceObject
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Network
+from plait.model.entities import ATTACHED_DEVICE, Network
 from plait.model.policy import Group
 
-_ATTACHED_DEVICE = re.compile(r"p[0-9a-f]{4}-[0-9a-f]{9}")
-"""The devices of `frontends/attachments.py`: of Docker, podman, CNI, `plait port plug` and hosts."""
 _NEUTRON_NAME = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _ENGINE_ROUTER = re.compile(r"docker-[0-9a-f]{8}")
 _OWN_GROUP = re.compile(r"plait-(closed|hosts|log-.+)")
@@ -37,7 +35,7 @@ class Project:
         self.attached = {
             key: each
             for key, each in self.objects.items()
-            if isinstance(each, PortObject) and _ATTACHED_DEVICE.fullmatch(each.device or "")
+            if isinstance(each, PortObject) and ATTACHED_DEVICE.fullmatch(each.device or "")
         }
 
     def is_tied(self, thing: Object) -> bool:

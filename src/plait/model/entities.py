@@ -4,6 +4,7 @@ An id identifies an entity and never changes; names are for people and belong to
 canonical text.
 """
 
+import re
 from collections.abc import Container
 from enum import StrEnum
 from typing import ClassVar
@@ -37,6 +38,8 @@ CONFIRMS = "confirms"
 """The ability of an agent to report `Health.barriers`."""
 ASKS = "asks"
 """The ability of an agent to take part in networks with `ReachMode.ASK`: it announces by the store."""
+ATTACHED_DEVICE = re.compile(r"p[0-9a-f]{4}-[0-9a-f]{9}")
+"""The devices of `frontends/attachments.py`: of Docker, podman, CNI, `plait port plug` and hosts."""
 
 
 class Transport(StrEnum):

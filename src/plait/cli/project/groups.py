@@ -11,6 +11,7 @@ from plait.cli.declare import answers, examples
 from plait.cli.lists import Listing, ListOf, list_options
 from plait.cli.parameters import OneOf, title_option
 from plait.cli.project.counters import counted, counters_option, with_counters
+from plait.cli.rendering.container_ports import warn_of_lost_groups
 from plait.cli.rendering.output import Columns
 from plait.cli.rendering.rows import GroupRow, group_row
 from plait.cli.rendering.rule_rows import RULE_COLUMNS, RuleRow, rule_rows
@@ -215,7 +216,9 @@ def add(session: Session, group: str, ports: tuple[str, ...], lines: TextIO | No
     wanted = _named(ports, lines)
 
     async def work(intent: Intent) -> int:
-        return len(await intent.members.add(group, wanted))
+        added = await intent.members.add(group, wanted)
+        warn_of_lost_groups(added, [group])
+        return len(added)
 
     _print_counts(session, {"group": group, "added": session.run(work)})
 

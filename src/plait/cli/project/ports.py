@@ -12,6 +12,7 @@ from plait.cli.project.port_addresses import address
 from plait.cli.project.port_create import create
 from plait.cli.project.port_options import port_changes
 from plait.cli.project.port_plug import plug, unplug
+from plait.cli.rendering.container_ports import warn_of_lost_groups
 from plait.cli.rendering.output import Columns
 from plait.cli.rendering.port_rows import STATES, PortDetails, PortRow, port_row, port_rows
 from plait.cli.session import Session, shared_options, socket_option, wait_options
@@ -134,6 +135,7 @@ def set_(
 
     async def work(intent: Intent) -> PortRow:
         changed = await intent.ports.set(port, **settings)
+        warn_of_lost_groups([changed], settings.get("groups", ()))
         if wait:
             session.activity = f"waiting until {changed.name} is up"
             await intent.ports.wait_up(changed, timeout_s=timeout_s)
