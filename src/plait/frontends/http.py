@@ -79,13 +79,19 @@ async def whole(portions: AsyncGenerator[bytes, None], target: str) -> bytes:
     return bytes(body)
 
 
-async def listen(path: Path, method: str, target: str) -> AsyncGenerator[bytes, None]:
-    """Yield the answer to a request in portions: first an empty one, when the answer has begun."""
+async def listen(path: Path, method: str, target: str, body: bytes = b"") -> AsyncGenerator[bytes, None]:
+    """Yield the answer to a request in portions: first an empty one, when the answer has begun.
+
+    `body` is JSON.
+    """
     reader, writer = await asyncio.open_unix_connection(path)
     try:
         stream = HttpStream(h11.CLIENT, reader, writer)
         headers = [("Host", "engine"), ("Connection", "close")]
-        stream.send(h11.Request(method=method, target=target, headers=headers), h11.EndOfMessage())
+        if body:
+            headers += [("Content-Type", "application/json"), ("Content-Length", str(len(body)))]
+        request = h11.Request(method=method, target=target, headers=headers)
+        stream.send(request, h11.Data(data=body), h11.EndOfMessage())
         head = await stream.next()
         while isinstance(head, h11.InformationalResponse):
             head = await stream.next()

@@ -7,7 +7,8 @@ from itertools import count
 from pathlib import Path
 
 from plait.controller.docker.channel import MAX_OPEN_CALLS, Handlers
-from plait.frontends.http import HttpError, listen
+from plait.frontends.docker.activation import EngineSocket
+from plait.frontends.http import HttpError
 from plait.net.host_links import HostLinks
 from plait.net.links import LinkUnusable, Reached
 from plait.net.sealing import seal
@@ -26,7 +27,7 @@ class HostSide:
     """The calls of one controller's connection; Docker answers at the socket `engine`."""
 
     def __init__(self, engine: Path) -> None:
-        self._engine = engine
+        self._engine = EngineSocket(engine)
         self._links = HostLinks()
         self._numbers = count()
         self._answers: dict[int, AsyncGenerator[bytes, None]] = {}
@@ -74,7 +75,7 @@ class HostSide:
         """Return a number for the request, once Docker's answer has begun. Raises OSError, HttpError."""
         if not _REQUEST.fullmatch(f"{method} {target}") or len(self._answers) >= MAX_OPEN_CALLS:
             raise HttpError(403, f"the relay does not pass on {method} {target[:80]}")
-        answer = listen(self._engine, method, target)
+        answer = self._engine.listen(method, target)
         await anext(answer)
         self._answers[request := next(self._numbers)] = answer
         return request
