@@ -4,6 +4,7 @@ from plait.agent.frontend import Frontends, Runs, Site
 from plait.frontends.attachments import Attachments
 from plait.frontends.cni.calls import Cni
 from plait.frontends.connectivity.participant import Participant
+from plait.frontends.engines.settling import Settling
 from plait.frontends.host_networks import HostNetworks
 from plait.frontends.netavark.calls import Netavark
 from plait.frontends.plugging import Plugging
@@ -15,6 +16,7 @@ def frontends(site: Site) -> Frontends:
     site.intent().load()
     attachments = Attachments(site)
     parts: list[Runs] = [attachments, HostNetworks(site, attachments), Participant(site, attachments)]
+    parts.append(Settling(site))
     if site.config.docker:
         # Imported here, because most hosts don't use Docker.
         from plait.frontends.docker.frontend import Docker

@@ -4,9 +4,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from plait.agent.frontend import Site
-from plait.intent import IntentError
+from plait.intent import IntentError, NotFound
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.names import network_names
+from plait.intent.lookup.network_view import load
 from plait.intent.lookup.uses import uses_of_all
 from plait.model.codec import decode
 from plait.model.entities import Port
@@ -52,6 +53,19 @@ async def outside_of(site: Site, project: str, network: str, external: str | Non
 
 
 async def leads_out(site: Site, project: str, network: str, external: str | None = None) -> bool:
+    """Whether a default route in a network (an id) leads out: by a router, or by a physical gateway.
+
+    Raises StoreError.
+    """
+    if await is_routed_out(site, project, network, external):
+        return True
+    with suppress(NotFound):
+        view = await load(site.store, project, network)
+        return view.network.physical is not None and any(each.gateway for each in view.subnets)
+    return False
+
+
+async def is_routed_out(site: Site, project: str, network: str, external: str | None = None) -> bool:
     """Whether a router leads out of a network (an id), as the store says: this host may hear of it later.
 
     Raises StoreError.

@@ -13,11 +13,14 @@ from plait.intent import audit
 from plait.intent.closing import closed_group
 from plait.lab.daemons.engine import Engine, start_engines
 from plait.lab.errors import LabError, require
+from plait.lab.host import plait_command
 from plait.lab.lab import Lab
+from plait.lab.switch import run
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.entities import Network
 from plait.store import keys
 
+PLUGIN = "plait:latest"
 _numbers = count(1)
 
 Engines = dict[str, Engine]
@@ -81,6 +84,41 @@ def network(engines: Engines) -> MakeNetwork:
         return name
 
     return make
+
+
+@pytest.fixture
+def manager(engines: Engines) -> Iterator[Engine]:
+    """The first of three engines that are a swarm, each with the plugin."""
+    with ThreadPoolExecutor() as pool:
+        # A host says which plugins it has when it joins, and then not for a while.
+        list(pool.map(_install, engines.values()))
+    first, *others = engines.values()
+    address = first.host.address
+    first.docker("swarm", "init", "--advertise-addr", address, "--listen-addr", f"{address}:2377")
+    token = first.docker("swarm", "join-token", "--quiet", "worker")
+
+    def join(engine: Engine) -> None:
+        own = engine.host.address
+        engine.docker("swarm", "join", "--token", token, "--advertise-addr", own, f"{address}:2377")
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(join, others))
+        yield first
+        list(pool.map(_leave, (*others, first)))
+
+
+def _install(engine: Engine) -> None:
+    package = engine.host.directory / "package"
+    agent = engine.host.directory / "swarm.sock"
+    run([plait_command(), "docker", "plugin", str(package), "--agent", str(agent)])
+    engine.docker("plugin", "create", "plait", str(package))
+    engine.docker("plugin", "enable", "plait")
+
+
+def _leave(engine: Engine) -> None:
+    engine.docker("swarm", "leave", "--force")
+    engine.docker("network", "rm", "docker_gwbridge")
+    engine.docker("plugin", "rm", "--force", "plait")
 
 
 def create_network(name: str, *options_and_engine: str | Engine) -> None:

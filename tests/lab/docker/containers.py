@@ -7,6 +7,7 @@ from plait.lab import netns
 from plait.lab.daemons.engine import Engine
 from plait.lab.daemons.image import IMAGE
 from plait.lab.errors import CommandError
+from plait.lab.lab import Lab
 
 WAIT = ("sleep", "600")
 SERVE = ("httpd", "-f", "-vv", "-h", "/", "-p")
@@ -54,3 +55,15 @@ def page(namespace: str, at: str) -> str:
             return str(answer.read().decode())
     except OSError:
         return ""
+
+
+def problems(lab: Lab, host: str) -> str:
+    """Return the state of containers in a host's status."""
+    return str(lab.host(host).ask("status")["components"].get("containers", "ok"))
+
+
+def taking(lab: Lab, service: str) -> set[str]:
+    """Return the names of the backends that get a service's new connections."""
+    if service not in {each.name for each in lab.frontend.run(lambda intent: intent.services.list())}:
+        return set()
+    return {each.name for each in lab.frontend.run(lambda intent: intent.services.state(service)).chosen}

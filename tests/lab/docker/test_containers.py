@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
-from tests.lab.docker.containers import SERVE, logs, page, says, start
+from tests.lab.docker.containers import SERVE, logs, page, problems, says, start
 from tests.lab.outside.ways import exit_of
 
 from plait.frontends.docker.service_labels import SERVICE_ID
@@ -209,7 +209,7 @@ def test_a_container_is_closed_until_its_groups_can_filter_it(
     def answers(ping: str) -> bool:
         return "1 packets received" in says(h2, "exec", "client", "ping", "-c", "1", "-W", "1", ping)
 
-    wait_until(lambda: "no group 'pinged'" in _problems(lab, "h1"), "the host's status says why")
+    wait_until(lambda: "no group 'pinged'" in problems(lab, "h1"), "the host's status says why")
     assert not answers(server)
     shown = lab.host("h1").run(plait_command(), "port", "show", "server")
     assert "closed, because its container's labels" in shown
@@ -220,7 +220,7 @@ def test_a_container_is_closed_until_its_groups_can_filter_it(
 
     lab.frontend.run(make)
     wait_until(lambda: answers(server), "it is open as soon as the group is there")
-    assert _problems(lab, "h1") == "ok"
+    assert problems(lab, "h1") == "ok"
     h1.docker("rm", "--force", "server")
     lab.frontend.run(lambda intent: intent.groups.delete("pinged"))
 
@@ -240,11 +240,11 @@ def test_a_task_is_closed_until_the_labels_of_its_service_are_known(
     start(h2, web, "client")
     note(Put(keys.UNREAD_SERVICE_LABELS, b"{}"))
     task = start(h1, web, "task", f"--label={SERVICE_ID}=web")
-    wait_until(lambda: "could read its service's labels" in _problems(lab, "h1"), "the status says why")
+    wait_until(lambda: "could read its service's labels" in problems(lab, "h1"), "the status says why")
     assert not answers(task)
     note(Delete(keys.UNREAD_SERVICE_LABELS))
     wait_until(lambda: answers(task), "it is open as soon as a manager has read them")
-    assert _problems(lab, "h1") == "ok"
+    assert problems(lab, "h1") == "ok"
     h1.docker("rm", "--force", "task")
 
 
@@ -259,9 +259,9 @@ def test_a_misspelt_filter_closes_a_container_and_is_refused_as_an_option(
         (labelled, "other=label", "Docker keeps label 'plait.groups' of its network to itself"),
     ):
         start(h1, at, "typo", f"--label={label}")
-        wait_until(lambda reason=reason: reason in _problems(lab, "h1"), f"the host's status says {reason}")
+        wait_until(lambda reason=reason: reason in problems(lab, "h1"), f"the host's status says {reason}")
         h1.docker("rm", "--force", "typo")
-        wait_until(lambda: _problems(lab, "h1") == "ok", "it is forgotten with the container")
+        wait_until(lambda: problems(lab, "h1") == "ok", "it is forgotten with the container")
     for option, reason in {"groups": "no group 'nobody'", "grup": "did you mean plait.group"}.items():
         asked = f"name={web},driver-opt=plait.{option}=nobody"
         with pytest.raises(CommandError, match=reason):
@@ -290,12 +290,7 @@ def test_ports_are_published_by_the_network_that_leads_out_whatever_it_is_called
         wait_until(
             lambda number=number: page(lab.outside.far, f"{host}:{number}"), "it does without the other"
         )
-    assert "can't be reached" not in _problems(lab, "h1")
-
-
-def _problems(lab: Lab, host: str) -> str:
-    """Return the state of containers in a host's status."""
-    return str(lab.host(host).ask("status")["components"].get("containers", "ok"))
+    assert problems(lab, "h1") == "ok"
 
 
 def test_compose_brings_up_a_project(tmp_path: Path, engines: Engines) -> None:

@@ -198,7 +198,8 @@ def test_a_container_that_is_to_restart_does_when_the_store_is_back_after_its_ho
         lab.start_agents(docker=True)
         (engine,) = start_engines(lab.hosts.values()).values()
         create_network("web", engine)
-        start(engine, "web", "server", "--restart", "always")
+        for name in ("server", "stripped"):
+            start(engine, "web", name, "--restart", "always")
         host = lab.host("h1")
         lab.storage.stop()
         power.cut(lab, "h1")
@@ -207,5 +208,10 @@ def test_a_container_that_is_to_restart_does_when_the_store_is_back_after_its_ho
         wait_until((host.directory / "plugins/plait.sock").exists, "the agent has its plugin's socket")
         engine.start(WITHOUT_BRIDGE)
         assert "Plait starts it when the store is back" in engine.docker("inspect", "server")
+        # Docker 29 does this to a container that the plugin refuses after `CreateEndpoint`.
+        engine.docker("network", "disconnect", "web", "stripped")
         lab.storage.start()
         wait_until(lambda: address(engine, "server", "web"), "it runs again")
+        wait_until(
+            lambda: "eth0" in says(engine, "exec", "stripped", "ip", "link"), "it has its network again"
+        )

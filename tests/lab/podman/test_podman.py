@@ -92,6 +92,23 @@ def test_the_network_that_leads_out_publishes_ports_whatever_podman_joins_first(
         remove(lab, podmans, name)
 
 
+def test_labels_of_a_new_release_replace_those_of_the_former_one(
+    lab: Lab, podmans: Podmans, internet: Network
+) -> None:
+    h1 = podmans["h1"]
+    h1.create("shops", "--opt", f"plait.external={internet.name}")
+    for port in (8080, 9090):
+        labels = (f"--label=plait.service=shop:80:{port}", "--label=plait.publish=8088:80")
+        serve = f"httpd -f -h / -p {port}"
+        h1.ok(*h1.run("--detach", "--name", "web", "--network", "shops", *labels, command=serve))
+        host = wait_until(lambda: exit_of(lab, "h1", internet), "h1 is outside").address(4)
+        wait_until(lambda host=host: page(lab.outside.far, f"{host}:8088"), f"the port leads to {port}")
+        h1.ok("rm", "--force", "--time", "0", "web")
+        wait_until(lambda: not lab.frontend.run(lambda intent: intent.published.list()), "the port is closed")
+    wait_until(lambda: nothing_is_left(lab, "shops"), "nothing is left")
+    remove(lab, podmans, "shops")
+
+
 def test_a_container_whose_end_podman_missed_starts_again(lab: Lab, podmans: Podmans) -> None:
     """As after a crash of podman's monitor: its namespace and its port are still there."""
     h1 = podmans["h1"]

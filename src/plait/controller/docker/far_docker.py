@@ -13,6 +13,7 @@ from plait.controller.docker.channel import Channel
 from plait.controller.switchboard import Line
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.frontend import Docker
+from plait.frontends.engines.settling import Settling
 from plait.net.host_links import HostLinks
 from plait.net.links import Reached
 
@@ -66,6 +67,7 @@ class FarDocker:
         self._line = line
         self._attachments = Attachments(site)
         self._docker = Docker(site, self._attachments)
+        self._settling = Settling(site)
 
     async def run(self) -> None:
         """Run for ever."""
@@ -87,7 +89,8 @@ class FarDocker:
         await relay.call("ask_here")
         self._site.component(COMPONENT, "ok")
         async with asyncio.TaskGroup() as tasks:
-            parts = [tasks.create_task(work) for work in (self._attachments.run(), self._docker.follow())]
+            works = self._attachments.run(), self._docker.follow(), self._settling.run()
+            parts = [tasks.create_task(work) for work in works]
             await relay.ended.wait()
             for part in parts:
                 part.cancel()

@@ -12,8 +12,11 @@ virtual         services at their virtual addresses
 package         the plugin for swarms
 
 engine          the Docker Engine API: containers and events, as types
-containers      applies names and labels of containers, and removes leftovers of crashes
+activation      Docker's socket, which is not used while a connection would start Docker
+containers      follows Docker's events, and removes leftovers of crashes
+applying        applies the names and labels of one container
+stops           drains a container when Docker begins to stop it
 service_labels  labels of a swarm's services, for the hosts of their tasks
-starting        containers that may be starting while Docker waits for the plugin
+starting        the container that is starting while Docker waits for the plugin
 restarts        containers that could not start without the store, started once it is back
 """

@@ -10,27 +10,24 @@ leftover.
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import aclosing, contextmanager, suppress
+from contextlib import aclosing, suppress
 
 import msgspec
 import structlog
 
 from plait.agent.frontend import Site
 from plait.frontends.attachments import Attachments
-from plait.frontends.docker import virtual
+from plait.frontends.docker.applying import Applying, Labelled
 from plait.frontends.docker.endpoints import PREFIX, Endpoints, key_of
-from plait.frontends.docker.engine import Container, Engine, Joined
+from plait.frontends.docker.engine import Container, Engine, Event
 from plait.frontends.docker.networks import Networks
 from plait.frontends.docker.service_labels import SERVICE_ID, ServiceLabels
-from plait.frontends.engines import labels, serving
+from plait.frontends.docker.stops import Stops
+from plait.frontends.engines import labels
 from plait.frontends.http import HttpError
-from plait.intent import IntentError, NotFound
-from plait.intent.closing import close
-from plait.model import checks
-from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
-from plait.model.entities import Port
+from plait.intent import IntentError
+from plait.model.services import Service
+from plait.model.view.facets import Key
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreError
@@ -42,9 +39,6 @@ _COMPONENT = "containers"
 AT_ONCE = 8
 """Containers inspected at the same time; the inspection of one that is being started waits for its start."""
 _TROUBLE = (OSError, HttpError, msgspec.DecodeError)
-_PAUSES_S = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
-"""Pauses between requests for a virtual address: Docker knows it a moment after a task's start, and sends no
-event."""
 
 
 class Containers:
@@ -65,8 +59,17 @@ class Containers:
         self._service_labels = service_labels
         self._engine = Engine.of(site)
         self._to_inspect = [asyncio.Queue[str]() for _ in range(AT_ONCE)]
+        self._applying = Applying(site, self._engine, networks, endpoints)
+        self._stops = Stops(site)
+        self._guests: dict[str, tuple[str, Container]] = {}
+        """Labelled containers in the network namespaces of others, each with the id of that owner."""
+        self._applied: dict[str, tuple[Labelled, ...]] = {}
+        """What was last applied for each running container: itself and its guests."""
+        self._services: dict[str, set[str]] = {}
+        """The ids of the services that each container's ports are backends of."""
         self._problems: dict[str, str] = {}
         self._has_problems = asyncio.Event()
+        site.engine.on_dirty(self._view_changed, endpoints=False)
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -76,6 +79,7 @@ class Containers:
             group.create_task(self._follow_services())
             group.create_task(self._service_labels.run())
             group.create_task(self._open())
+            group.create_task(self._stops.run())
             for queue in self._to_inspect:
                 group.create_task(self._inspect(queue))
 
@@ -90,7 +94,7 @@ class Containers:
                             await self._inspect_all()
                             retry.succeeded()
                         elif event.container is not None:
-                            self._inspect_later(event.container)
+                            self._changed(event.container, event)
                         elif (event.kind, event.action) == ("network", "create"):
                             self._networks.know(await self._engine.networks())
                         elif event.kind == "service":
@@ -99,7 +103,21 @@ class Containers:
             except (*_TROUBLE, StoreError) as error:
                 log.debug("Docker can't be followed, trying again", reason=str(error))
             self._networks.settle()
+            self._stops.forget()
             await asyncio.sleep(retry.next_delay_s())
+
+    def _changed(self, container: str, event: Event) -> None:
+        self._stops.hear(container, event)
+        self._inspect_later(container)
+
+    def _view_changed(self, dirty: set[Key]) -> None:
+        """Inspect the containers of services that have changed: their labels may not be in force any more."""
+        view = self._site.engine.view
+        changed = {key.id for key in dirty if key.kind == "service" and view.get(Service, key.id)}
+        for id, services in self._services.items() if changed else ():
+            if services & changed:
+                self._applied.pop(id, None)
+                self._inspect_later(id)
 
     async def _follow_services(self) -> None:
         """For ever: inspect all tasks again when labels of services have changed."""
@@ -114,22 +132,10 @@ class Containers:
     async def _inspect(self, queue: asyncio.Queue[str]) -> None:
         """For ever: inspect one container after the other; several events may lead to one inspection."""
         retry = Retry()
-        seen: tuple[Container, Mapping[str, str]] | None = None
         while True:
             id = await queue.get()
             try:
-                container = await self._engine.container(id)
-                if container is None:
-                    self._note(id, None)
-                else:
-                    of_service = await self._service_labels.of(container.labels)
-                    if of_service is None:
-                        # A new one is closed meanwhile; one that runs stays as it is.
-                        reason = "no manager of its swarm could read its service's labels yet"
-                        self._note(id, f"container {container.name.lstrip('/')!r} waits: {reason}")
-                    elif (container, of_service) != seen or id in self._problems:
-                        await self._follow(container, of_service)
-                        seen = container, of_service
+                await self._follow(id)
                 retry.succeeded()
             except StoreError:
                 queue.put_nowait(id)
@@ -171,93 +177,76 @@ class Containers:
                 await self._networks.keep_in(docker)
             except IntentError as error:
                 log.warning("internal network leads out", network=docker.id[:12], reason=str(error))
-        for container in containers:
-            if container is not None and container.joined:
-                self._inspect_later(container.id)
+        # Guests first: without them, their owners' ports would leave their services.
+        for container in filter(None, containers):
+            await self._note_guest(container.id, container)
+        running = {each.id for each in containers if each is not None and each.state.running}
+        for id in running | self._applied.keys() | self._guests.keys():
+            self._inspect_later(id)
 
     # -- one container
 
-    async def _follow(self, container: Container, of_service: Mapping[str, str]) -> None:
-        """Apply a container's names and labels; an invalid one does not hinder the others. Raises StoreError.
-
-        `of_service` are the labels of its service: groups of both filter it, else its own count first.
-
-        A container is closed while its filter can't be built, since it would be open without one.
-        """
-        name = container.name.lstrip("/")
-        places = [each for joined in container.joined if (each := await self._place(joined)) is not None]
-        home, leads_out = await self._home(places)
-        reason = None
-        for place in places:
-            reason = await self._filter(place, container.labels, of_service) or reason
-        problem = None if reason is None else f"container {name!r} is closed: {reason}"
-        is_all_ours = len(places) == len(container.joined)
-        if problem is None and container.publishes and is_all_ours and not leads_out:
-            problem = f"no port of container {name!r} is published: none of its networks leads out"
-        self._note(container.id, problem)
-        settings = labels.ContainerSettings()
-        with _refusal_logged(name):
-            settings = labels.read({**of_service, **container.labels}) if reason is None else settings
-        for place in places:
-            with _refusal_logged(name):
-                if place is not home:
-                    await serving.withdraw(self._site, place.port, settings)
-                elif virtual.SERVICE in container.labels:
-                    await virtual.serve(self._site, place.docker, place.port, settings)
-                else:
-                    await serving.serve(self._site, place.port, settings, place.docker.external)
-            if address := await self._virtual_address(container, place.joined):
-                with _refusal_logged(name):
-                    await virtual.answer(self._site, place.docker, place.port, container, address)
-            # After its service, which may have a name that the container has, too.
-            with _refusal_logged(name):
-                await serving.call(self._site, place.port, _names(name, place.joined))
-
-    async def _filter(self, place: "_Place", *asked: Mapping[str, str]) -> str | None:
-        """Have the groups that labels name filter a container, or close it; returns the reason then."""
+    async def _follow(self, id: str) -> None:
+        """Inspect a container, and apply what has changed. Raises StoreError, and what `Engine` raises."""
+        container = await self._engine.container(id)
+        if await self._note_guest(id, container):
+            return
+        if container is None or not container.state.running:
+            self._applied.pop(id, None)
+            self._services.pop(id, None)
+            self._stops.watch(id, None)
+            self._note(id, None)
+            return
+        if (of_service := await self._service_labels.of(container.labels)) is None:
+            # A new one is closed meanwhile; one that runs stays as it is.
+            reason = "no manager of its swarm could read its service's labels yet"
+            self._note(id, f"container {container.title!r} waits: {reason}")
+            return
+        owner = Labelled(container, self._stops.readiness(container), of_service)
+        guests = [
+            Labelled(each, self._stops.readiness(each)) for of, each in self._guests.values() if of == id
+        ]
+        if self._applied.get(id) == (owner, *guests) and id not in self._problems:
+            return
+        self._applied[id] = (owner, *guests)
         try:
-            if (label := self._networks.mislabelled.get(place.docker.id)) is not None:
-                raise Invalid(
-                    f"Docker keeps label {label!r} of its network to itself: create the network with "
-                    f"'--opt plait.groups=...' instead"
-                )
-            groups = [group for each in asked for group in labels.read_groups(each)]
-            await serving.filter_by(self._site, place.port, groups)
-        except (IntentError, Invalid) as error:
-            with suppress(NotFound):
-                await close(self._site.intent(place.port.project), place.port)
-            return str(error)
-        return None
+            applied = await self._applying.apply(owner, guests)
+        except BaseException:
+            self._applied.pop(id, None)
+            raise
+        self._services[id] = {service.id for each in applied.backends.values() for service, _ in each}
+        for each in (container, *(guest.container for guest in guests if guest.container.id in self._guests)):
+            self._stops.watch(each.id, each, applied.backends.get(each.id, ()))
+        self._note(id, "; ".join(applied.problems) or None)
 
-    async def _place(self, joined: Joined) -> "_Place | None":
-        """Where a container is in a network of Plait's; None in one of others. Raises StoreError."""
-        docker = await self._networks.find(joined.network_id)
-        port = None if docker is None else await self._endpoints.port(joined.endpoint_id)
-        if docker is None or port is None:
-            return None
-        return _Place(joined, docker, port)
-
-    async def _home(self, places: Sequence["_Place"]) -> "tuple[_Place | None, bool]":
-        """Return the network in which a container serves, and whether it may be reached from outside there.
-
-        Among several it is the first that leads out. In a single one, the plugin has refused impossible
-        ports.
-        """
-        if len(places) < 2:
-            return (places[0] if places else None), True
-        for place in places:
-            if await self._networks.lead_out({place.docker.id}):
-                return place, True
-        return places[0], False
+    async def _note_guest(self, id: str, container: Container | None) -> bool:
+        """Return whether a container is a guest; if it has or had labels, have its owner inspected."""
+        before = self._guests.get(id)
+        is_guest = container is not None and container.owner is not None
+        if container is not None and is_guest and _has_labels_in_force(container):
+            owner: Container | None = container
+            seen = {id}
+            while owner is not None and owner.owner is not None and owner.owner not in seen:
+                seen.add(owner.owner)
+                owner = await self._engine.container(owner.owner)
+            if owner is not None and owner.owner is None:
+                self._guests[id] = owner.id, container
+                self._inspect_later(owner.id)
+                return True
+        if before is not None:
+            self._guests.pop(id, None)
+            self._stops.watch(id, None)
+            self._inspect_later(before[0])
+        return is_guest
 
     def _note(self, container: str, problem: str | None) -> None:
-        """Show in the host's status why a container can't be reached; None: it can."""
+        """Show in the host's status what a container asks for and does not have; None: it has all."""
         if self._problems.get(container) == problem:
             return
         if problem is None:
             del self._problems[container]
         else:
-            log.warning("container can't be reached", reason=problem)
+            log.warning("container has a problem", reason=problem)
             self._problems[container] = problem
             self._has_problems.set()
         self._site.component(_COMPONENT, "; ".join(self._problems.values()) or "ok")
@@ -274,40 +263,7 @@ class Containers:
                 self._has_problems.clear()
                 retry.succeeded()
 
-    async def _virtual_address(self, container: Container, joined: Joined) -> str | None:
-        """The address of the service whose task the container is; None before the task is healthy."""
-        service = container.labels.get(virtual.SERVICE)
-        if service is None or not container.state.is_healthy:
-            return None
-        for pause_s in _PAUSES_S:
-            address = await self._engine.virtual_address(joined.network_id, service)
-            if address is not None:
-                return address
-            await asyncio.sleep(pause_s)
-        return None
 
-
-class _Place(msgspec.Struct, frozen=True):
-    """A container's place in one network."""
-
-    joined: Joined
-    docker: DockerNetwork
-    port: Port
-
-
-@contextmanager
-def _refusal_logged(container: str) -> Iterator[None]:
-    """Log a refusal: the user who started the container reads it there."""
-    try:
-        yield
-    except (IntentError, Invalid) as error:
-        log.warning("container can't have what it asks for", container=container, reason=str(error))
-
-
-def _names(name: str, joined: Joined) -> list[str]:
-    """Return the container's names in a network, without those that are no DNS names."""
-    names = []
-    for each in dict.fromkeys((name, *(joined.aliases or ()))):
-        with suppress(Invalid):
-            names.append(checks.domain(each))
-    return names
+def _has_labels_in_force(guest: Container) -> bool:
+    """Whether a guest has labels of Plait's, and runs or is about to."""
+    return (guest.state.running or guest.state.status == "created") and any(map(labels.is_ours, guest.labels))

@@ -5,20 +5,25 @@ the agent never inspects one while Docker waits for the plugin. The list of cont
 waits for nothing. Source: Docker Engine API, 1.41; moby, daemon/list.go and daemon/container/view.go.
 """
 
-from collections.abc import AsyncGenerator
+import signal
+from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
-from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
 import msgspec
 
 from plait.agent.frontend import Ask, Site
-from plait.frontends.http import HttpError, listen, whole
+from plait.frontends.docker.activation import EngineSocket
+from plait.frontends.engines.labels import is_ours
+from plait.frontends.http import HttpError, whole
 
 _EVENTS = quote('{"type":["container","network","service"]}')
 _MAX_EVENT_BYTES = 1 << 20
 _NO_MANAGER = 503
+_GUEST = "container:"
+_CHANGES = ("start", "die", "destroy", "rename", "pause", "unpause", "kill", "health_status")
+"""Actions after which a container has another state or name."""
 
 
 class _EngineObject(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -29,12 +34,19 @@ class _EngineObject(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
 
 
 class Joined(_EngineObject, frozen=True, kw_only=True):
-    """A container in a network. `endpoint_id` "": not at the moment."""
+    """A container in a network. `endpoint_id` "": not at the moment.
+
+    `dns_names` (API 1.44) has the host name and the short id, which earlier versions list in `aliases`.
+    """
 
     network_id: str = msgspec.field(name="NetworkID")
     endpoint_id: str = msgspec.field(name="EndpointID")
     mac_address: str
     aliases: list[str] | None = None
+    dns_names: list[str] | None = msgspec.field(name="DNSNames", default=None)
+    gateway: str = ""
+    gateway_v6: str = msgspec.field(name="IPv6Gateway", default="")
+    gw_priority: int = 0
 
 
 class Health(_EngineObject, frozen=True, kw_only=True):
@@ -45,24 +57,29 @@ class State(_EngineObject, frozen=True, kw_only=True):
     """`error`: why it could not be started. `health` None: nobody checks it."""
 
     running: bool
+    paused: bool = False
+    status: str = ""
     error: str = ""
     health: Health | None = None
 
     @property
     def is_healthy(self) -> bool:
-        return self.running and (self.health is None or self.health.status == "healthy")
+        fails = self.health is not None and self.health.status not in ("healthy", "none")
+        return self.running and not self.paused and not fails
 
 
 class Settings(_EngineObject, frozen=True, kw_only=True):
     """`exposed_ports` like `80/tcp`."""
 
     hostname: str = ""
+    stop_signal: str = ""
     labels: dict[str, str] | None = None
     exposed_ports: dict[str, object] | None = None
 
 
 class Networking(_EngineObject, frozen=True, kw_only=True):
     networks: dict[str, Joined]
+    sandbox_key: str = ""
 
 
 class _Policy(_EngineObject, frozen=True, kw_only=True):
@@ -70,6 +87,7 @@ class _Policy(_EngineObject, frozen=True, kw_only=True):
 
 
 class _OfHost(_EngineObject, frozen=True, kw_only=True):
+    network_mode: str = ""
     restart_policy: _Policy = _Policy()
     port_bindings: dict[str, object] | None = None
 
@@ -85,6 +103,33 @@ class Container(_EngineObject, frozen=True, kw_only=True):
     host_config: _OfHost = _OfHost()
 
     @property
+    def title(self) -> str:
+        """Its name as users write it."""
+        return self.name.lstrip("/")
+
+    @property
+    def stop_signals(self) -> frozenset[int]:
+        """The signals that begin its stop. Others, such as a reload's SIGHUP, leave it running."""
+        return frozenset((signal.SIGTERM, signal.SIGKILL, _signal_number(self.config.stop_signal)))
+
+    @property
+    def owner(self) -> str | None:
+        """The container in whose network namespace it runs as a guest (`--network container:NAME`)."""
+        mode = self.host_config.network_mode
+        return mode.removeprefix(_GUEST) if mode.startswith(_GUEST) else None
+
+    @property
+    def lost_network(self) -> str | None:
+        """The network (name or id) that it was created in, if it has no network any more.
+
+        Docker 29 removes a network from a container's settings when the plugin refuses it after
+        `CreateEndpoint`. Source: moby 29.0, daemon/container_operations.go.
+        """
+        if self.network_settings.networks or self.owner is not None:
+            return None
+        return self.host_config.network_mode or None
+
+    @property
     def restarts(self) -> bool:
         """Whether Docker is to start it by itself."""
         return self.host_config.restart_policy.name in ("always", "unless-stopped")
@@ -96,15 +141,29 @@ class Container(_EngineObject, frozen=True, kw_only=True):
 
     @property
     def joined(self) -> list[Joined]:
-        """The networks that it is in now, by their names."""
+        """The networks that it is in now, in the order in which Docker prefers their default routes.
+
+        Source: moby, libnetwork/sandbox.go, `Endpoint.Less`.
+        """
         if not self.state.running:
             return []
-        found = sorted(self.network_settings.networks.items())
-        return [joined for _, joined in found if joined.endpoint_id]
+        found = [joined for _, joined in sorted(self.network_settings.networks.items()) if joined.endpoint_id]
+        return sorted(found, key=lambda each: (-each.gw_priority, not (each.gateway and each.gateway_v6)))
 
     @property
     def labels(self) -> dict[str, str]:
         return self.config.labels or {}
+
+
+def _signal_number(name: str) -> int:
+    """Return the number of a signal like `SIGQUIT`, `quit`, `3` or `SIGRTMIN+3`; SIGTERM if it has none."""
+    if name.isdecimal():
+        return int(name)
+    base, sign, offset = name.upper().removeprefix("SIG").replace("-", "+-").partition("+")
+    try:
+        return signal.Signals[f"SIG{base}"] + (int(offset) if sign else 0)
+    except (KeyError, ValueError):
+        return signal.SIGTERM
 
 
 class _Service(_EngineObject, frozen=True, kw_only=True):
@@ -161,13 +220,23 @@ class Listed(_Listed, frozen=True, kw_only=True):
         """Those that it is in or will be, by name."""
         return (self.network_settings and self.network_settings.networks) or {}
 
-    def may_join(self, network: str) -> bool:
+    @property
+    def endpoints(self) -> frozenset[str]:
+        """The ids of its endpoints, which are new at every start."""
+        return frozenset(each.endpoint_id for each in self.networks.values() if self.state == "running")
+
+    def may_join(self, network: str, names: Mapping[str, str]) -> bool:
         """Whether Docker may be bringing it to a network: by its start, or by `docker network connect`.
 
-        A container that has never run knows its networks by their names alone.
+        A container that has never run knows its networks by their names alone. `names`: the ids of networks
+        by these; they count only if they are recent enough to have this network.
         """
         ids = {each.network_id for each in self.networks.values()}
-        return network not in ids if self.state == "running" else bool(ids & {network, ""})
+        if self.state in ("running", "paused"):
+            return network not in ids
+        known = names if network in names.values() else {}
+        ids |= {known.get(name, network) for name, each in self.networks.items() if not each.network_id}
+        return network in ids or network in map(known.get, self.networks)
 
 
 class Actor(msgspec.Struct, frozen=True, kw_only=True):
@@ -184,23 +253,37 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def container(self) -> str | None:
-        """The container that has another place or name now."""
+        """The container that has another place, name or state now."""
         if self.kind == "network" and self.action in ("connect", "disconnect"):
             return self.actor.attributes.get("container")
-        is_other = self.action in ("start", "rename", "health_status: healthy")
-        return self.actor.id if self.kind == "container" and is_other else None
+        if self.kind != "container":
+            return None
+        # The attributes include its labels. Those of a guest have to filter its owner before it starts.
+        is_labelled = self.action == "create" and any(map(is_ours, self.actor.attributes))
+        return self.actor.id if is_labelled or self.action.partition(":")[0] in _CHANGES else None
+
+    @property
+    def signal(self) -> int | None:
+        """The signal that Docker has sent to the container. Source: moby, daemon/kill.go."""
+        number = self.actor.attributes.get("signal", "")
+        return int(number) if self.action == "kill" and number.isdecimal() else None
 
 
 class Engine:
     """dockerd, asked by `listen`. Everything raises OSError, HttpError and DecodeError."""
 
-    def __init__(self, listen: Ask) -> None:
+    def __init__(self, listen: Ask, socket: EngineSocket | None = None) -> None:
+        """`socket`: None if Docker is asked by a relay, which passes on no request with a body."""
         self._listen = listen
+        self._socket = socket
 
     @classmethod
     def of(cls, site: Site) -> "Engine":
         """Return the engine of a host."""
-        return cls(site.ask_docker or partial(listen, Path(site.config.docker_engine)))
+        if site.ask_docker is not None:
+            return cls(site.ask_docker)
+        socket = EngineSocket(Path(site.config.docker_engine))
+        return cls(socket.listen, socket)
 
     async def _ask(self, method: str, target: str) -> bytes:
         return await whole(self._listen(method, target), target)
@@ -223,6 +306,13 @@ class Engine:
     async def start(self, id: str) -> None:
         """Start a container; it may run already."""
         await self._ask("POST", f"/containers/{quote(id)}/start")
+
+    async def connect(self, network: str, container: str) -> None:
+        """Add a network (name or id) to a container."""
+        if self._socket is None:
+            raise HttpError(403, f"it has lost its network: 'docker network connect {network}' adds it again")
+        target, body = f"/networks/{quote(network)}/connect", msgspec.json.encode({"Container": container})
+        await whole(self._socket.listen("POST", target, body), target)
 
     async def networks(self) -> list[ListedNetwork]:
         """All that there are, also of other drivers."""

@@ -1,7 +1,7 @@
 """The plugin's calls from Docker, and their answers.
 
 Rule 1: no call asks Docker anything but what may be starting: it waits for the answer with its locks held.
-Rule 2: every call may come twice, or never; what never came is found by `following`.
+Rule 2: every call may come twice, or never; what never came is found by `containers`.
 Rule 3: a refusal is one line for people, in the field where Docker looks for it.
 """
 
@@ -16,7 +16,7 @@ from plait.agent.frontend import Site
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker import swarm
 from plait.frontends.docker.endpoints import Endpoints
-from plait.frontends.docker.engine import Engine
+from plait.frontends.docker.engine import Engine, Listed
 from plait.frontends.docker.networks import Networks
 from plait.frontends.docker.pools import prefix_of
 from plait.frontends.docker.protocol import (
@@ -35,15 +35,17 @@ from plait.frontends.docker.published import publish, unpublish
 from plait.frontends.docker.replies import FIXED, NOTHING, Reply, encoded, refusal
 from plait.frontends.docker.restarts import PROMISE, Restarts
 from plait.frontends.docker.service_labels import ServiceLabels
-from plait.frontends.docker.starting import candidates, closing_groups, other_networks
+from plait.frontends.docker.starting import Starting, first_groups, other_networks
 from plait.frontends.docker.swarm import SwarmPools, is_swarm_s
 from plait.frontends.engines import labels, options
 from plait.frontends.http import Answer
+from plait.frontends.publishing import is_routed_out, leads_out
 from plait.frontends.store_outage import wait_for_store
 from plait.intent import IntentError
 from plait.model import checks
 from plait.model.addresses import default_gateway
 from plait.model.checks import Invalid
+from plait.model.docker import DockerNetwork
 from plait.net.links import LinkUnusable
 from plait.store.api import StoreError
 
@@ -67,6 +69,7 @@ class Plugin:
     def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site
         self._engine = Engine.of(site)
+        self._starting = Starting(self._engine)
         self.networks = Networks(site)
         self.endpoints = Endpoints(site, attachments, self.networks)
         self.swarm = SwarmPools(site.store)
@@ -191,20 +194,16 @@ class Plugin:
     async def _join(self, call: str, body: bytes) -> Reply:
         request = decode(EndpointRequest, call, body)
         docker = await self.networks.get(request.network_id)
-        starting = await candidates(self._engine, docker.id)
-        is_unclear = docker.id in self.networks.mislabelled
-        asked: list[Mapping[str, str]] | None = None
-        if starting is not None:
-            asked = [each.labels or {} for each in starting]
-            of_services = [await self.service_labels.of(each) for each in asked]
-            is_unclear = is_unclear or None in of_services
-            asked += filter(None, of_services)
-        closing = await closing_groups(self._site, docker.project, asked, is_unclear=is_unclear)
-        attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, closing)
+        starting = await self._starting.candidates(docker.id, request.sandbox_key, self.networks.names)
+        groups = await self._first_groups(docker, starting)
+        attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, groups)
         gateways, routes = attached.config.gateways, attached.config.end.routes
         routes = tuple(route for route in routes if route.gateway not in gateways)
         others = other_networks(starting, docker.id, self.networks.names)
-        if await self.networks.lead_out(others) and not await self.networks.lead_out({docker.id}):
+        publishes = bool(request.published) or any(labels.PUBLISH in (c.labels or {}) for c in starting or ())
+        if await self.networks.lead_out(others) and not await self._may_be_way_out(
+            docker, publishes=publishes
+        ):
             # Docker has containers leave by the network whose name sorts first, if it has a gateway.
             gateways, routes = (), (*routes, *await self.endpoints.routes_inside(attached, others))
         interface = self.endpoints.interface(attached)
@@ -222,6 +221,21 @@ class Plugin:
             # Docker would add a bridge of its own to every container whose network has no gateway.
             "DisableGatewayService": True,
         }
+
+    async def _first_groups(self, docker: DockerNetwork, starting: list[Listed] | None) -> tuple[str, ...]:
+        is_unclear = docker.id in self.networks.mislabelled
+        asked = []
+        for each in starting or ():
+            of_service = await self.service_labels.of(each.labels or {})
+            is_unclear = is_unclear or of_service is None
+            asked.append((each.labels or {}, of_service or {}))
+        known = None if starting is None else asked
+        return await first_groups(self._site, docker.project, known, is_unclear=is_unclear)
+
+    async def _may_be_way_out(self, docker: DockerNetwork, *, publishes: bool) -> bool:
+        """Whether a container may leave by this network. A physical gateway publishes no ports."""
+        leads = is_routed_out if publishes else leads_out
+        return await leads(self._site, docker.project, docker.network, docker.external)
 
     async def _publish(self, call: str, body: bytes) -> Reply:
         request = decode(EndpointRequest, call, body)

@@ -57,8 +57,10 @@ class Restarts:
                 continue
             container = await self._engine.container(listed.id)
             if container is not None and container.restarts and PROMISE in container.state.error:
-                log.info("container is started again", container=container.name.lstrip("/"))
+                log.info("container is started again", container=container.title)
                 try:
+                    if container.lost_network is not None:
+                        await self._engine.connect(container.lost_network, listed.id)
                     await self._engine.start(listed.id)
                 except HttpError as error:
-                    log.warning("container can't be started", container=container.name, reason=str(error))
+                    log.warning("container can't be started", container=container.title, reason=str(error))

@@ -1,33 +1,106 @@
-"""Containers that Docker may be starting when it asks the plugin for an endpoint.
+"""The container that Docker is starting, or connecting, when it asks the plugin for an endpoint.
 
-The request names neither the container nor its labels, and Docker can't be asked for the container while it
-waits for an answer. Docker does list its containers: the one that starts is among those that `may_join`.
+The request names neither the container nor its labels. Docker's list of containers has the candidates.
+Docker holds that container's lock until the plugin answers, so a candidate whose inspection returns is
+another one. Several remain if Docker works on several at once.
+
+Source: moby, daemon/start.go (`containerStart`), container_operations.go (`ConnectToNetwork`), inspect.go.
 """
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 import msgspec
 
 from plait.agent.frontend import Site
 from plait.frontends.docker.engine import Engine, Listed
+from plait.frontends.docker.service_labels import SERVICE_ID
 from plait.frontends.engines import labels
 from plait.frontends.http import HttpError
 from plait.intent import NotFound
 from plait.intent.closing import closed_group
+from plait.model.checks import Invalid
 from plait.model.policy import CLOSED
 
-_ANSWERS_WITHIN_S = 1.0
+_LISTS_WITHIN_S = 1.0
 """While Docker itself starts, with its containers, it answers nobody."""
+_INSPECTS_WITHIN_S = 0.25
+"""If no inspection returns for so long, Docker works on all remaining candidates."""
+_AT_ONCE = 16
+_TROUBLE = (OSError, HttpError, msgspec.DecodeError)
+
+Labels = Mapping[str, str]
 
 
-async def candidates(engine: Engine, network: str) -> list[Listed] | None:
-    """Return the containers one of which comes to a Docker network; None if Docker does not answer."""
-    try:
-        async with asyncio.timeout(_ANSWERS_WITHIN_S):
-            return [each for each in await engine.containers() if each.may_join(network)]
-    except (OSError, HttpError, msgspec.DecodeError):
-        return None
+class Starting:
+    """See the module's docstring."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._sandboxes: dict[frozenset[str], str] = {}
+        """The network namespaces of running containers, by their endpoints: one inspection is enough."""
+        self._inspections: set[asyncio.Task[bool]] = set()
+        """They end when Docker answers. Cancelling them would leave requests open at a relay."""
+
+    async def candidates(self, network: str, sandbox: str, names: Mapping[str, str]) -> list[Listed] | None:
+        """Return the containers one of which comes to a Docker network; None if Docker does not answer.
+
+        `sandbox`: the container's network namespace. `names`: the ids of networks by Docker's names.
+        """
+        try:
+            async with asyncio.timeout(_LISTS_WITHIN_S):
+                listed = await self._engine.containers()
+        except _TROUBLE:
+            return None
+        running = {each.endpoints for each in listed}
+        self._sandboxes = {key: path for key, path in self._sandboxes.items() if key in running}
+        found = [
+            each
+            for each in listed
+            if each.may_join(network, names) and self._sandboxes.get(each.endpoints, sandbox) == sandbox
+        ]
+        return await self._locked(found) or found
+
+    async def _locked(self, found: Sequence[Listed]) -> list[Listed]:
+        """Return the candidates whose inspections have not returned, as soon as these are all alike."""
+        remaining, waiting = {each.id: each for each in found}, list(found)
+        asked: dict[asyncio.Task[bool], str] = {}
+        while len(set(map(_traits, remaining.values()))) > 1 and (waiting or asked):
+            while waiting and len(asked) < _AT_ONCE:
+                task = asyncio.create_task(self._inspect(listed := waiting.pop()))
+                asked[task] = listed.id
+                self._inspections.add(task)
+                task.add_done_callback(self._inspections.discard)
+            done, _ = await asyncio.wait(
+                asked, timeout=_INSPECTS_WITHIN_S, return_when=asyncio.FIRST_COMPLETED
+            )
+            if not done:
+                break
+            for task in done:
+                id = asked.pop(task)
+                if task.result():
+                    del remaining[id]
+        return list(remaining.values())
+
+    async def _inspect(self, listed: Listed) -> bool:
+        """Return whether Docker has answered."""
+        try:
+            container = await self._engine.container(listed.id)
+        except _TROUBLE:
+            return False
+        if container is not None and container.joined:
+            endpoints = frozenset(each.endpoint_id for each in container.joined)
+            self._sandboxes[endpoints] = container.network_settings.sandbox_key
+        return True
+
+
+def _traits(container: Listed) -> object:
+    """Return all of a candidate that the plugin's answer depends on."""
+    ours = {
+        each for each in (container.labels or {}).items() if labels.is_ours(each[0]) or each[0] == SERVICE_ID
+    }
+    return container.state == "running", frozenset(container.networks), frozenset(ours)
 
 
 def other_networks(
@@ -48,14 +121,15 @@ def other_networks(
     return frozenset(found - {network})
 
 
-async def closing_groups(
-    site: Site, project: str, asked: Sequence[Mapping[str, str]] | None, *, is_unclear: bool
+async def first_groups(
+    site: Site, project: str, asked: Sequence[Sequence[Labels]] | None, *, is_unclear: bool
 ) -> tuple[str, ...]:
-    """Return the group (id) that keeps an endpoint closed until its container's labels are followed.
+    """Return the groups (ids) that filter an endpoint until its container has been inspected.
 
-    It is none if no label in `asked`, those that the container may have, can ask for a filter. Where these
-    are unknown, the endpoint is closed if containers of the project ever had such labels. `is_unclear`: a
-    label of its network or of its service can't be followed yet. Raises StoreError.
+    `asked` has the labels of each candidate and of its service. If all name the same groups, these are
+    returned, and otherwise the group that closes ports. If the candidates are unknown, the endpoint is closed
+    if the project ever had a closed one. `is_unclear`: a label of its network or of its service can't be
+    followed yet. Raises StoreError.
     """
     intent = site.intent(project)
     if is_unclear:
@@ -65,6 +139,12 @@ async def closing_groups(
             return ((await intent.groups.get(CLOSED)).id,)
         except NotFound:
             return ()
-    if any(map(labels.may_filter, asked)):
-        return (await closed_group(intent),)
-    return ()
+    if not any(labels.may_filter(each) for candidate in asked for each in candidate):
+        return ()
+    # It exists from now on, for the starts during which Docker does not answer.
+    closed = await closed_group(intent)
+    with suppress(Invalid, NotFound):
+        named = {frozenset(name for each in of_one for name in labels.read_groups(each)) for of_one in asked}
+        if len(named) == 1:
+            return tuple([(await intent.groups.get(name)).id for name in sorted(named.pop())])
+    return (closed,)

@@ -4,9 +4,7 @@ For its own driver Docker has IPVS do that, in every container. Managers choose 
 whose it will be (swarm.py); dockerd on a task's host knows, once the task is up.
 """
 
-import hashlib
-
-import msgspec
+from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.frontends.docker import swarm
@@ -15,26 +13,38 @@ from plait.frontends.docker.pools import OF_SWARM
 from plait.frontends.docker.swarm import SwarmPools
 from plait.frontends.engines import serving
 from plait.frontends.engines.labels import ContainerSettings
-from plait.frontends.engines.serving import find, put_behind
-from plait.intent import Taken
+from plait.intent import Intent, Taken
 from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Port
+from plait.model.services import Service
 
 SERVICE = "com.docker.swarm.service.name"
 """The label of a task's container that names its service."""
-_LONGEST_NAME = 63
 
 
-async def answer(site: Site, docker: DockerNetwork, port: Port, container: Container, address: str) -> None:
-    """Put a task behind the virtual address of its service, at the ports that its image exposes.
+def settings_of(task: Container) -> ContainerSettings:
+    """Return what a task declares at its virtual address: the ports that its image exposes."""
+    return ContainerSettings(ports=tuple(map(parse_port, sorted(task.config.exposed_ports or ()))))
+
+
+async def find(site: Site, port: Port, name: str) -> Service | None:
+    """Return the service at the virtual address of a swarm's service in the port's network.
+
+    Raises IntentError, StoreError.
+    """
+    intent = site.intent(port.project)
+    return await serving.find(intent, called(name, (await intent.networks.get(port.network)).name))
+
+
+async def create(site: Site, docker: DockerNetwork, task: Container, address: str) -> Service:
+    """Create the service at a task's virtual address, unless another task was faster.
 
     It is found by its name in Docker. Raises IntentError, Invalid, StoreError.
     """
-    name = container.labels[SERVICE]
-    exposed = container.config.exposed_ports or ()
-    if not exposed:
+    name, ports = task.labels[SERVICE], settings_of(task).ports
+    if not ports:
         raise Invalid(
             f"service {name!r} does not answer at its address {address}, because its image exposes no port: "
             "say EXPOSE there, or create the service with '--endpoint-mode dnsrr'"
@@ -44,37 +54,40 @@ async def answer(site: Site, docker: DockerNetwork, port: Port, container: Conta
     spec = ServiceSpec(
         name=called(name, network.name),
         network=network.id,
-        ports=tuple(map(parse_port, sorted(exposed))),
+        ports=ports,
         addresses=(address,),
         aliases=(name,),
+        is_declared=True,
     )
     try:
-        service = await put_behind(intent, port, spec)
+        service = await _create(intent, spec)
     except Taken:
         # The name is another's, such as a service's that labels made. Docker leads its own containers here.
-        service = await put_behind(intent, port, msgspec.structs.replace(spec, aliases=()))
+        service = await _create(intent, replace(spec, aliases=()))
+    return service
+
+
+async def note(site: Site, docker: DockerNetwork, service: Service) -> None:
+    """Have the service removed when the swarm releases its address. Raises StoreError."""
     of = {pool.subnet: pool.prefix for pool in docker.pools}
     for fixed in service.addresses:
         await swarm.note(site.store, of[fixed.subnet], fixed.address, service)
 
 
-async def serve(site: Site, docker: DockerNetwork, port: Port, settings: ContainerSettings) -> None:
-    """As `serving.serve`, for a task: the service that its labels make has an address of the swarm's.
+async def service_for(site: Site, docker: DockerNetwork, port: Port, settings: ContainerSettings) -> Service:
+    """As `serving.service_for`, for a task: a service that its labels create has an address of the swarm's.
 
     Managers give addresses without asking what else is in the network: any other would be given twice.
     """
     intent, given = site.intent(docker.project), SwarmPools(site.store)
-    if settings.service is None or not docker.pools or await find(intent, settings.service) is not None:
-        await serving.serve(site, port, settings, docker.external)
-        return
+    if not docker.pools or await serving.find_service(intent, port, settings.service or "") is not None:
+        return await serving.service_for(intent, port, settings)
     prefix = docker.pools[0].prefix
     address = (await given.request(OF_SWARM + prefix, "")).partition("/")[0]
     try:
-        await serving.serve(
-            site, port, msgspec.structs.replace(settings, addresses=(address,)), docker.external
-        )
+        return await serving.service_for(intent, port, replace(settings, addresses=(address,)))
     finally:
-        service = await find(intent, settings.service)
+        service = await serving.find_service(intent, port, settings.service or "")
         if service is not None and address in service.ips:
             await swarm.note(site.store, prefix, address, service)
         else:
@@ -83,12 +96,14 @@ async def serve(site: Site, docker: DockerNetwork, port: Port, settings: Contain
 
 
 def called(service: str, network: str) -> str:
-    """The name in Plait of a swarm's service, which is one for each of its networks: NAME.NETWORK.
+    """The name in Plait of a swarm's service, which is one for each of its networks: NAME.NETWORK."""
+    return serving.shortened(f"{service}.{network}")
 
-    A name that is too long ends in a digest.
-    """
-    whole = f"{service}.{network}"
-    if len(whole) <= _LONGEST_NAME:
-        return whole
-    digest = hashlib.blake2b(whole.encode(), digest_size=4).hexdigest()
-    return whole[: _LONGEST_NAME - len(digest)] + digest
+
+async def _create(intent: Intent, spec: ServiceSpec) -> Service:
+    try:
+        return await intent.services.create(spec)
+    except Taken:
+        if (service := await serving.find(intent, spec.name)) is None:
+            raise
+        return service

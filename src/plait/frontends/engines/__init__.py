@@ -6,4 +6,5 @@ prefixes      a prefix for a network that was created without one
 labels        settings in a container's labels
 podman        labels of podman's containers, which its plugins don't get; bolt: its older database
 serving       a container's names, groups, service and published ports
+settling      updates a service when one of its containers is gone
 """

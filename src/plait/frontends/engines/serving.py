@@ -1,28 +1,34 @@
 """Names, groups, services and published ports of a container, from its name and labels.
 
-Each function asks for a state, so repeating it changes nothing, and all of it is removed with the container's
-port. A service stays, with its address, until its network is removed: containers are replaced, clients are
-not.
+Each function asks for a state, so repeating it changes nothing. A service has the ports that its containers
+declare (`intent/services/merging.py`). It keeps its address until its network is removed: containers are
+replaced, clients are not.
 """
 
-from collections.abc import Iterable
+import hashlib
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 
-import msgspec
+from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.frontends.attachments import Attached, Attachments, AttachmentSpec
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.publishing import outside_of
-from plait.intent import Intent, NotFound, Taken
+from plait.intent import Intent, IntentError, NotFound, Taken
 from plait.intent.closing import named_groups, open_groups
+from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.network_view import load
+from plait.intent.lookup.outside import load_external
 from plait.intent.lookup.uses import uses_of
 from plait.intent.ports.port_spec import MAX_ALIASES
+from plait.intent.services.declarations import is_declared, publication_name
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.services import Service
+from plait.model.services import Declaration, DeclaredPublication, Readiness, Service
+
+_LONGEST_NAME = 63
 
 
 async def attach(
@@ -33,14 +39,20 @@ async def attach(
     Raises as `Attachments.attach`; then nothing is left.
     """
     groups = tuple(dict.fromkeys((*wanted.port.groups, *settings.groups)))
-    filtered = msgspec.structs.replace(wanted, port=msgspec.structs.replace(wanted.port, groups=groups))
-    attached = await attachments.attach(key, filtered)
-    if settings.service is not None or settings.published:
-        try:
-            await serve(site, attached.port, settings, None)
-        except BaseException:
-            await attachments.detach(key)
-            raise
+    attached = await attachments.attach(key, replace(wanted, port=replace(wanted.port, groups=groups)))
+    port, service = attached.port, None
+    intent = site.intent(port.project)
+    try:
+        if settings.service is not None:
+            service = await service_for(intent, port, settings)
+            await serve(site, port, service, settings)
+        elif settings.published:
+            await publish(site, port, settings.published, None)
+    except BaseException:
+        await attachments.detach(key)
+        if service is not None:
+            await intent.declarations.settle(service.id)
+        raise
     return attached
 
 
@@ -74,69 +86,136 @@ async def call(site: Site, port: Port, names: Iterable[str]) -> None:
         await intent.ports.set(port.id, aliases=aliases)
 
 
-async def serve(site: Site, port: Port, settings: ContainerSettings, external: str | None) -> None:
-    """Put a port behind its service, and publish what is to be, on the network `external` (see `outside_of`).
+async def find_service(intent: Intent, port: Port, name: str) -> Service | None:
+    """Return the service that a label means at this port: its network's, or one that routers join with it.
+
+    Raises StoreError.
+    """
+    view = await load(intent.store, intent.project, port.network)
+    own = await find(intent, view.services[name.lower()]) if name.lower() in view.services else None
+    if own is not None and own.name in (name, shortened(f"{name}-{view.network.name}")):
+        return own
+    other = await find(intent, name)
+    return other if other is not None and await intent.backends.reaches(other, port) else None
+
+
+async def service_for(intent: Intent, port: Port, settings: ContainerSettings) -> Service:
+    """Return the service of a container's labels; create it in the port's network if there is none.
+
+    If another network has a service of that name, the new one is called NAME-NETWORK and has the alias NAME.
+    Raises IntentError, Invalid, StoreError.
+    """
+    name = settings.service
+    assert name is not None
+    spec = ServiceSpec(
+        name=name,
+        network=port.network,
+        ports=settings.ports,
+        addresses=settings.addresses,
+        health=settings.health,
+        is_declared=True,
+    )
+    if (service := await find_service(intent, port, name)) is not None:
+        return service
+    with suppress(Taken):
+        return await intent.services.create(spec)
+    # A container on another host may have been faster.
+    if (service := await find_service(intent, port, name)) is not None:
+        return service
+    network = await intent.networks.get(port.network)
+    try:
+        return await intent.services.create(
+            replace(spec, name=shortened(f"{name}-{network.name}"), aliases=(name,))
+        )
+    except Taken:
+        if (service := await find_service(intent, port, name)) is None:
+            raise
+        return service
+
+
+async def serve(
+    site: Site,
+    port: Port,
+    service: Service,
+    settings: ContainerSettings,
+    *,
+    external: str | None = None,
+    readiness: Readiness = Readiness.READY,
+) -> None:
+    """Make a port a backend that declares `settings`. They publish on `external` (see `outside_of`).
+
+    Raises IntentError, Invalid for a part that is not in force, StoreError.
+    """
+    declarations = site.intent(port.project).declarations
+    declaration = Declaration(ports=settings.ports, health=settings.health, readiness=readiness)
+    try:
+        published = await _declared_publications(site, port, settings.published, external)
+    except IntentError:
+        await declarations.declare(service.id, port.id, declaration)
+        raise
+    await declarations.declare(service.id, port.id, replace(declaration, published=published))
+
+
+async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], external: str | None) -> None:
+    """Let these ports of this host lead to a container without a service, and no others of its labels.
 
     Raises IntentError, Invalid, StoreError.
     """
-    intent = site.intent(port.project)
-    service = None
-    if settings.service is not None:
-        spec = ServiceSpec(
-            name=settings.service,
-            network=port.network,
-            ports=settings.ports,
-            addresses=settings.addresses,
-            health=settings.health,
-        )
-        service = await put_behind(intent, port, spec)
-    published = (await uses_of(site.store, port.id if service is None else service.id)).publications
-    for wanted in settings.published:
-        if any((each.number, each.protocol) == (wanted.number, wanted.protocol) for each in published):
-            continue
-        await intent.published.publish(
-            wanted,
-            network=await outside_of(site, port.project, port.network, external),
-            port=port.id if service is None else None,
-            service=None if service is None else service.id,
-            host=site.config.host if service is None else None,
-        )
-
-
-async def withdraw(site: Site, port: Port, settings: ContainerSettings) -> None:
-    """Take back what `serve` did at a port whose container has its place in another network now.
-
-    Raises IntentError, StoreError.
-    """
-    if settings.service is None and not settings.published:
-        return
-    intent, uses = site.intent(port.project), await uses_of(site.store, port.id)
-    service = None if settings.service is None else await find(intent, settings.service)
-    if service is not None and any(each.service == service.id for each in uses.backends):
-        await intent.backends.remove(service.id, port.id)
-    wanted = {(each.number, each.protocol) for each in settings.published}
-    await intent.published.unpublish_all(
-        [each.id for each in uses.publications if (each.number, each.protocol) in wanted]
+    published = site.intent(port.project).published
+    there = {
+        PortNumber(each.number, each.target_port, each.protocol): each
+        for each in (await uses_of(site.store, port.id)).publications
+    }
+    wanted = [PortNumber(each.number, each.inside, each.protocol) for each in numbers]
+    await published.unpublish_all(
+        [each.id for number, each in there.items() if is_declared(each) and number not in wanted]
     )
+    for each in wanted:
+        if each not in there:
+            await published.publish(
+                each,
+                name=publication_name(port.id, each.protocol, each.number),
+                network=await outside_of(site, port.project, port.network, external),
+                port=port.id,
+                host=site.config.host,
+            )
 
 
-async def put_behind(intent: Intent, port: Port, spec: ServiceSpec) -> Service:
-    """The service of that name, which the first of its containers makes. Raises as `serve`."""
-    service = await find(intent, spec.name)
-    if service is None:
-        try:
-            service = await intent.services.create(spec)
-        except Taken:
-            # By a container on another host, or by something that is no service: then this says what.
-            service = await find(intent, spec.name) or await intent.services.create(spec)
-    if all(each.service != service.id for each in (await uses_of(intent.store, port.id)).backends):
-        await intent.backends.add(service.id, port.id)
-    return service
+async def withdraw(site: Site, port: Port, kept: Collection[str]) -> None:
+    """Remove a port from the services that labels put it behind, except from `kept` (ids).
+
+    Raises StoreError.
+    """
+    intent = site.intent(port.project)
+    for backend in (await uses_of(site.store, port.id)).backends:
+        if backend.declared is not None and backend.service not in kept:
+            with suppress(NotFound):
+                await intent.backends.remove(backend.service, port.id)
+            await intent.declarations.settle(backend.service)
 
 
-async def find(intent: Intent, name: str) -> Service | None:
-    """None: there is no service of that name. Raises StoreError."""
+async def find(intent: Intent, ref: str) -> Service | None:
+    """None: the project has no service of that name or id. Raises StoreError."""
     try:
-        return await intent.services.get(name)
+        return await intent.services.get(ref)
     except NotFound:
         return None
+
+
+def shortened(name: str) -> str:
+    """Return a name that is short enough for a service: one that is too long ends in a digest."""
+    if len(name) <= _LONGEST_NAME:
+        return name
+    digest = hashlib.blake2b(name.encode(), digest_size=4).hexdigest()
+    return name[: _LONGEST_NAME - len(digest)] + digest
+
+
+async def _declared_publications(
+    site: Site, port: Port, numbers: Sequence[PortNumber], external: str | None
+) -> tuple[DeclaredPublication, ...]:
+    """Raises IntentError if no router leads out of the port's network."""
+    if not numbers:
+        return ()
+    called = await outside_of(site, port.project, port.network, external)
+    outside = (await load_external(site.store, port.project, called)).network.id
+    return tuple(DeclaredPublication(outside, each.protocol, each.number, each.inside) for each in numbers)

@@ -1,0 +1,255 @@
+"""Applying the names and labels of one container to its ports.
+
+Rule 1: a label that is refused does not hinder the others, and every refusal is returned for the status.
+Rule 2: a container is closed while its filter can't be built, because it would be open without one.
+Rule 3: the labels of a guest, which runs in the container's network namespace, apply to the same ports.
+"""
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+
+import msgspec
+from msgspec.structs import replace
+
+from plait.agent.frontend import Site
+from plait.frontends.docker import virtual
+from plait.frontends.docker.endpoints import Endpoints
+from plait.frontends.docker.engine import Container, Engine, Joined
+from plait.frontends.docker.networks import Networks
+from plait.frontends.endpoint_config import interface_config
+from plait.frontends.engines import labels, serving
+from plait.frontends.engines.labels import ContainerSettings
+from plait.frontends.publishing import is_routed_out
+from plait.intent import IntentError, NotFound
+from plait.intent.closing import close
+from plait.intent.external.publishing import PortNumber
+from plait.model import checks
+from plait.model.checks import Invalid
+from plait.model.docker import DockerNetwork
+from plait.model.entities import Port
+from plait.model.services import Readiness, Service
+from plait.model.view.lens import Lens
+
+_PAUSES_S = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
+"""Pauses between requests for a virtual address: Docker knows it a moment after a task's start, and sends no
+event."""
+
+
+class Labelled(msgspec.Struct, frozen=True):
+    """A container with its readiness, and the labels of its swarm's service.
+
+    The groups of both filter it; of other labels its own count first.
+    """
+
+    container: Container
+    readiness: Readiness
+    of_service: Mapping[str, str] = {}
+
+
+@dataclass(slots=True)
+class Applied:
+    """The problems of a container and its guests. `backends`: (service, port id) by container id."""
+
+    problems: list[str] = field(default_factory=list)
+    backends: dict[str, list[tuple[Service, str]]] = field(default_factory=dict)
+
+    @contextmanager
+    def refusal_noted(self, container: Container) -> Iterator[None]:
+        try:
+            yield
+        except (IntentError, Invalid) as error:
+            self.note(container, f"can't have what it asks for: {error}")
+
+    def note(self, container: Container, problem: str) -> None:
+        if (whole := f"container {container.title!r} {problem}") not in self.problems:
+            self.problems.append(whole)
+
+    def services_at(self, port: Port) -> set[str]:
+        """Return the ids of the services that the port is a backend of."""
+        return {service.id for each in self.backends.values() for service, at in each if at == port.id}
+
+
+class _Place(msgspec.Struct, frozen=True):
+    """A container's place in one network."""
+
+    joined: Joined
+    docker: DockerNetwork
+    port: Port
+
+
+@dataclass(frozen=True, slots=True)
+class Applying:
+    """See the module's docstring."""
+
+    site: Site
+    engine: Engine
+    networks: Networks
+    endpoints: Endpoints
+
+    async def apply(self, owner: Labelled, guests: Sequence[Labelled]) -> Applied:
+        """Apply the names and labels of a container and its guests.
+
+        Raises StoreError, and what `Engine` raises.
+        """
+        container, applied = owner.container, Applied()
+        ours = [
+            (each, docker)
+            for each in container.joined
+            if (docker := await self.networks.find(each.network_id))
+        ]
+        places = [
+            _Place(joined, docker, port)
+            for joined, docker in ours
+            if (port := await self.endpoints.port(joined.endpoint_id)) is not None
+        ]
+        if container.state.running and not ours:
+            await self._note_absence(owner, guests, applied)
+        if not places:
+            return applied
+        is_open = all([await self._filter(place, (owner, *guests), applied) for place in places])
+        routed = [
+            each
+            for each in places
+            if await is_routed_out(self.site, each.docker.project, each.docker.network, each.docker.external)
+        ]
+        if len(places) == len(container.joined):
+            self._note_routes(container, places, routed, applied)
+        home = (routed or places)[0]
+        running = [each for each in (owner, *guests) if each.container.state.running and is_open]
+        await self._serve(container, running, [home, *(each for each in places if each is not home)], applied)
+        for place in places:
+            if is_open:
+                with applied.refusal_noted(container):
+                    await self._answer(owner, place, applied)
+            await serving.withdraw(self.site, place.port, applied.services_at(place.port))
+            # After its service, which may have a name that the container has, too.
+            with applied.refusal_noted(container):
+                await serving.call(self.site, place.port, _names(container, place.joined))
+        return applied
+
+    async def _note_absence(self, owner: Labelled, guests: Sequence[Labelled], applied: Applied) -> None:
+        """Note the problems of a running container that is in no network of Plait's."""
+        container = owner.container
+        if container.lost_network is not None:
+            network = self.networks.names.get(container.lost_network, container.lost_network)
+            if await self.networks.find(network) is not None:
+                connect = f"docker network connect {container.lost_network} {container.title}"
+                applied.note(container, f"has lost its network: '{connect}' adds it again")
+        if not container.joined or container.host_config.network_mode == "none":
+            return
+        for each in (owner, *guests):
+            if found := [name for name in (*each.container.labels, *each.of_service) if name in labels.ALL]:
+                applied.note(
+                    each.container, f"is in no network of Plait's, so label {found[0]} has no effect"
+                )
+
+    def _note_routes(
+        self, container: Container, places: Sequence[_Place], routed: Sequence[_Place], applied: Applied
+    ) -> None:
+        """Note what the plugin could not know or refuse at the start of a container in Plait's networks."""
+        if container.publishes and not routed:
+            applied.note(container, "has no published port: none of its networks leads out")
+        lens = Lens(self.site.engine.view)
+        configs = [interface_config(lens, each.port) for each in places if not each.docker.is_internal]
+        has_route = any(each.joined.gateway or each.joined.gateway_v6 for each in places)
+        if not has_route and any(each is not None and each.gateways for each in configs):
+            applied.note(container, "has no default route: restart it")
+
+    async def _filter(self, place: _Place, sharing: Sequence[Labelled], applied: Applied) -> bool:
+        """Have the groups that labels name filter a port, or close it; return whether it is open."""
+        intent = self.site.intent(place.port.project)
+        groups: list[str] = []
+        asking = sharing[0]
+        try:
+            if (label := self.networks.mislabelled.get(place.docker.id)) is not None:
+                raise Invalid(
+                    f"Docker keeps label {label!r} of its network to itself: create the network with "
+                    f"'--opt plait.groups=...' instead"
+                )
+            for asking in sharing:
+                named = (*labels.read_groups(asking.container.labels), *labels.read_groups(asking.of_service))
+                groups += [(await intent.groups.get(each)).id for each in named]
+            await serving.filter_by(self.site, place.port, groups)
+        except (IntentError, Invalid) as error:
+            with suppress(NotFound):
+                await close(intent, place.port)
+            applied.note(asking.container, f"is closed: {error}")
+            return False
+        return True
+
+    async def _serve(
+        self, owner: Container, running: Sequence[Labelled], places: Sequence[_Place], applied: Applied
+    ) -> None:
+        """Make the container a backend in each of its networks. The first of `places` publishes its ports."""
+        numbers: list[PortNumber] = []
+        for each in running:
+            with applied.refusal_noted(each.container):
+                settings = labels.read({**each.of_service, **each.container.labels})
+                if settings.service is None:
+                    numbers += settings.published
+                    continue
+                for place in places:
+                    with applied.refusal_noted(each.container):
+                        here = settings if place is places[0] else replace(settings, published=())
+                        await self._serve_at(place, each, here, applied)
+        for place in reversed(places):
+            with applied.refusal_noted(owner):
+                wanted = numbers if place is places[0] else ()
+                await serving.publish(self.site, place.port, wanted, place.docker.external)
+
+    async def _serve_at(
+        self, place: _Place, asking: Labelled, settings: ContainerSettings, applied: Applied
+    ) -> None:
+        if virtual.SERVICE in asking.container.labels:
+            service = await virtual.service_for(self.site, place.docker, place.port, settings)
+        else:
+            service = await serving.service_for(self.site.intent(place.port.project), place.port, settings)
+        backends = applied.backends.setdefault(asking.container.id, [])
+        if any(service.id == each.id for each, _ in backends):
+            return  # Routers join two of its networks, which share the service.
+        if service.id in applied.services_at(place.port):
+            raise Invalid(f"another container at its address is a backend of service {service.name!r}")
+        backends.append((service, place.port.id))
+        await serving.serve(
+            self.site,
+            place.port,
+            service,
+            settings,
+            external=place.docker.external,
+            readiness=asking.readiness,
+        )
+
+    async def _answer(self, task: Labelled, place: _Place, applied: Applied) -> None:
+        """Make a swarm's task a backend at the virtual address of its service."""
+        container = task.container
+        if (name := container.labels.get(virtual.SERVICE)) is None:
+            return
+        settings = virtual.settings_of(container)
+        service = await virtual.find(self.site, place.port, name)
+        may_create = service is None and task.readiness is Readiness.READY
+        if may_create and (address := await self._virtual_address(place.joined, name)):
+            service = await virtual.create(self.site, place.docker, container, address)
+        if service is not None and settings.ports:
+            await virtual.note(self.site, place.docker, service)
+            applied.backends.setdefault(container.id, []).append((service, place.port.id))
+            await serving.serve(self.site, place.port, service, settings, readiness=task.readiness)
+
+    async def _virtual_address(self, joined: Joined, service: str) -> str | None:
+        """Return the address of a swarm's service; Docker knows it once a task is healthy."""
+        for pause_s in _PAUSES_S:
+            address = await self.engine.virtual_address(joined.network_id, service)
+            if address is not None:
+                return address
+            await asyncio.sleep(pause_s)
+        return None
+
+
+def _names(container: Container, joined: Joined) -> list[str]:
+    """Return the container's names in a network, without those that are no DNS names."""
+    names = []
+    for each in dict.fromkeys((container.title, *(joined.aliases or ()), *(joined.dns_names or ()))):
+        with suppress(Invalid):
+            names.append(checks.domain(each))
+    return names

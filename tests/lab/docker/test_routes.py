@@ -1,0 +1,80 @@
+"""A container's default route depends on its own networks alone, and its ports are published there."""
+
+from collections.abc import Iterator
+
+import pytest
+from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
+from tests.lab.docker.containers import SERVE, address, page, problems, says, start, taking
+from tests.lab.outside.ways import exit_of
+
+from plait.lab.daemons.engine import Engine
+from plait.lab.daemons.image import IMAGE, PAGE
+from plait.lab.errors import CommandError
+from plait.lab.lab import Lab
+from plait.lab.waiting import wait_until
+from plait.model.entities import Network
+
+
+@pytest.fixture
+def inner(lab: Lab, engines: Engines) -> Iterator[str]:
+    """A Docker network of h1 that has no router, and is not internal."""
+    h1 = engines["h1"]
+    lab.network("inner", "10.21.0.0/24")
+    create_network("inner", h1)
+    yield "inner"
+    h1.docker("rm", "--force", *h1.docker("ps", "--all", "--quiet").split())
+    h1.docker("network", "rm", "inner")
+    lab.frontend.run(lambda intent: intent.networks.delete("inner", cascade=True))
+
+
+def version(engine: Engine) -> int:
+    return int(engine.ask("GET", "/version")["Version"].partition(".")[0])
+
+
+def test_a_container_that_is_not_started_changes_no_route_of_another(
+    engines: Engines, network: MakeNetwork, internet: Network, inner: str
+) -> None:
+    h1, out = engines["h1"], network("--opt", f"plait.external={internet.name}", hosts=("h1",))
+    h1.docker("create", "--network", out, IMAGE)
+    h1.docker("create", "--name", "in-both", "--network", out, IMAGE)
+    h1.docker("network", "connect", inner, "in-both")
+    start(h1, inner, "alone")
+    assert "default via 10.21.0.1" in h1.docker("exec", "alone", "ip", "route")
+    with pytest.raises(CommandError, match="no port can be published"):
+        h1.docker("run", "--rm", "--network", inner, "--publish", "8080:80", IMAGE)
+
+
+def test_a_container_leaves_by_the_gateway_of_its_physical_network(
+    lab: Lab, engines: Engines, internet: Network, inner: str
+) -> None:
+    h1 = engines["h1"]
+    drivers = ("--driver", "plait", "--ipam-driver", "plait")
+    h1.docker("network", "create", *drivers, "--opt", f"plait.network={internet.name}", "lan")
+    h1.docker("create", "--name", "server", "--stop-signal=KILL", "--network", inner, IMAGE, *SERVE, "80")
+    h1.docker("network", "connect", "lan", "server")
+    h1.docker("start", "server")
+    at = address(h1, "server", "lan")
+    wait_until(lambda: page(lab.outside.far, at), "a client beyond the gateway is answered")
+    assert problems(lab, "h1") == "ok"
+
+
+def test_a_service_is_in_all_networks_of_its_container_and_is_published_by_its_default_route(
+    lab: Lab, engines: Engines, internet: Network
+) -> None:
+    h1 = engines["h1"]
+    for name in ("blue", "green"):
+        create_network(name, "--opt", f"plait.external={internet.name}", h1)
+    # Before Docker 28 the first name has the default route.
+    priority = ("--gw-priority", "10") if version(h1) >= 28 else ()
+    labels = ("--label=plait.service=shop:80", "--label=plait.publish=8080:80", "--stop-signal=KILL")
+    h1.docker("create", "--name", "server", "--network", "blue", *labels, IMAGE, *SERVE, "80")
+    h1.docker("network", "connect", *priority, "green", "server")
+    h1.docker("start", "server")
+    host = wait_until(lambda: exit_of(lab, "h1", internet), "h1 is outside").address(4)
+    wait_until(lambda: page(lab.outside.far, f"{host}:8080"), "the published port answers")
+    assert taking(lab, "shop")
+    for name in ("blue", "green"):
+        start(h1, name, f"in-{name}")
+        ask = ("exec", f"in-{name}", "wget", "-qO-", "http://shop/")
+        wait_until(lambda ask=ask: says(h1, *ask) == PAGE.decode(), f"the service is found in {name}")
+    assert problems(lab, "h1") == "ok"
