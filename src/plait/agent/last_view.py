@@ -32,6 +32,7 @@ from plait.model.view.facets import (
     RemotePrefix,
     Restraint,
     Subscription,
+    Withheld,
 )
 from plait.model.view.view import View
 from plait.store import keys
@@ -63,6 +64,7 @@ _KINDS: dict[str, type[Facet]] = {
     "member-health": MemberHealth,
     "mirroring": Mirroring,
     "neighbour": Neighbour,
+    "withheld": Withheld,
     "direct": DirectHere,
     "direct-connection": DirectConnection,
     "remote-prefix": RemotePrefix,
@@ -75,7 +77,10 @@ _KINDS: dict[str, type[Facet]] = {
     "restraint": Restraint,
 }
 _KNOWN_STORE = "known-store/"
-_OWN = (Neighbour, Number, Subscription, Claim, LearnedAddresses, DirectHere, DirectConnection, Restraint)
+_OWN = (
+    *(Neighbour, Withheld, Number, Subscription, Claim, LearnedAddresses),
+    *(DirectHere, DirectConnection, Restraint),
+)
 _PREFIXES = {kind: prefix for prefix, kind in _KINDS.items()}
 
 

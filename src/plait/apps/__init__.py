@@ -52,6 +52,7 @@ from plait.apps import (
     uplink,
     verdicts,
     way_out,
+    withheld,
 )
 from plait.apps.api import App
 from plait.model.view.facets import KeyKind
@@ -109,6 +110,7 @@ APPS: tuple[App, ...] = (
     App(31, "published", "publication", published.publication),
     App(26, "uplink", "neighbour", uplink.neighbour),
     App(60, "answers from outside", "network", uplink.network),
+    App(76, "withheld addresses", "withheld", withheld.address),
     App(68, "physical network", "network", physical.network),
     App(69, "endpoints on physical networks", "station", physical.station, is_local=True),
     App(71, "routers on physical networks", "interface", physical.interface),
@@ -160,7 +162,7 @@ OBSERVING: tuple[App, ...] = (
 _IN_ORDER: tuple[KeyKind, ...] = (
     *("switch", "host", "network", "router", "interface", "rule", "slot", "policy", "prefix", "chain"),
     *("station", "service", "backends", "backends of port", "exit", "neighbour", "publication", "floating"),
-    *("remote prefix", "mirror", "question", "direct connection"),
+    *("remote prefix", "mirror", "question", "direct connection", "withheld"),
 )
 APPS_BY_KIND = {kind: tuple(app for app in APPS if app.kind == kind) for kind in _IN_ORDER}
 FAR_APPS_BY_KIND = {kind: tuple(app for app in of if not app.is_local) for kind, of in APPS_BY_KIND.items()}

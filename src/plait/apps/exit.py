@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 from plait.apps import echoes, fragments, icmp_mtu
 from plait.apps.external import from_beside, here_too, smallest_mtu_bytes
-from plait.apps.resolve import resolve_v4, resolve_v6
+from plait.apps.resolve import resolve_v4, resolve_v6, watch_sender
 from plait.apps.way_out import echo_request, of_address, outside
 from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
 from plait.flows.connection import State
@@ -103,3 +103,4 @@ def answered(vni: int, address: str, mac: int) -> Iterator[Flow]:
         yield from resolve_v6(vni, ipv6_number(address), mac, answer, here=False)
     else:
         yield from resolve_v4(vni, ipv4_number(address), mac, answer, here=False)
+        yield watch_sender(vni, ipv4_number(address))

@@ -29,7 +29,7 @@ class Front(NamedTuple):
 def floating(lens: Lens, id: str) -> Iterator[Flow]:
     """One floating address, if this is a gateway host of its router."""
     floating = lens.floating(id)
-    external = None if floating is None else _external(lens, floating)
+    external = None if floating is None else external_of(lens, floating)
     if floating is None or external is None:
         return
     mac = mac_number(floating.mac)
@@ -42,7 +42,7 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
 def has_it(lens: Lens, floating: FloatingAddress) -> bool:
     """Whether this is the first of the router's gateway hosts that lives."""
     router = None if floating.router is None else lens.router(floating.router)
-    external = _external(lens, floating)
+    external = external_of(lens, floating)
     if router is None or router.gateway is None or external is None:
         return False
     return answers(lens, router.gateway, external)
@@ -52,7 +52,7 @@ def front_of(lens: Lens, publication: Publication, version: int) -> Front | None
     """Return the address of a family at which this host publishes a port; None: it does not."""
     if publication.floating is not None:
         floating = lens.floating(publication.floating)
-        if floating is None or _external(lens, floating) is None:
+        if floating is None or external_of(lens, floating) is None:
             return None
         is_alike = (":" in floating.address) == (version == 6)
         return Front(floating.address, floating.mac) if is_alike else None
@@ -63,7 +63,7 @@ def front_of(lens: Lens, publication: Publication, version: int) -> Front | None
     return Front(address, here.exit.mac)
 
 
-def _external(lens: Lens, floating: FloatingAddress) -> Network | None:
+def external_of(lens: Lens, floating: FloatingAddress) -> Network | None:
     """Its network, if this is a gateway host of its router with an uplink there."""
     router = None if floating.router is None else lens.router(floating.router)
     external = lens.network(floating.network)

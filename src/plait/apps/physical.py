@@ -13,7 +13,7 @@ for them. DHCP servers there are not heard where Plait answers itself.
 from collections.abc import Iterator
 
 from plait.apps.external import here_too
-from plait.apps.resolve import REQUEST, SOLICITATION
+from plait.apps.resolve import REQUEST, SOLICITATION, watch_sender
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.apps.way_out import of_address
 from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
@@ -79,6 +79,9 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
     answered = {**NETWORK.is_(network.vni), "in_port": uplink, "eth_dst": mac}
     for answer in ({"eth_type": ETH_ARP}, {**_ND, "icmpv6_type": ND_NEIGHBOUR_ADVERTISEMENT}):
         yield flow(Table.RESOLVE, 210, match(**answered, **answer), apply(output(station.ofport)))
+    for address in station.ips:
+        if ":" not in address:
+            yield watch_sender(network.vni, ipv4_number(address), in_port=uplink)
     if lens.gateways_to(network.id):
         for address in station.ips:
             yield here_too(network, of_address(address, "dst"), mac_number(station.mac_of(address)))

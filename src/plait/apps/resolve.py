@@ -12,10 +12,11 @@ from typing import Any
 from plait.flows.address_numbers import ipv4_number, ipv6_number, link_local_number, mac_number
 from plait.flows.flow import Flow, flow, flow_key
 from plait.flows.pipeline import Table
+from plait.flows.punt import Punt, punt
 from plait.flows.registers import NETWORK
 from plait.model.view.lens import Lens
 from plait.wire.internet import ARP_REQUEST, ETH_ARP, ETH_IPV6, ND_NEIGHBOUR_SOLICITATION, PROTO_ICMPV6
-from plait.wire.openflow.actions import apply, goto, set_field
+from plait.wire.openflow.actions import WHOLE_PACKET, apply, goto, set_field
 from plait.wire.openflow.oxm import match, match_by
 
 REQUEST: dict[str, Any] = {"eth_type": ETH_ARP, "arp_op": ARP_REQUEST}
@@ -29,6 +30,7 @@ SOLICITATION: dict[str, Any] = {
 }
 OWNER_PRIORITY, HOST_PRIORITY = 100, 95
 """Priorities of answers in RESOLVE: an endpoint with the address comes before the host's own services."""
+_WATCH_PRIORITY = 90
 _TO_ANSWER = goto(Table.ANSWER)
 
 
@@ -78,6 +80,15 @@ def resolve_v6(
     if here:
         probe = match(**NETWORK.is_(vni), **SOLICITATION, nd_target=address, eth_src=mac)
         yield flow(Table.RESOLVE, 110, probe, b"")
+
+
+def watch_sender(vni: int, address: int, **more: int) -> Flow:
+    """Return the flow that shows the agent ARP requests from an address of this host on a physical network.
+
+    Another machine has that address then (RFC 5227, section 2.4).
+    """
+    sent = match(**NETWORK.is_(vni), **REQUEST, arp_spa=address, **more)
+    return flow(Table.RESOLVE, _WATCH_PRIORITY, sent, apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET)))
 
 
 def answers(vni: int, address: str) -> tuple[bytes, ...]:

@@ -153,6 +153,9 @@ CROWDED_PRIORITY: Final = 63000
 COUNTED_PRIORITY: Final = 1
 """The priority of flows that drop what a miss would drop, and count it by port."""
 
+WITHHELD_PRIORITY: Final = 127
+"""In RESOLVE: the priority of flows that drop requests for an address which another machine may have."""
+
 
 class Declaration(msgspec.Struct, frozen=True):
     """A table's purpose, the fields it may match, the tables it may lead to, and what happens on a miss."""

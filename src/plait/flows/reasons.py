@@ -2,7 +2,15 @@
 
 from plait.flows.chain import Refusal
 from plait.flows.flow import Flow
-from plait.flows.pipeline import COUNTED_PRIORITY, CROWDED_PRIORITY, DECLARATIONS, FIRST, Table, table_name
+from plait.flows.pipeline import (
+    COUNTED_PRIORITY,
+    CROWDED_PRIORITY,
+    DECLARATIONS,
+    FIRST,
+    WITHHELD_PRIORITY,
+    Table,
+    table_name,
+)
 from plait.flows.punt import Punt
 from plait.flows.registers import ROUTER, STEP, TUNNEL_PORT
 from plait.wire.openflow.oxm import decode_match
@@ -27,6 +35,7 @@ _PORT_TAKEN = "the UDP port at which the other host's tunnels arrive is another 
 _OVERDUE = "it is a fragment whose datagram never came together"
 _CROWDED = "the port holds too many connections, and opens no more"
 RECIRCULATED = "its way is too long for the switch, which looks a packet up again 6 times at most"
+_WITHHELD = "another machine on the physical network has this address, or is being asked whether it has"
 _NO_IPV6 = "the port has no IPv6 address"
 _ASKS_AS_OWNER = frozenset({"arp_sha", "eth_src"})
 _OF_PUNT: dict[int, str] = {
@@ -79,6 +88,8 @@ def of_drop(table: int, flow: Flow | None) -> str:
         return _NO_IPV6
     if table == Table.CHAIN:
         return _OF_CHAIN[decode_match(flow.match)[STEP.field]]
+    if table == Table.RESOLVE and flow.priority == WITHHELD_PRIORITY:
+        return _WITHHELD
     if asks_for_own_address(flow):
         return _OWN_ADDRESS
     if table == Table.ENCAPSULATE and TUNNEL_PORT.field in decode_match(flow.match):

@@ -73,6 +73,21 @@ def encode_question(sender: Sender, address: str, *, to_mac: str | None = None) 
     return _frame(mac, to, ETH_IPV6, _icmpv6(source, destination, body))
 
 
+def encode_probe(mac: str, address: str) -> bytes:
+    """Return a question from no address, which changes no cache (RFC 5227, 2.1.1; RFC 4862, 5.4.2)."""
+    return encode_question(Sender(mac, "::" if ":" in address else "0.0.0.0"), address)
+
+
+def decode_sender(frame: bytes) -> Sender:
+    """Return the address that any ARP packet or an advertisement claims, and its MAC. Raises
+    MalformedMessage."""
+    arp = frame[ETHERNET_HEADER_BYTES : ETHERNET_HEADER_BYTES + _ARP_BYTES]
+    if int.from_bytes(frame[12:14], "big") == ETH_ARP and arp[:8] == _ARP_ASKS and len(arp) == _ARP_BYTES:
+        return Sender(_unicast(arp[8:14], ETHERNET_HEADER_BYTES + 8), str(ipaddress.IPv4Address(arp[14:18])))
+    answer = decode_answer(frame)
+    return Sender(answer.mac or _unicast(frame[6:12], 6), answer.address)
+
+
 def decode_question(frame: bytes) -> str:
     """The address that a frame asks for. Raises MalformedMessage for one that asks for none."""
     packet = frame[ETHERNET_HEADER_BYTES:]

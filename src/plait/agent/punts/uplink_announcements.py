@@ -3,7 +3,7 @@
     exits, floating addresses of own endpoints, own endpoints' addresses on physical networks and those that
     are routed as they are, those of routers that this is the first living gateway host of, with the floating
     ones that these have
-    --> new here --> gratuitous ARP, unsolicited advertisement; once more a second later
+    --> new here, and not withheld --> gratuitous ARP, unsolicited advertisement; once more a second later
 
 Physical switches and routers send packets to the place where they saw an address last. Without the
 announcement, packets for an endpoint that has moved would go to its old host until they ask again.
@@ -12,7 +12,7 @@ Source: RFC 5227, section 3; RFC 4861, section 7.2.6.
 
 import asyncio
 import heapq
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from time import monotonic
 from typing import NamedTuple
 
@@ -49,9 +49,17 @@ class AddressBinding(NamedTuple):
 
 
 class UplinkAnnouncements:
-    """See the module's docstring."""
+    """See the module's docstring. The first announcement waits for `ready`, by default for the view."""
 
-    def __init__(self, engine: Engine, send: Send, *, clock: Callable[[], float] = monotonic) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        send: Send,
+        *,
+        clock: Callable[[], float] = monotonic,
+        ready: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        self._ready = ready or engine.gate.opened
         self._engine = engine
         self._send = send
         self._clock = clock
@@ -72,7 +80,7 @@ class UplinkAnnouncements:
 
     async def run(self) -> None:
         """Run for ever."""
-        await self._engine.gate.opened()
+        await self._ready()
         view = self._engine.view
         self._dirty.update((Key("exit", each.id), None) for each in view.all(Exit))
         self._dirty.update((Key("floating", each.id), None) for each in view.all(FloatingAddress))
@@ -123,7 +131,8 @@ class UplinkAnnouncements:
     def _of(self, owner: Key) -> frozenset[AddressBinding]:
         """Return an owner's addresses here now, and note the facets that they depend on."""
         lens = Lens(self._engine.view)
-        found = frozenset(_OWNERS[owner.kind](lens, owner.id))
+        bindings = _OWNERS[owner.kind](lens, owner.id)
+        found = frozenset(each for each in bindings if not lens.withheld(f"{each.network}/{each.address}"))
         # Note nothing for a removed owner: it becomes dirty itself when it returns.
         self._readers.remember(owner, lens.reads - {owner} if self._engine.view.is_owner(owner) else ())
         return found

@@ -23,13 +23,13 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.model.entities import Network, Subnet
 from plait.model.external import Exit
-from plait.model.view.facets import Change, Key, Neighbour, Uplinks
+from plait.model.view.facets import Change, Key, Neighbour, Uplinks, Withheld
 from plait.protocols.neighbours import Ask, Forgotten, Learned, Neighbours, Pass, Unreachable, Where
 from plait.wire.errors import MalformedMessage
 from plait.wire.icmp import IcmpError, icmp_error, offender
 from plait.wire.internet import ETH_IPV4, ETH_IPV6, ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import output, resubmit, set_field
-from plait.wire.resolution import Sender, decode_answer, encode_question
+from plait.wire.resolution import Sender, decode_answer, encode_probe, encode_question
 
 log = structlog.get_logger("plait.neighbours")
 
@@ -142,9 +142,14 @@ class UplinkNeighbours:
         # Confirm from the host's own address: the endpoint whose packet asked first may be gone.
         own = self._own(asked.where.network, version) if asked.mac is not None else None
         sender = own or asked.sender
-        if sender is not None:
+        if sender is None:
+            return
+        if self._engine.view.get(Withheld, f"{asked.where.network}/{sender.address}") is None:
             frame = encode_question(sender, asked.where.address, to_mac=asked.mac)
-            await self._put_out(asked.where.network, frame)
+        else:
+            # The neighbour would learn our MAC for an address that may be another machine's.
+            frame = encode_probe(sender.mac, asked.where.address)
+        await self._put_out(asked.where.network, frame)
 
     async def _put_out(self, network: str, frame: bytes, *, to: str | None = None) -> None:
         uplink = self._uplink(network)

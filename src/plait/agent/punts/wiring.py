@@ -12,6 +12,7 @@ from plait.agent.direct.connections import NumberedConnections
 from plait.agent.direct.link import LinkPresence
 from plait.agent.engine import Engine
 from plait.agent.punts import icmp_mtu
+from plait.agent.punts.address_conflicts import AddressConflicts
 from plait.agent.punts.claims import Claims
 from plait.agent.punts.dhcp import Dhcp
 from plait.agent.punts.dispatch import Punts
@@ -96,7 +97,8 @@ class PacketServices:
         querier = MembershipQueries(
             engine, put_out, lambda: self.outlet.connection is not None, interval_s=query_interval_s
         )
-        uplink_announcements = UplinkAnnouncements(engine, put_out)
+        conflicts = AddressConflicts(engine, put_out, lambda: self.outlet.connection is not None)
+        uplink_announcements = UplinkAnnouncements(engine, put_out, ready=conflicts.checked)
         neighbours = UplinkNeighbours(engine, put_out, self.outlet.packets_to_neighbours)
         self._repeated_requests = RepeatedRequests(engine)
         self._learning = Learning(engine, ask_first)
@@ -108,6 +110,7 @@ class PacketServices:
         self.punts = Punts(
             {**services, **self._numbered.services, Punt.DIRECT_GATEWAY: self._direct_link.receive_answer}
         )
+        self.punts.serve(Punt.NEIGHBOUR, _all_of(conflicts.receive, neighbours.receive_answer))
         self.punts.serve(
             Punt.TUNNEL_PROBE,
             lambda punted: answer_probe(punted.frame, engine.view, now=time.time(), on_echo=self.on_echo),
@@ -117,6 +120,7 @@ class PacketServices:
             endpoint_announcements,
             self._queries,
             querier,
+            conflicts,
             uplink_announcements,
             neighbours,
             self._direct_link,
@@ -140,6 +144,16 @@ class PacketServices:
     def answerable(self) -> list[Onward]:
         """Questions that came before their answers, and that the switch can answer now."""
         return self._repeated_requests.answered()
+
+
+def _all_of(*receivers: Callable[[Punted], None]) -> Service:
+    """Return a service that shows a packet to each receiver, and answers nothing."""
+
+    def receive(punted: Punted) -> None:
+        for receiver in receivers:
+            receiver(punted)
+
+    return receive
 
 
 def _services(
@@ -186,7 +200,6 @@ def _services(
         Punt.LOG: PolicyLog(engine).answer,
         Punt.CLAIM: claims.answer,
         Punt.UPLINK: neighbours.missing,
-        Punt.NEIGHBOUR: neighbours.receive_answer,
         Punt.PUBLISHED_ERROR: PublishedErrors(engine).forward,
         Punt.MTU_NOTE: icmp_mtu.note,
         Punt.MTU_RESTORE: icmp_mtu.put_back,

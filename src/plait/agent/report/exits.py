@@ -9,11 +9,14 @@ router there translates.
 Rule 2: it is released when no uplink to its network is configured here any more, and not before: firewalls
 outside may have the address in their rules, and a missing bridge may return.
 Rule 3: after every failure the store is read again: its records count, not this host's last action.
+Rule 4: an address that another machine has (`punts/address_conflicts.py`) is exchanged, if the pool has one
+more. Every conflict that stays is reported, also those of floating addresses, routers and endpoints.
 """
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
+from time import monotonic
 
 import structlog
 
@@ -23,10 +26,12 @@ from plait.intent.external.claiming import VERSIONS, claim_exit, exits_of_host, 
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Network
+from plait.model.external import Exit
 from plait.model.routers import Router
 from plait.model.segments import physical_of
-from plait.model.view.facets import Key, KeyKind, Uplinks
+from plait.model.view.facets import Key, KeyKind, Uplinks, Withheld
 from plait.model.view.needs import published_here
+from plait.model.view.view import View
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Store, StoreError
@@ -35,6 +40,8 @@ log = structlog.get_logger("plait.exits")
 
 AGAIN_S = 30.0
 """Until a network that had no address left is tried again."""
+MAX_CONFLICTS = 10
+"""Addresses that are exchanged in `AGAIN_S`, because a proxy may answer for all (RFC 5227, section 2.1.1)."""
 
 _RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"uplinks", "exit", "gateways to", "publications"})
 _OF_NETWORKS: frozenset[KeyKind] = frozenset({"network", "subnets"})
@@ -54,6 +61,9 @@ class Exits:
         self._physicals = frozenset(physicals)
         self._on_state = on_state
         self._problems: list[str] = []
+        self._conflicts: list[Withheld] = []
+        self._foreign: dict[Withheld, float] = {}
+        """Recent conflicts of this host's exits, and when each was found."""
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
@@ -78,6 +88,8 @@ class Exits:
                     await self._wake.wait()
 
     def _on_dirty(self, dirty: set[Key]) -> None:
+        if any(key.kind == "withheld" for key in dirty) and self._conflicts != _conflicts(self._engine.view):
+            self._wake.set()
         network = self._engine.view.get
         for key in dirty:
             if key.kind in _RELEVANT_KINDS or (
@@ -92,10 +104,12 @@ class Exits:
         """Bring the store to what is wanted; returns what is wrong. Raises StoreError."""
         host = self._engine.view.host
         problems: list[str] = []
+        self._conflicts = _conflicts(self._engine.view)
         await self._give_back(host, problems)
         for network, versions in self._wanted():
             try:
-                claimed = await claim_exit(self._store, host, network, versions=versions)
+                foreign = self._foreign_addresses(network)
+                claimed = await claim_exit(self._store, host, network, versions=versions, foreign=foreign)
             except (IntentError, Invalid) as error:
                 problems.append(str(error))
                 continue
@@ -105,7 +119,16 @@ class Exits:
             if problem not in self._problems:
                 log.warning("this host lacks an address outside", reason=problem)
         self._problems = problems
-        return problems
+        return [*problems, *(_conflict_text(self._engine.view, each) for each in self._conflicts)]
+
+    def _foreign_addresses(self, network: str) -> set[str]:
+        """Return the addresses of a network that this host's exit has to avoid."""
+        now, view = monotonic(), self._engine.view
+        self._foreign = {each: found for each, found in self._foreign.items() if now - found < AGAIN_S}
+        for each in self._conflicts:
+            if _is_of_exit(view, each) and len(self._foreign) < MAX_CONFLICTS:
+                self._foreign.setdefault(each, now)
+        return {each.address for each in self._foreign if each.network == network}
 
     async def _give_back(self, host: str, problems: list[str]) -> None:
         try:
@@ -138,3 +161,24 @@ class Exits:
         item = (await self._store.get([key])).items.get(key)
         segments = () if item is None else decode(Network, item.value).segments
         return any(physical_of(each) in self._physicals for each in segments)
+
+
+def _conflicts(view: View) -> list[Withheld]:
+    return sorted((each for each in view.all(Withheld) if each.holder is not None), key=lambda each: each.id)
+
+
+def _is_of_exit(view: View, conflict: Withheld) -> bool:
+    exit = view.get(Exit, f"{conflict.network}/{view.host}")
+    return exit is not None and any(each.address == conflict.address for each in exit.addresses)
+
+
+def _conflict_text(view: View, conflict: Withheld) -> str:
+    network = view.get(Network, conflict.network)
+    name = conflict.network if network is None else network.name
+    remedy = "give the pool addresses that no machine has ('plait subnet set SUBNET --pool FIRST-LAST')"
+    if not _is_of_exit(view, conflict):
+        remedy += ", and choose another address for the floating address, router or port"
+    return (
+        f"address {conflict.address} of network {name!r} is not used, because this host itself or a "
+        f"neighbour has it (MAC {conflict.holder}): {remedy}"
+    )

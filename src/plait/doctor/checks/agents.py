@@ -25,7 +25,10 @@ _REMEDIES = {
     "reach by gossip": "free the port of gossip, or choose another on all hosts (option gossip_port)",
     "reach by evpn": "start GoBGP, or correct option gobgp",
 }
-_END_IN_REMEDY = ("tunnels", "uplinks", "encryption", "kernel datapath", "host name", "direct", "mesh")
+_END_IN_REMEDY = (
+    *("tunnels", "uplinks", "encryption", "kernel datapath", "host name", "direct", "mesh"),
+    "addresses outside",
+)
 """Components whose state names the way out."""
 _LEAST_FREE_BYTES = 16 << 20
 

@@ -2,8 +2,11 @@
 
 Rule 1: a host keeps its addresses while their subnet exists: a repeated claim changes nothing.
 Rule 2: if one IP version has no free address, the host has none of it, but still claims one of the other.
+Rule 3: an address that another machine has is exchanged for a free one. Without a free one the host keeps its
+claim, so that no other host takes that address.
 """
 
+from collections.abc import Collection
 from dataclasses import dataclass
 
 from plait.intent.commit import records
@@ -36,11 +39,16 @@ async def exits_of_host(store: Store, host: str) -> list[Exit]:
 
 
 async def claim_exit(
-    store: Store, host: str, network: str, *, versions: tuple[int, ...] = VERSIONS
+    store: Store,
+    host: str,
+    network: str,
+    *,
+    versions: tuple[int, ...] = VERSIONS,
+    foreign: Collection[str] = (),
 ) -> Claimed:
     """One address of each of these IP versions that the external network (an id) has a subnet of; if there
-    is none of these, a MAC alone. Raises Stale."""
-    choices = {version: AddressChoice(store, version) for version in versions}
+    is none of these, a MAC alone. `foreign`: addresses that other machines have. Raises Stale."""
+    choices = {version: AddressChoice(store, version, avoided=foreign) for version in versions}
     attempt = 0
     last: Exit | None = None
 
@@ -53,7 +61,7 @@ async def claim_exit(
         if view is None:
             return Plan(Claimed(None), (), ())
         kept = () if standing is None else standing.addresses
-        own, problem = await _addresses(view, kept, choices, failed)
+        own, problem = await _addresses(view, kept, choices, failed, foreign)
         if not own and versions and (problem or not view.subnets):
             return Plan(Claimed(standing, problem), (), ())
         mac = addresses.mac_of(f"{host}/{network}", attempt) if standing is None else standing.mac
@@ -103,17 +111,23 @@ async def _load(store: Store, network: str) -> NetworkView | None:
 
 
 async def _addresses(
-    view: NetworkView, kept: tuple[FixedAddress, ...], choices: dict[int, AddressChoice], failed: Failed
+    view: NetworkView,
+    kept: tuple[FixedAddress, ...],
+    choices: dict[int, AddressChoice],
+    failed: Failed,
+    foreign: Collection[str],
 ) -> tuple[tuple[FixedAddress, ...], str]:
     """Keep the host's valid addresses and add one for each missing family; return them and the problems."""
     subnets = {subnet.id: subnet for subnet in view.subnets}
     by_version = {subnets[fixed.subnet].version: fixed for fixed in kept if fixed.subnet in subnets}
     problems = []
     for version, choice in choices.items():
-        if version in by_version or all(subnet.version != version for subnet in view.subnets):
+        is_usable = version in by_version and by_version[version].address not in foreign
+        if is_usable or all(subnet.version != version for subnet in view.subnets):
             continue
         try:
             by_version[version] = await choice.address(view, failed)
         except Full as error:
-            problems.append(str(error))
+            if version not in by_version:
+                problems.append(str(error))
     return tuple(fixed for _, fixed in sorted(by_version.items())), "; ".join(problems)

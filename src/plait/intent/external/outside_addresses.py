@@ -1,5 +1,7 @@
 """Choosing an address of an external network: a requested one, or a free one of the pool."""
 
+from collections.abc import Collection
+
 from plait.intent.commit.allocation import Search, SpaceExhausted
 from plait.intent.commit.transactions import Failed
 from plait.intent.errors import Full, IntentError, NotFound, Taken
@@ -15,8 +17,11 @@ from plait.store.api import Store, Write
 class AddressChoice:
     """One address of a family (4 or 6) of an external network; outlives the attempts at claiming it."""
 
-    def __init__(self, store: Store, version: int, asked_for: str | None = None) -> None:
-        """`asked_for`: this one and no other. Raises Invalid."""
+    def __init__(
+        self, store: Store, version: int, asked_for: str | None = None, *, avoided: Collection[str] = ()
+    ) -> None:
+        """`asked_for`: this one and no other. `avoided` are never chosen. Raises Invalid."""
+        self._avoided = [each for each in map(checks.ip, avoided) if each.version == version]
         self._store = store
         self._asked_for = None if asked_for is None else spelling.address(asked_for)
         self._version = version if self._asked_for is None else self._asked_for.version
@@ -73,6 +78,8 @@ class AddressChoice:
         found = await names.read_all(self._store, [search.cursor_key for search in new.values()])
         for search in new.values():
             search.begin(found.get(search.cursor_key))
+            for address in self._avoided:
+                search.avoid(int(address))
         self._searches |= new
 
     async def _as_asked(self, view: NetworkView) -> FixedAddress:

@@ -62,6 +62,7 @@ KeyKind = Literal[
     "switch",
     "tunnels",
     "uplinks",
+    "withheld",
     # Sets of things: see `indexes.py`.
     "asked networks",
     "backends",
@@ -265,6 +266,21 @@ class Neighbour(msgspec.Struct, frozen=True, gc=False):
         return f"{self.network}/{self.address}"
 
 
+class Withheld(msgspec.Struct, frozen=True, gc=False):
+    """An address of this host on an external network that it must not answer for.
+
+    `holder`: the MAC of the machine that has the address; None while the first probes are under way.
+    """
+
+    network: str
+    address: str
+    holder: str | None = None
+
+    @property
+    def id(self) -> str:
+        return f"{self.network}/{self.address}"
+
+
 class DirectHere(msgspec.Struct, frozen=True):
     """This host's link for the transport `direct`, and (address, MAC) of the gateways that answered there."""
 
@@ -387,6 +403,7 @@ Facet = (
     | PeerStates
     | HostServices
     | Neighbour
+    | Withheld
     | DirectHere
     | DirectConnection
     | RemotePrefix
@@ -431,6 +448,7 @@ F = TypeVar(
     PeerStates,
     HostServices,
     Neighbour,
+    Withheld,
     DirectHere,
     DirectConnection,
     RemotePrefix,

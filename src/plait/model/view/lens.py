@@ -33,6 +33,7 @@ from plait.model.view.facets import (
     Station,
     Tunnels,
     Uplinks,
+    Withheld,
 )
 from plait.model.view.indexes import holders, twins
 from plait.model.view.view import (
@@ -462,6 +463,11 @@ class Lens:
         """An address outside whose MAC is known: "network/address"."""
         self.reads.add(Key("neighbour", id))
         return self._view.get(Neighbour, id)
+
+    def withheld(self, id: str) -> Withheld | None:
+        """An address outside that this host must not answer for: "network/address"."""
+        self.reads.add(Key("withheld", id))
+        return self._view.get(Withheld, id)
 
     def here_is(self) -> str:
         """This host's name."""

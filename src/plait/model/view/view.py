@@ -62,6 +62,7 @@ from plait.model.view.facets import (
     Subscription,
     Tunnels,
     Uplinks,
+    Withheld,
 )
 from plait.model.view.indexes import SETS_OF, Indexes, Members, holders, of_station
 from plait.model.view.islands import Islands, joined_by, network_key
@@ -525,6 +526,7 @@ _OWNING_FACETS: tuple[type[Facet], ...] = (
     Service,
     Exit,
     Neighbour,
+    Withheld,
     RemotePrefix,
     Publication,
     FloatingAddress,
@@ -565,6 +567,7 @@ _KIND_OF: dict[type[Facet], KeyKind] = {
     PeerStates: "peer states",
     HostServices: "host services",
     Neighbour: "neighbour",
+    Withheld: "withheld",
     DirectHere: "direct here",
     DirectConnection: "direct connection",
     RemotePrefix: "remote prefix",

@@ -8,15 +8,15 @@ import pytest
 from tests.unit.agent.scene import running, until
 
 from plait.agent.engine import Engine
-from plait.agent.report.exits import Exits
+from plait.agent.report.exits import MAX_CONFLICTS, Exits
 from plait.intent import Intent, audit
 from plait.intent.external.claiming import claim_exit, exits_of_host
 from plait.lab.stores import FaultyStore
 from plait.model.entities import Network
-from plait.model.external import Publication, RouterGateway
+from plait.model.external import Exit, Publication, RouterGateway
 from plait.model.policy import Protocol
 from plait.model.routers import Router
-from plait.model.view.facets import Change, Uplinks
+from plait.model.view.facets import Change, Uplinks, Withheld
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait.store.memory import MemoryStore
@@ -188,3 +188,25 @@ async def test_a_record_that_is_unreadable_stops_nothing(store: FaultyStore, out
     assert "exit" in host.states[-1]
     assert keys.exit("h1", outside.id) in (await store.snapshot(keys.EXITS)).items
     await store.commit((), [Delete(odd)])
+
+
+async def test_an_exit_stops_exchanging_addresses_when_a_proxy_answers_for_all(
+    store: FaultyStore, outside: Network
+) -> None:
+    intent, host = Intent(store), Host(store)
+    (subnet,) = await intent.subnets.list("ext")
+    await intent.subnets.set(subnet.id, pool=("203.0.113.20", "203.0.113.99"))
+    tried: list[str] = []
+    async with running(host.exits.run()):
+        host.engine.change([UPLINK, *leads_out(outside)])
+        host.open()
+        await settled(host, states=1)
+        while (address := (await host.has())[0]) not in tried:
+            tried.append(address)
+            (exit,) = await exits_of_host(store, "h1")
+            conflict = Withheld(outside.id, address, "02:00:00:00:00:99")
+            states = len(host.states)
+            host.engine.change([Change(Exit, exit.id, exit), Change(Withheld, conflict.id, conflict)])
+            await settled(host, states=states + 1)
+    assert len(tried) == MAX_CONFLICTS + 1
+    assert f"address {tried[-1]} of network 'ext' is not used" in host.states[-1]

@@ -1,0 +1,220 @@
+"""Conflicts between this host's addresses on physical networks and those of other machines there.
+
+    a new address here --> Withheld --> probes --no answer--> answered for, and announced
+    an answer or a request with another MAC --> Withheld, with its holder --> `report/exits.py`
+
+The host's own kernel is such a machine: it answers on the bridge of the uplink.
+
+Rule 1: a new address is withheld in the turn in which it enters the view, before the switch gets its flows.
+Rule 2: addresses that the agent finds at its start are probed while in use, so a restart changes no flow.
+Rule 3: all gateway hosts probe a router's addresses, so a failover waits for no probe.
+Rule 4: probes have this host's MAC, because switches would learn a shared one at the wrong host.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from time import monotonic
+
+import structlog
+
+from plait.agent.engine import Engine
+from plait.agent.punts.punted import Punted
+from plait.agent.punts.router_advertisements import Send
+from plait.apps.floating import floating_here
+from plait.apps.fronts import external_of
+from plait.model.addresses import mac_of
+from plait.model.entities import Network
+from plait.model.external import Exit, FloatingAddress
+from plait.model.routers import Router
+from plait.model.view.facets import Attachment, Change, Key, Withheld
+from plait.model.view.lens import Lens
+from plait.model.view.readers import Readers
+from plait.protocols.address_probes import AddressProbes
+from plait.protocols.neighbours import Where
+from plait.wire.openflow.actions import output
+from plait.wire.resolution import decode_sender, encode_probe
+
+log = structlog.get_logger("plait.conflicts")
+
+_PRIVATE_LINK = "plait-host"
+"""The physical network between a switch and its own host, which has no other machines."""
+
+_Addresses = Iterator[tuple[str, str, str]]
+"""The id of a network, an address there, and its MAC."""
+
+
+class AddressConflicts:
+    """See the module's docstring. `is_connected`: whether the agent has a connection to the switch."""
+
+    def __init__(self, engine: Engine, send: Send, is_connected: Callable[[], bool]) -> None:
+        self._engine = engine
+        self._send = send
+        self._is_connected = is_connected
+        self._probes = AddressProbes()
+        self._owned: dict[Key, dict[Where, str]] = {}
+        self._owners: dict[Where, Key] = {}
+        self._readers: Readers[Key] = Readers()
+        self._wake = asyncio.Event()
+        self._is_checked = asyncio.Event()
+        self._has_begun = False
+        engine.on_dirty(self._on_dirty)
+
+    async def checked(self) -> None:
+        """Return when the addresses that the agent found at its start have been probed."""
+        await self._is_checked.wait()
+
+    def receive(self, punted: Punted) -> None:
+        """Check the sender of ARP or of an advertisement from the wire. Raises MalformedMessage."""
+        sender = decode_sender(punted.frame)
+        networks = (each for each in self._engine.view.all(Network) if each.vni == punted.vni)
+        where = Where(next((each.id for each in networks), ""), sender.address)
+        owner = self._owners.get(where)
+        if owner is None or sender.mac == self._owned[owner][where]:
+            return
+        self._probes.conflict(where, monotonic())
+        self._wake.set()
+        known = self._engine.view.get(Withheld, _id(where))
+        if known is None or known.holder is None:
+            log.warning("address is another machine's, withholding it", **where._asdict(), mac=sender.mac)
+            self._engine.change([Change(Withheld, _id(where), Withheld(*where, holder=sender.mac))])
+
+    async def run(self) -> None:
+        """Run for ever."""
+        await self._engine.gate.opened()
+        self._begin()
+        while True:
+            self._wake.clear()
+            await self._probe()
+            if not self._is_checked.is_set() and not any(self._probes.undecided()):
+                self._is_checked.set()
+            due = self._probes.next_deadline()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(None if due is None else max(0.0, due - monotonic())):
+                    await self._wake.wait()
+
+    async def _probe(self) -> None:
+        """Send the probes that are due, and release the addresses that nobody has answered for."""
+        now, view = monotonic(), self._engine.view
+        probes, freed = [], []
+        for where in self._probes.due(now):
+            uplink = self._working_uplink(where.network)
+            if uplink is None:
+                self._probes.postpone(where, now)
+            elif self._probes.step(where, now):
+                probes.append((encode_probe(mac_of(f"{view.host}/{where.network}"), where.address), uplink))
+            elif (withheld := view.get(Withheld, _id(where))) is not None:
+                freed.append(Change(Withheld, withheld.id, None))
+                if withheld.holder is not None:
+                    log.info("address is free again", **where._asdict())
+        if freed:
+            self._engine.change(freed)
+        for frame, uplink in probes:
+            await self._send(frame, output(uplink))
+
+    def _working_uplink(self, id: str) -> int | None:
+        """Return the port to a network, if the switch has the flows that bring answers from there."""
+        engine, lens = self._engine, Lens(self._engine.view)
+        network, key = lens.network(id), Key("network", id)
+        if network is None or not self._is_connected() or engine.is_behind(key):
+            return None
+        return lens.uplink(network) if engine.switch.in_step(engine.compiler.made_by(key)) else None
+
+    def _begin(self) -> None:
+        view = self._engine.view
+        owners = [
+            *(Key("exit", each.id) for each in view.all(Exit)),
+            *(Key("floating", each.id) for each in view.all(FloatingAddress)),
+            *(Key("router", each.id) for each in view.all(Router)),
+            *(Key("station", each.port) for each in view.all(Attachment)),
+        ]
+        self._follow(owners)
+        self._has_begun = True
+        unused = []
+        for each in view.all(Withheld):
+            if (where := Where(each.network, each.address)) not in self._owners:
+                unused.append(Change(Withheld, each.id, None))
+            elif each.holder is not None:
+                self._probes.conflict(where, monotonic())
+        if unused:
+            self._engine.change(unused)
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        if not self._has_begun:
+            return
+        owners = {key for key in dirty if key.kind in _OWNERS and self._may_be_here(key)}
+        new, gone = self._follow(owners.union(self._readers.of(dirty)))
+        changes = [Change(Withheld, _id(each), Withheld(*each)) for each in new]
+        changes += [Change(Withheld, _id(each), None) for each in gone]
+        if changes:
+            self._wake.set()
+            self._engine.change(changes)
+
+    def _may_be_here(self, key: Key) -> bool:
+        is_plugged_in = self._engine.view.get(Attachment, key.id) is not None
+        return key.kind != "station" or key in self._readers or is_plugged_in
+
+    def _follow(self, owners: Iterable[Key]) -> tuple[list[Where], list[Where]]:
+        """Read the addresses of these owners again; return those that are new here, and those that left."""
+        before: set[Where] = set()
+        after: dict[Where, Key] = {}
+        for owner in owners:
+            before.update(self._owned.pop(owner, ()))
+            if owned := self._read(owner):
+                self._owned[owner] = owned
+                after |= dict.fromkeys(owned, owner)
+        new = [where for where in after if where not in self._owners]
+        self._owners |= after
+        gone = [where for where in before if where not in self._owned.get(self._owners[where], ())]
+        for where in gone:
+            del self._owners[where]
+            self._probes.forget(where)
+        for where in new:
+            self._probes.begin(where, monotonic())
+        return new, gone
+
+    def _read(self, owner: Key) -> dict[Where, str]:
+        """Return an owner's addresses here with their MACs, and note the facets that they depend on."""
+        lens = Lens(self._engine.view)
+        found = {
+            Where(id, address): mac
+            for id, address, mac in _OWNERS[owner.kind](lens, owner.id)
+            if (network := lens.network(id)) is not None and network.physical not in (None, _PRIVATE_LINK)
+            if network.enabled and lens.uplink(network) is not None
+        }
+        self._readers.remember(owner, lens.reads - {owner} if self._engine.view.is_owner(owner) else ())
+        return found
+
+
+def _id(where: Where) -> str:
+    return f"{where.network}/{where.address}"
+
+
+def _of_exit(lens: Lens, id: str) -> _Addresses:
+    exit = lens.exit(id.partition("/")[0])
+    if exit is not None and exit.id == id:
+        yield from ((exit.network, each.address, exit.mac) for each in exit.addresses)
+
+
+def _of_floating(lens: Lens, id: str) -> _Addresses:
+    floating = lens.floating(id)
+    if floating is not None and (floating_here(lens, id) or external_of(lens, floating)):
+        yield floating.network, floating.address, floating.mac
+
+
+def _of_router(lens: Lens, id: str) -> _Addresses:
+    router = lens.router(id)
+    gateway = None if router is None else router.gateway
+    if gateway is not None and gateway.mac is not None and lens.here_is() in gateway.hosts:
+        yield from ((gateway.network, each.address, gateway.mac) for each in gateway.addresses)
+
+
+def _of_station(lens: Lens, id: str) -> _Addresses:
+    """Yield the port's own addresses. Those of its address pairs pass between machines on purpose."""
+    station = lens.station(id)
+    port = None if station is None or station.ofport is None else lens.port(id)
+    if station is not None and port is not None:
+        yield from ((port.network, each, station.mac_of(each)) for each in port.ips)
+
+
+_OWNERS = {"exit": _of_exit, "floating": _of_floating, "router": _of_router, "station": _of_station}
