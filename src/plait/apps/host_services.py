@@ -21,7 +21,7 @@ from plait.flows.flow import Flow, Meter, flow
 from plait.flows.pipeline import Table
 from plait.flows.punt import CHECK_METERS, NAMES_METER, Punt, meter_of_reader, packets_per_s, punt
 from plait.flows.registers import NETWORK, OUT_PORT
-from plait.model.host_address import checked_from, link_local, resolver_of
+from plait.model.host_address import RESOLVERS, checked_from, link_local, resolver_of
 from plait.model.services import Check, Service
 from plait.model.view.facets import HostServices, Station
 from plait.model.view.lens import Lens
@@ -174,12 +174,12 @@ def from_services(station: Station, ofport: int, address: str, alias: str) -> Fl
 def _names(
     lens: Lens, station: Station, address: str, way: bytes, protocols: Iterable[dict[str, Any]]
 ) -> Iterator[Flow]:
-    """Questions at the resolver of any subnet of the network, or at the address that is the same in all:
+    """Questions at the resolver of any subnet of the network, or at an address that is the same in all:
     which one an endpoint asks is up to it."""
     assert station.ofport is not None
     network = lens.network(station.network)
     found = [] if network is None else [resolver_of(network, each) for each in lens.subnets(network.id)]
-    found.append(link_local(version=6 if ":" in address else 4))
+    found += (link_local(version=6), *RESOLVERS)
     for resolver in sorted({each for each in found if each is not None and _are_alike(each, address)}):
         asked = {**_sent(station.ofport, address), **_match(resolver, "dst")}
         for protocol in protocols:

@@ -81,6 +81,7 @@ class Names:
             await self._engine.switch_idle()
             self._is_stale.clear()
             self._catch_up()
+            self._outputs.turn()
 
     async def _look_up_all(self) -> None:
         async with asyncio.TaskGroup() as tasks:

@@ -11,6 +11,7 @@ import msgspec
 
 from plait.dns.book import Elsewhere, Found, Scope
 from plait.dns.network_names import Node
+from plait.model.entities import OtherNames
 from plait.wire.dns import (
     AA,
     HEADER_BYTES,
@@ -41,7 +42,7 @@ _REFUSED = frozenset({Type.AXFR, Type.IXFR})
 
 
 class Forward(msgspec.Struct, frozen=True, gc=False):
-    """An upstream server has to be asked. `is_near`: see `Elsewhere`."""
+    """Another server has to be asked. `is_near`: see `Elsewhere`."""
 
     query: Query
     is_near: bool
@@ -84,6 +85,9 @@ class Answering:
         if (code := _refused(query)) is not None:
             return refusal(query, code)
         found = scope.find(query.labels)
+        is_ours = isinstance(found, Found) and (found.node is not None or bool(found.zone))
+        if not is_ours and scope.other_names is not OtherNames.FORWARD:
+            return Forward(query, is_near=True)
         if scope.is_internal:
             # A refusal would do as well, but musl waits for another answer, and Docker asks its next server.
             found = Found(()) if isinstance(found, Elsewhere) else found

@@ -13,7 +13,8 @@ Rule 1: what is in the own network comes first, then what is in networks of the 
 Rule 2: networks of other projects are seen by their full names in our zone alone, and by single labels: what
 another tenant calls its network or its domain must not stand before `example.com` here.
 Rule 3: below our zone nobody else knows anything, nor of the addresses of these networks: what is not found
-there does not exist. A subnet's domain may have other names elsewhere; they are asked for there.
+there does not exist. A subnet's domain may have other names elsewhere, and a physical network other machines;
+they are asked for there.
 """
 
 import re
@@ -75,6 +76,7 @@ class Scope:
         self.networks = (client.network, *book.other_networks(client))
         beside = [book.networks[id] for id in client.beside if id in book.networks]
         self.is_internal = all(network.is_internal for network in (own, *beside))
+        self.other_names = client.other_names
         self._zone = book.zone
         self._near = near
         self._all = [*near, *(seen for seen in others if seen.project != own.project)]
@@ -139,6 +141,8 @@ class Scope:
                 is_near = seen in self._near
                 behind = domain if domain and is_near else (*seen.name, *self._zone)
                 names = seen.table.names_of(address)
+                if seen.is_physical and not names:
+                    return None
                 return Found(name[-2:], NOTHING if names else None, tuple((*each, *behind) for each in names))
         return None
 
@@ -149,6 +153,7 @@ class _Seen:
     def __init__(self, id: str, network: NamedNetwork, table: Table) -> None:
         self.id = id
         self.is_asked = network.is_asked
+        self.is_physical = network.is_physical
         self.table = table
         self.project = network.project
         self.name = labels_of(network.name) or ()

@@ -8,6 +8,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from plait.model.entities import OtherNames
+
 
 class EntryKey(NamedTuple):
     """A kind of entry, and which one: a port number, or the id of a network, port or service."""
@@ -22,6 +24,7 @@ class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
 
     network: str
     beside: tuple[str, ...] = ()
+    other_names: OtherNames = OtherNames.FORWARD
 
 
 class NamedNetwork(msgspec.Struct, frozen=True, tag="network"):
@@ -29,6 +32,7 @@ class NamedNetwork(msgspec.Struct, frozen=True, tag="network"):
 
     `joined` are the ids of the other networks that its packets reach. From one that `is_internal`, no
     question goes to other servers. If it `is_asked`, the entries lack endpoints that nobody has asked for.
+    One that `is_physical` also has machines that Plait does not know.
     """
 
     name: str
@@ -37,6 +41,7 @@ class NamedNetwork(msgspec.Struct, frozen=True, tag="network"):
     joined: tuple[str, ...] = ()
     is_internal: bool = False
     is_asked: bool = False
+    is_physical: bool = False
 
 
 class NamedEndpoint(msgspec.Struct, frozen=True, gc=False, tag="endpoint"):

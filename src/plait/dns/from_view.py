@@ -15,6 +15,7 @@ from plait.dns.entries import (
     NamedService,
 )
 from plait.model.dns_names import names_of_service
+from plait.model.entities import OtherNames
 from plait.model.services import Backend
 from plait.model.view.autoconfiguration import named
 from plait.model.view.facets import Key, KeyKind
@@ -51,16 +52,19 @@ def _client(lens: Lens, ofport: str) -> Client | None:
     station = None if port is None else lens.station(port)
     if port is None or station is None:
         return None
-    return Client(station.network, lens.networks_beside(port))
+    record = lens.port(port)
+    other_names = OtherNames.FORWARD if record is None else record.other_names
+    return Client(station.network, lens.networks_beside(port), other_names)
 
 
 def _network(lens: Lens, id: str) -> NamedNetwork | None:
     network = lens.network(id)
-    if network is None or network.physical is not None:
+    if network is None:
         return None
     prefixes = tuple((subnet.prefix, subnet.domain) for subnet in lens.subnets(id))
     joined = tuple(other for other in lens.joined(id) if other != id)
-    return NamedNetwork(network.name, network.project, prefixes, joined, network.is_internal, lens.asks(id))
+    flags = network.is_internal, lens.asks(id), network.physical is not None
+    return NamedNetwork(network.name, network.project, prefixes, joined, *flags)
 
 
 def _endpoint(lens: Lens, id: str) -> NamedEndpoint | None:

@@ -8,12 +8,14 @@ import msgspec
 from plait.dns.answering import Answering, Forward
 from plait.dns.asking import Answer, Asking, Waiting
 from plait.dns.book import Book, Found, Scope
+from plait.dns.early_queries import EarlyQueries
 from plait.dns.entries import EntryChange
 from plait.dns.forwarding import Forwarding
 from plait.dns.limits import Limits
 from plait.dns.output import Output, Reply
 from plait.dns.resolv_conf import Server, ServerOptions
 from plait.dns.upstream import Bits
+from plait.model.entities import OtherNames
 from plait.wire.dns import Code, decode_query, refusal
 from plait.wire.errors import MalformedMessage
 
@@ -53,6 +55,7 @@ class Resolver:
         self.limits = Limits()
         self.forwarding = Forwarding(self.settings.servers, bits, near_ttl_s=self.settings.ttl_s)
         self.asking = Asking()
+        self._early = EarlyQueries(self._is_held)
         self._replies: list[Output] = []
         self._serial = 0
         self._begin(self.settings)
@@ -93,9 +96,11 @@ class Resolver:
         self.forwarding.tick(now)
         for query in self.asking.overdue(now):
             self._go_on(query, now, is_whole=False)
+        for query in self._early.release(now):
+            self._go_on(query, now, is_whole=True, may_wait=False)
 
     def next_deadline(self) -> float:
-        return min(self.forwarding.next_deadline(), self.asking.next_deadline())
+        return min(self.forwarding.next_deadline(), self.asking.next_deadline(), self._early.next_deadline())
 
     # -- what it is asked
 
@@ -118,7 +123,7 @@ class Resolver:
         failure = self._failure(scope, data) if missing else None
         return failure or self._answer(scope, client, data, token, now=now, by_tcp=by_tcp)
 
-    def _go_on(self, query: Waiting, now: float, *, is_whole: bool) -> None:
+    def _go_on(self, query: Waiting, now: float, *, is_whole: bool, may_wait: bool = True) -> None:
         """Answer a query that has waited."""
         client, data, token, by_tcp = query
         scope = self.book.client(client)
@@ -126,9 +131,15 @@ class Resolver:
             self.counts.dropped += 1
             return
         failure = None if is_whole else self._failure(scope, data)
-        answer = failure or self._answer(scope, client, data, token, now=now, by_tcp=by_tcp)
+        answer = failure or self._answer(
+            scope, client, data, token, now=now, by_tcp=by_tcp, may_wait=may_wait
+        )
         if isinstance(answer, bytes):
             self._replies.append(Reply(token, answer))
+
+    def _is_held(self, client: int) -> bool:
+        scope = self.book.client(client)
+        return scope is not None and scope.other_names is OtherNames.HOLD
 
     def _failure(self, scope: Scope, data: bytes) -> bytes | None:
         """Return SERVFAIL for a name of ours that is not known, and could not be asked for: it may exist."""
@@ -140,10 +151,23 @@ class Resolver:
         return refusal(query, Code.SERVFAIL)
 
     def _answer(
-        self, scope: Scope, client: int, data: bytes, token: object, *, now: float, by_tcp: bool
+        self,
+        scope: Scope,
+        client: int,
+        data: bytes,
+        token: object,
+        *,
+        now: float,
+        by_tcp: bool,
+        may_wait: bool = True,
     ) -> bytes | Later | None:
         answer = self._answering.answer(scope, data, by_tcp=by_tcp)
+        if isinstance(answer, Forward) and scope.other_names is OtherNames.REFUSE:
+            answer = refusal(answer.query, Code.REFUSED)
         if isinstance(answer, Forward):
+            is_early = may_wait and scope.other_names is OtherNames.HOLD
+            if is_early and self._early.hold(Waiting(client, data, token, by_tcp), now):
+                return LATER
             self.counts.forwarded += 1
             cached = self.forwarding.ask(
                 answer.query, client=client, token=token, now=now, by_tcp=by_tcp, is_near=answer.is_near

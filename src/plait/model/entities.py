@@ -358,6 +358,16 @@ class AddressPair(msgspec.Struct, frozen=True, gc=False):
         return address if bits == ("128" if ":" in address else "32") else None
 
 
+class OtherNames(StrEnum):
+    """What the host's resolver does with an endpoint's queries for names that are not Plait's."""
+
+    FORWARD = "forward"
+    REFUSE = "refuse"
+    """The endpoint has a DNS server of its own, which it asks next."""
+    HOLD = "hold"
+    """Wait a moment, because the endpoint's servers are not known yet."""
+
+
 class Port(Titled, frozen=True, kw_only=True, gc=False):
     """The attachment of one endpoint to a network.
 
@@ -397,6 +407,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     parent: str | None = None
     vlan: int | None = None
     has_metadata: bool = False
+    other_names: OtherNames = OtherNames.FORWARD
 
     def __post_init__(self) -> None:
         checks.name(self.id, "port id")

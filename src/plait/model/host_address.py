@@ -9,11 +9,20 @@ from plait.model.topology import span
 LINK_LOCAL_V4, LINK_LOCAL_V6 = "169.254.169.253", "fe80::a9fe:a9fd"
 """The same in every network: for endpoints that receive one address wherever they are, by way of their
 gateway, and for subnets in which the host has no other."""
+RESOLVERS = (LINK_LOCAL_V4, "fd70:6c61:6974:53::53")
+"""The addresses of the host's resolver in every network, by way of the gateway: Docker's first DNS servers.
+
+That of IPv6 is not link-local, because Docker's configuration can't name an interface."""
 
 
 def link_local(*, version: int) -> str:
     """The one of that family (4 or 6)."""
     return LINK_LOCAL_V6 if version == 6 else LINK_LOCAL_V4
+
+
+def any_resolver(*, version: int) -> str:
+    """Return the one of `RESOLVERS` of that family (4 or 6)."""
+    return RESOLVERS[version == 6]
 
 
 def resolver_of(network: Network, subnet: Subnet) -> str | None:

@@ -11,7 +11,7 @@ def test_setup_puts_plait_s_resolver_first_and_keeps_the_rest(plait, tmp_path: P
     file.parent.mkdir()
     file.write_text('{"dns": ["192.0.2.53"], "live-restore": true}')
     assert "restart Docker" in plait("docker", "setup", "--file", str(file)).out
-    wanted = {"dns": ["169.254.169.253", "192.0.2.53"], "live-restore": True}
+    wanted = {"dns": ["169.254.169.253", "fd70:6c61:6974:53::53", "192.0.2.53"], "live-restore": True}
     assert json.loads(file.read_text()) == wanted
     assert "restart Docker" not in plait("docker", "setup", "--file", str(file)).out
     assert json.loads(file.read_text()) == wanted

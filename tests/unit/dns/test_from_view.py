@@ -147,9 +147,9 @@ def test_a_container_finds_the_names_of_all_its_networks(fed: Feed) -> None:
     assert fed.entries[EntryKey("client", "8")] == Client("n")
 
 
-def test_outside_networks_have_no_names(fed: Feed) -> None:
+def test_physical_networks_have_names(fed: Feed) -> None:
     fed.change(Network, "out", Network(id="out", name="out", vni=9, physical="public"))
-    assert EntryKey("network", "out") not in fed.entries
+    assert fed.entries[EntryKey("network", "out")] == NamedNetwork("out", "default", is_physical=True)
 
 
 def test_removed_records_leave_nothing_in_the_feed(fed: Feed) -> None:

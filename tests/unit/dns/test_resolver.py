@@ -3,19 +3,23 @@
 import random
 
 import dns.message
+import dns.rcode
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from plait.dns.early_queries import MAX_HELD_OF_CLIENT
+from plait.dns.entries import Client, NamedNetwork
 from plait.dns.limits import Limits
-from plait.dns.output import Open
+from plait.dns.output import Open, Reply
 from plait.dns.protocol import Changes, Configure, End, Hello, Reader, Report, encode, whole
 from plait.dns.resolv_conf import ServerOptions, options, servers
 from plait.dns.resolver import LATER, Resolver, Settings
 from plait.dns.upstream import parse_answer
+from plait.model.entities import OtherNames
 from plait.wire.errors import MalformedMessage
 
-from .world import OTHER, WEB, change, world
+from .world import OTHER, WEB, Desk, change, world
 
 
 def made() -> Resolver:
@@ -38,6 +42,60 @@ def test_resolver_answers_our_names_and_forwards_the_rest() -> None:
     assert resolver.ask(WEB, b"junk", token=1, now=0, by_tcp=False) is None
     counts = resolver.counts
     assert (counts.answered, counts.forwarded, counts.dropped) == (1, 1, 2)
+
+
+def code_of(answer: object) -> str:
+    assert isinstance(answer, bytes)
+    return dns.rcode.to_text(dns.message.from_wire(answer).rcode())
+
+
+def with_client(resolver: Resolver, other_names: OtherNames) -> Resolver:
+    resolver.apply([change("client", WEB, Client("web", other_names=other_names))])
+    return resolver
+
+
+@pytest.mark.parametrize(
+    ("name", "code"),
+    [
+        ("www.", "NOERROR"),
+        ("nobody.plait.internal.", "NXDOMAIN"),
+        ("nobody.", "REFUSED"),
+        ("nobody.shop.example.", "REFUSED"),
+        ("www.example.", "REFUSED"),
+    ],
+)
+def test_resolver_refuses_other_names_when_the_client_has_its_own_server(name: str, code: str) -> None:
+    resolver = with_client(made(), OtherNames.REFUSE)
+    assert code_of(resolver.ask(WEB, question(name), token=1, now=0, by_tcp=False)) == code
+    assert resolver.counts.forwarded == 0
+
+
+def test_an_early_query_waits_until_the_clients_servers_are_known() -> None:
+    resolver = with_client(made(), OtherNames.HOLD)
+    assert code_of(resolver.ask(WEB, question("www."), token=1, now=0, by_tcp=False)) == "NOERROR"
+    assert resolver.ask(WEB, question("www.example."), token=2, now=0, by_tcp=False) is LATER
+    resolver.tick(0.1)
+    with_client(resolver, OtherNames.REFUSE)
+    assert resolver.next_deadline() <= 0.1
+    resolver.tick(0.1)
+    (reply,) = (each for each in resolver.take_output() if isinstance(each, Reply))
+    assert (reply.token, code_of(reply.data), resolver.counts.forwarded) == (2, "REFUSED", 0)
+
+
+def test_early_queries_are_forwarded_when_they_are_too_many_or_have_waited_for_a_second() -> None:
+    resolver = with_client(made(), OtherNames.HOLD)
+    for token in range(MAX_HELD_OF_CLIENT + 1):
+        assert resolver.ask(WEB, question("www.example."), token=token, now=0, by_tcp=False) is LATER
+    assert resolver.counts.forwarded == 1
+    resolver.tick(1)
+    assert resolver.counts.forwarded == MAX_HELD_OF_CLIENT + 1
+
+
+def test_an_unknown_address_of_a_physical_network_is_asked_for_upstream() -> None:
+    office = NamedNetwork("office", "q", (("10.0.0.0/24", None),), is_physical=True)
+    desk = Desk([*world(), change("network", "other", office)])
+    assert desk.lookup(OTHER, "2.0.0.10.in-addr.arpa.", "PTR") == ["www.office.plait.internal."]
+    assert desk.lookup(OTHER, "200.0.0.10.in-addr.arpa.", "PTR") == "elsewhere"
 
 
 def test_another_zone_holds_from_the_next_answer_on() -> None:

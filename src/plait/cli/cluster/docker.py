@@ -10,7 +10,7 @@ from plait.cli import interrupts
 from plait.cli.declare import examples
 from plait.cli.session import Session, output_options, shared_options
 from plait.model.checks import Invalid
-from plait.model.host_address import LINK_LOCAL_V4
+from plait.model.host_address import RESOLVERS
 from plait.net import host_dns
 
 
@@ -40,9 +40,9 @@ def setup(session: Session, file: Path) -> None:
     """
     configuration = _read(file)
     before = [str(each) for each in configuration.get("dns", [])]
-    others = [each for each in before if each != LINK_LOCAL_V4 and _answers_containers(each)]
+    others = [each for each in before if each not in RESOLVERS and _answers_containers(each)]
     others = others or [*host_dns.of_containers()]
-    configuration["dns"] = [LINK_LOCAL_V4, *others]
+    configuration["dns"] = [*RESOLVERS, *others]
     is_new = configuration["dns"] != before
     if is_new:
         _write(file, configuration)

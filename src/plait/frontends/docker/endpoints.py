@@ -14,6 +14,7 @@ address may be another container's by then.
 
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
+from ipaddress import ip_network
 
 from plait.agent.frontend import Site
 from plait.frontends.attachments import Attached, Attachments, AttachmentSpec, Veth
@@ -27,7 +28,7 @@ from plait.intent.ports.port_spec import PortSettings
 from plait.model import addresses, checks
 from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.entities import FixedAddress, Port
-from plait.model.host_address import LINK_LOCAL_V4
+from plait.model.host_address import any_resolver
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.net.links import Route
@@ -182,10 +183,11 @@ class Endpoints:
             for each in attached.config.inside
             if not any(span(each.destination).overlaps(at) for at in spans)
         ]
-        gateway = next((each for each in attached.config.gateways if ":" not in each), None)
         ways_out = [await leads_out(self._site, each.project, each.network) for each in others]
-        if gateway is not None and all(ways_out):
-            found.append(Route(f"{LINK_LOCAL_V4}/32", gateway))
+        # One route is enough, and that of IPv4 comes first: a container may have IPv6 turned off.
+        for gateway in attached.config.gateways[:1] if all(ways_out) else ():
+            resolver = any_resolver(version=6 if ":" in gateway else 4)
+            found.append(Route(str(ip_network(resolver)), gateway))
         return list({each.destination: each for each in found}.values())
 
     async def port(self, endpoint: str) -> Port | None:

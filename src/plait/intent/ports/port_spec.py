@@ -12,7 +12,7 @@ import msgspec
 from plait.intent.ports.dhcp_options import check_options
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.entities import AddressPair, DhcpOption, Port
+from plait.model.entities import AddressPair, DhcpOption, OtherNames, Port
 from plait.model.qos import Qos
 
 if TYPE_CHECKING:
@@ -50,6 +50,7 @@ class PortSettings(TypedDict, total=False):
     enabled: bool
     parent: str | None
     vlan: int
+    other_names: OtherNames
 
 
 class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -62,6 +63,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     `namespace` is in. With `parent` (name or id) it is a subport, by the VLAN tag `vlan`, where its parent
     is.
     `metadata`: what its host tells the guest about itself; None: its host serves none.
+    `preferred`: addresses that are chosen before others, if they are free and in a pool.
     """
 
     network: str
@@ -85,6 +87,8 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     parent: str | None = None
     vlan: int | None = None
     metadata: "Metadata | None" = None
+    other_names: OtherNames = OtherNames.FORWARD
+    preferred: tuple[str, ...] = ()
 
 
 def check_counts(addresses: int, groups: int) -> None:
@@ -147,5 +151,6 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "qos": None,
     "namespace": None,
     "enabled": None,
+    "other_names": None,
 }
 """Setting -> its check and canonical form; None: `Port` checks it."""

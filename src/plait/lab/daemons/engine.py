@@ -24,7 +24,7 @@ from plait.lab.host import LabHost
 from plait.lab.processes import Process, spawn
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
-from plait.model.host_address import LINK_LOCAL_V4
+from plait.model.host_address import RESOLVERS
 
 WITHOUT_BRIDGE = "--bridge=none"
 """An option of dockerd: make no default network."""
@@ -119,7 +119,7 @@ class Engine:
             raise LabError(f"dockerd of {self.host.name} runs already: kill it first")
         if not self.configuration.exists():
             # The same file as after `plait docker setup`.
-            self.configuration.write_text(json.dumps({"dns": [LINK_LOCAL_V4]}))
+            self.configuration.write_text(json.dumps({"dns": RESOLVERS}))
         # The pid may belong to another process by now, and the next dockerd would wait for that one.
         self._pid_file.unlink(missing_ok=True)
         dockerd = spawn(
