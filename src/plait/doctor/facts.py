@@ -17,7 +17,7 @@ from plait.doctor.probes import Way
 from plait.intent.lookup import listing
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.entities import LiveHost, Network
+from plait.model.entities import LiveHost, Network, Subnet
 from plait.model.mesh import Encryption
 from plait.net.appctl import AppctlError, appctl
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
@@ -40,10 +40,11 @@ FAILURES = (StoreError, Invalid, CallFailed, Unreachable, ConnectionLost, OvsdbE
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """The hosts as `plait status` shows them, and all networks."""
+    """The hosts as `plait status` shows them, and all networks and subnets."""
 
     overview: Overview
     networks: tuple[Network, ...]
+    subnets: tuple[Subnet, ...]
 
 
 @dataclass(slots=True, kw_only=True)
@@ -166,7 +167,8 @@ async def _answer(question: Awaitable[T]) -> T | Exception:
 
 async def _cluster(config: Config) -> Cluster:
     async with opened_store(config) as store:
-        return Cluster(await overview(store), tuple(await listing.networks(store, None)))
+        networks, subnets = await listing.networks(store, None), await listing.subnets(store, None)
+        return Cluster(await overview(store), tuple(networks), tuple(subnets))
 
 
 async def _database(config: Config) -> SwitchIndex:

@@ -29,7 +29,7 @@ from plait.intent import IntentError, NotUp, PortSpec
 from plait.intent.external.publishing import PortNumber
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.entities import DEFAULT_PROJECT, Port, PortState
+from plait.model.entities import DEFAULT_PROJECT, Network, Port, PortState
 from plait.model.view.facets import Attachment, Key
 from plait.model.view.lens import Lens
 from plait.net import links
@@ -210,6 +210,9 @@ class Attachments:
         """Wait until the port is up; meanwhile set up the endpoint's end of the link if `wanted` is given."""
         await self._meet_others(port)
         attached = Attached(port=port, device=device, config=await self._config_of(port))
+        network = self._site.engine.view.get(Network, port.network)
+        if network is not None and any(":" in each for each in port.ips):
+            refuse_small_mtu(self._site.engine.view, network)
         if wanted is not None:
             await self._set_up(wanted, attached)
         status = await self._site.ports.decided(port)

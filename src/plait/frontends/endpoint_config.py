@@ -2,9 +2,13 @@
 
 import msgspec
 
+from plait.intent import IntentError
 from plait.model import checks
-from plait.model.entities import Port
+from plait.model.entities import LiveHost, Network, Port, Subnet
+from plait.model.host_address import any_resolver
+from plait.model.ipv6_mtu import too_small_for_ipv6
 from plait.model.view.lens import Lens
+from plait.model.view.view import View
 from plait.net.links import End, Route
 from plait.protocols.lease import default_router
 from plait.protocols.subnets import with_resolvers
@@ -30,6 +34,12 @@ class InterfaceConfig(msgspec.Struct, frozen=True):
     gateways: tuple[str, ...]
     dns: Dns
     inside: tuple[Route, ...] = ()
+
+
+def refuse_small_mtu(view: View, network: Network) -> None:
+    """Raises IntentError if a network can't carry IPv6."""
+    if (found := too_small_for_ipv6(network, view.all(LiveHost))) is not None:
+        raise IntentError(*found)
 
 
 def interface_config(lens: Lens, port: Port) -> InterfaceConfig | None:
@@ -60,7 +70,8 @@ def interface_config(lens: Lens, port: Port) -> InterfaceConfig | None:
         ),
         gateways=tuple(routes[each] for each in _EVERYWHERE.values() if each in routes),
         dns=Dns(
-            servers=tuple(dict.fromkeys(server for subnet in own for server in subnet.dns)),
+            servers=tuple(dict.fromkeys(server for subnet in own for server in subnet.dns))
+            or _on_wire(lens, network, own),
             domain=next((subnet.domain for subnet in own if subnet.domain is not None), None),
             search=tuple(dict.fromkeys(domain for subnet in own for domain in subnet.search)),
         ),
@@ -73,3 +84,12 @@ def interface_config(lens: Lens, port: Port) -> InterfaceConfig | None:
             if (":" in each.prefix) == (interface.version == 6)
         ),
     )
+
+
+def _on_wire(lens: Lens, network: Network, subnets: list[Subnet]) -> tuple[str, ...]:
+    """Return the host's resolver for a container on a physical network, whose gateway is not Plait's."""
+    services = lens.host_services()
+    if network.physical is None or services is None or not services.has_names:
+        return ()
+    found = (each.resolver or (each.gateway and any_resolver(version=each.version)) for each in subnets)
+    return tuple(dict.fromkeys(filter(None, found)))

@@ -53,6 +53,7 @@ def test_podman_refuses_impossible_options_with_the_reason(lab: Lab, podmans: Po
     h1.ok(*h1.run("--detach", "--name", "one", "--network", "small", "--ip", "10.6.0.2", command="sleep 600"))
     create = ("network", "create", "--driver", "plait")
     assert "did you mean plait.groups?" in h1.refused(*create, "--opt", "plait.grups=x", "other")
+    assert "but IPv6 needs 1280" in h1.refused(*create, "--ipv6", "--opt", "mtu=1230", "other")
     assert "no group 'nobody'" in h1.refused(*create, "--opt", "plait.groups=nobody", "other")
     assert "has the subnet 10.6.0.0/29, not 10.7.0.0/24" in h2.refused(
         *create, "--subnet", "10.7.0.0/24", "small"

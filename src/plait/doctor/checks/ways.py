@@ -11,6 +11,7 @@ from plait.doctor.probes import Direction, Prober, Way
 from plait.flows.pipeline import Table
 from plait.intent.errors import counted, some
 from plait.model.entities import LiveHost, Network, Transport
+from plait.model.ipv6_mtu import too_small_for_ipv6
 from plait.model.mesh import Encryption
 from plait.model.tunnels import ANSWERS_PROBES, Tunnel
 from plait.net.netlink import device_with_address
@@ -46,7 +47,7 @@ async def tunnels(facts: Facts) -> Results:
 
 async def mtu(facts: Facts) -> Results:
     """The underlay carries packets as large as the hosts assume, and the networks get their MTU."""
-    for finding in _small_hosts(facts):
+    for finding in (*_small_hosts(facts), *_small_for_ipv6(facts)):
         yield finding
     narrow: dict[tuple[Direction, int], list[str]] = {}
     ways = await _answered(facts)
@@ -204,6 +205,15 @@ def _small_hosts(facts: Facts) -> Iterator[Finding]:
         yield warning(
             problem, f"set it to {most} and restart the agent, or 'plait network set --mtu' for each"
         )
+
+
+def _small_for_ipv6(facts: Facts) -> Iterator[Finding]:
+    if isinstance(facts.cluster, Exception):
+        return
+    with_v6 = {each.network for each in facts.cluster.subnets if each.version == 6}
+    for network in facts.cluster.networks:
+        if network.id in with_v6 and (found := too_small_for_ipv6(network, facts.living.values())):
+            yield error(*found)
 
 
 def _mtu_bytes(facts: Facts) -> int:

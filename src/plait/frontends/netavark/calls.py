@@ -10,6 +10,7 @@ import plait
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.frontend import Site
 from plait.frontends.attachments import REFUSALS, Attachments, AttachmentSpec
+from plait.frontends.endpoint_config import refuse_small_mtu
 from plait.frontends.engines import prefixes
 from plait.frontends.engines.podman import PodmanLabels
 from plait.frontends.engines.provisioning import Asked, Provided, provide
@@ -94,7 +95,9 @@ class Netavark:
                 subnets.append(Asked(prefix, is_chosen=True))
 
         async def keep(provided: Provided) -> None:
-            """podman keeps it."""
+            """podman keeps it, if its containers can start."""
+            if any(each.version == 6 for each in provided.subnets):
+                refuse_small_mtu(self._site.engine.view, provided.network)
 
         intent = self._site.intent(requested.project)
         provided = await provide(
