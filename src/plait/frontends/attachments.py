@@ -4,7 +4,7 @@ callers.
     attach(key, wanted):  a link --> a port, claimed in the store --> up --> the endpoint's end is set up
 
 The caller's key names an attachment. The host's device name is derived from it, the store's claim of that
-device names the port, and the link's alias has the key: so the agent remembers nothing, and finds everything
+device names the port, and the link's alias has the key: so the agent needs no memory, and finds everything
 that a crash leaves. The caller may `mark` an attachment with a name of its own, which the alias keeps, too.
 
 Rule 1: a link and its port belong together. One without the other is removed (`run`).
@@ -23,7 +23,8 @@ import msgspec
 import structlog
 
 from plait.agent.frontend import Site
-from plait.frontends.endpoint_config import InterfaceConfig, interface_config
+from plait.frontends.endpoint_config import InterfaceConfig, interface_config, refuse_small_mtu
+from plait.frontends.former_addresses import FormerAddresses
 from plait.frontends.publishing import leads_out, publish
 from plait.intent import IntentError, NotUp, PortSpec
 from plait.intent.external.publishing import PortNumber
@@ -103,6 +104,7 @@ class Attachments:
         self._prefix = f"p{_digest(f'{site.config.ovsdb} {site.config.bridge} {self._host}', 4)}-"
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._devices: dict[str, str] = {}
+        self.former = FormerAddresses()
         self._to_check: set[str] = set()
         self._wake = asyncio.Event()
         self._has_changed = asyncio.Event()
@@ -200,7 +202,10 @@ class Attachments:
         await self._site.engine.gate.opened()
         await self._make_link(device, key, wanted.link)
         namespace = wanted.link.namespace if isinstance(wanted.link, Veth) else None
-        spec = msgspec.structs.replace(wanted.port, host=self._host, device=device, namespace=namespace)
+        preferred = wanted.port.preferred or self.former.take(device)
+        spec = msgspec.structs.replace(
+            wanted.port, host=self._host, device=device, namespace=namespace, preferred=preferred
+        )
         port = await self._site.intent(wanted.project).ports.create(spec)
         if wanted.published and wanted.external is not None:
             await publish(self._site, port, wanted.published, wanted.external)
@@ -308,6 +313,7 @@ class Attachments:
             port = await self._port_at(device)
             if port is not None:
                 await self._site.intent(port.project).ports.delete_all([port])
+                self.former.remember(device, port)
                 await self._let_go(port)
         finally:
             had_link = await self._links.remove(device)

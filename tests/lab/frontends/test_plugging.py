@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 from tests.lab.assignment.assigning import tell
 from tests.lab.conftest import MakeContainer, MakeNetwork
+from tests.lab.doctor.conftest import doctor
 
 from plait.agent.api.calls import CallFailed, call
 from plait.intent import audit
@@ -51,6 +52,36 @@ def nothing_is_left(lab: Lab, network: str) -> bool:
         and not lab.frontend.run(lambda intent: audit(intent.store))
         and not lab.differences()
     )
+
+
+def test_an_endpoint_that_is_plugged_in_again_gets_its_former_address_if_that_is_free(
+    lab: Lab, network: MakeNetwork, container: MakeContainer
+) -> None:
+    net, namespace, h1 = network().id, container(), lab.host("h1")
+    former = plug(h1, "again", network=net, namespace=namespace)["addresses"]
+    unplug(h1, "again")
+    assert plug(h1, "again", network=net, namespace=namespace)["addresses"] == former
+    unplug(h1, "again")
+    plug(h1, "rival", network=net, namespace=container(), addresses=[former[0].partition("/")[0]])
+    assert plug(h1, "again", network=net, namespace=namespace)["addresses"] != former
+    for name in ("again", "rival"):
+        unplug(h1, name)
+    wait_until(lambda: nothing_is_left(lab, net), "nothing is left")
+
+
+def test_ipv6_is_refused_with_the_remedy_when_the_mtu_is_too_small(
+    lab: Lab, container: MakeContainer
+) -> None:
+    subnets = ["10.9.0.0/24", "fd00:9::/64"]
+    lab.frontend.run(lambda intent: intent.networks.create("narrow", subnets=subnets, mtu_bytes=1230))
+    h1, problem = lab.host("h1"), "network 'narrow' has an MTU of 1230, but IPv6 needs 1280"
+    with pytest.raises(CallFailed, match=f"{problem}: give it an MTU of 1280"):
+        plug(h1, "both", network="narrow", namespace=container())
+    assert problem in [each["problem"] for each in doctor(lab, "mtu")["findings"]]
+    plug(h1, "old", network="narrow", namespace=container(), addresses=["10.9.0.7"])
+    unplug(h1, "old")
+    wait_until(lambda: nothing_is_left(lab, "narrow"), "nothing is left")
+    lab.frontend.run(lambda intent: intent.networks.delete("narrow", cascade=True))
 
 
 def test_the_first_packet_arrives_and_nothing_is_left(

@@ -47,6 +47,19 @@ def test_containers_find_each_other_on_all_hosts_and_leave_nothing(lab: Lab, pod
     remove(lab, podmans, "web")
 
 
+def test_a_restarted_container_has_its_former_address(lab: Lab, podmans: Podmans) -> None:
+    h1 = podmans["h1"]
+    h1.create("web", "--subnet", "10.5.0.0/24")
+    h1.ok(*h1.run("--detach", "--name", "db", "--network", "web", command="sleep 600"))
+    for commands in ((("restart", "--time", "0"),), (("stop", "--time", "0"), ("start",))):
+        for command in commands:
+            h1.ok(*command, "db")
+        assert "10.5.0.2/24" in h1.ok("exec", "db", "ip", "address")
+    h1.ok("rm", "--force", "--time", "0", "db")
+    wait_until(lambda: nothing_is_left(lab, "web"), "nothing is left")
+    remove(lab, podmans, "web")
+
+
 def test_podman_refuses_impossible_options_with_the_reason(lab: Lab, podmans: Podmans) -> None:
     h1, h2 = podmans["h1"], podmans["h2"]
     h1.create("small", "--subnet", "10.6.0.0/29")

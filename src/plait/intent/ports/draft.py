@@ -37,6 +37,8 @@ class Draft:
     """Index of a requested address -> the address, as a number of the subnet's space."""
     full: set[Subnet] = field(default_factory=set)
     """Subnets that had no address left."""
+    lost: set[str] = field(default_factory=set)
+    """Preferred addresses that others have."""
 
     @property
     def searched(self) -> set[Subnet]:
@@ -101,8 +103,13 @@ class Draft:
     async def choose_again(self, taken: Container[str], searches: Searches) -> None:
         """Let go of chosen addresses whose claims are among `taken`."""
         for index, (subnet, number) in list(self.chosen.items()):
-            if keys.address(subnet.id, addresses.text(subnet, number)) in taken:
-                del self.chosen[index]
+            address = addresses.text(subnet, number)
+            if keys.address(subnet.id, address) not in taken:
+                continue
+            del self.chosen[index]
+            if address in self.spec.preferred and address not in self.lost:
+                self.lost.add(address)
+            else:
                 await searches[subnet].collided(number)
 
     def of_mac(self, port: Port) -> set[str]:
@@ -128,6 +135,9 @@ class Draft:
         if kept is not None and kept[0] in candidates and _inside(kept[0], kept[1], kept_free) is None:
             return kept
         managed = [subnet for subnet in candidates if not subnet.is_autonomous]
+        if (preferred := self._preferred(managed, kept_free)) is not None:
+            self.chosen[index] = preferred
+            return preferred
         # A subnet whose cursor is at its end is tried last: it is most likely full, and to find that out
         # costs a read of all its claims.
         for subnet in sorted(managed, key=lambda each: searches[each].is_at_end):
@@ -137,6 +147,19 @@ class Draft:
             except SpaceExhausted:
                 self.full.add(subnet)
         raise _full(candidates, network)
+
+    def _preferred(
+        self, subnets: Sequence[Subnet], kept_free: Sequence["_Range"]
+    ) -> tuple[Subnet, int] | None:
+        """Return a preferred address that a search of these subnets might propose, too."""
+        for address in (checks.ip(each) for each in self.spec.preferred if each not in self.lost):
+            for subnet in subnets:
+                number = int(address)
+                is_in_pool = address.version == subnet.version and number in addresses.space(subnet)
+                is_new = (subnet, number) not in self.chosen.values()
+                if is_in_pool and is_new and _inside(subnet, number, kept_free) is None:
+                    return subnet, number
+        return None
 
 
 class _Range(NamedTuple):

@@ -30,15 +30,23 @@ class SecondaryAddresses:
     store: Store
     project: str
 
-    async def add(self, port: str, *, address: str | None = None, subnet: str | None = None) -> Port:
+    async def add(
+        self,
+        port: str,
+        *,
+        address: str | None = None,
+        subnet: str | None = None,
+        preferred: tuple[str, ...] = (),
+    ) -> Port:
         """One more address of a port: this one, or one that is free in `subnet` (name, id or prefix).
 
-        Raises NotFound, Taken, Full, Invalid.
+        `preferred`: as in `PortSpec`. Raises NotFound, Taken, Full, Invalid.
         """
         if (address is None) == (subnet is None):
             raise Invalid("one more address is needed: name it, or a subnet that it is to come from")
         wanted = () if address is None else (address,)
-        draft = Draft(PortSpec(network="", addresses=wanted, subnets=() if subnet is None else (subnet,)), 0)
+        subnets = () if subnet is None else (subnet,)
+        draft = Draft(PortSpec(network="", addresses=wanted, subnets=subnets, preferred=preferred), 0)
         searches: dict[Subnet, Search] = {}
         last: Port | None = None
 

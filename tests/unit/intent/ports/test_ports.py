@@ -31,6 +31,15 @@ async def test_a_port_has_one_address_of_each_version_and_a_mac_of_its_own(inten
     assert second.name == second.id
 
 
+async def test_a_port_gets_its_preferred_addresses_if_they_are_free_and_in_a_pool(intent: Intent) -> None:
+    async def created(*preferred: str) -> tuple[str, ...]:
+        return (await intent.ports.create(PortSpec(network="web", preferred=preferred))).ips
+
+    assert await created("10.0.0.77", "fd00::77") == ("10.0.0.77", "fd00::77")
+    assert await created("10.0.0.77", "fd00::78") == ("10.0.0.2", "fd00::78")
+    assert await created("10.0.0.1", "10.9.0.5", "fd00:9::5") == ("10.0.0.3", "fd00::2")
+
+
 async def test_port_has_the_attributes_that_were_asked_for(intent: Intent) -> None:
     port = await intent.ports.create(
         PortSpec(
