@@ -18,9 +18,10 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.punts.punted import Punted
 from plait.agent.punts.router_advertisements import Send
-from plait.flows.address_numbers import mac_number
+from plait.flows.address_numbers import link_local_number, mac_number
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
+from plait.model.addresses import mac_of
 from plait.model.entities import Network, Subnet
 from plait.model.external import Exit
 from plait.model.view.facets import Change, Key, Neighbour, Uplinks, Withheld
@@ -29,7 +30,7 @@ from plait.wire.errors import MalformedMessage
 from plait.wire.icmp import IcmpError, icmp_error, offender
 from plait.wire.internet import ETH_IPV4, ETH_IPV6, ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import output, resubmit, set_field
-from plait.wire.resolution import Sender, decode_answer, encode_probe, encode_question
+from plait.wire.resolution import Sender, decode_answer, encode_question
 
 log = structlog.get_logger("plait.neighbours")
 
@@ -142,14 +143,13 @@ class UplinkNeighbours:
         # Confirm from the host's own address: the endpoint whose packet asked first may be gone.
         own = self._own(asked.where.network, version) if asked.mac is not None else None
         sender = own or asked.sender
-        if sender is None:
-            return
-        if self._engine.view.get(Withheld, f"{asked.where.network}/{sender.address}") is None:
-            frame = encode_question(sender, asked.where.address, to_mac=asked.mac)
-        else:
-            # The neighbour would learn our MAC for an address that may be another machine's.
-            frame = encode_probe(sender.mac, asked.where.address)
-        await self._put_out(asked.where.network, frame)
+        view, network = self._engine.view, asked.where.network
+        if sender is None or view.get(Withheld, f"{network}/{sender.address}") is not None:
+            # A gateway host may have no address there, and no neighbour may learn our MAC for a withheld one.
+            mac = mac_of(f"{view.host}/{network}")
+            link_local = IPv6Address(link_local_number(mac_number(mac)))
+            sender = Sender(mac, "0.0.0.0" if version == 4 else str(link_local))
+        await self._put_out(network, encode_question(sender, asked.where.address, to_mac=asked.mac))
 
     async def _put_out(self, network: str, frame: bytes, *, to: str | None = None) -> None:
         uplink = self._uplink(network)

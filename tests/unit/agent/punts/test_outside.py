@@ -25,7 +25,7 @@ from plait.wire.errors import MalformedMessage
 from plait.wire.openflow.actions import output, set_field
 from plait.wire.openflow.oxm import match
 from plait.wire.openflow.packets import PacketIn
-from plait.wire.resolution import Sender, encode_question
+from plait.wire.resolution import Sender, decode_question, encode_question
 
 UPLINK = 64001
 EXT = Network(id="ext", name="ext", vni=4096, physical="office")
@@ -275,6 +275,20 @@ async def test_neighbours_of_before_a_restart_are_known_and_those_of_a_network_t
         assert switch.frames() == [packet()], "nobody had to be asked"
         engine.change([Change(Network, "ext", None)])
         await until(lambda: engine.view.get(Neighbour, kept.id) is None)
+
+
+@pytest.mark.parametrize(("address", "source"), [("203.0.113.1", "0.0.0.0"), ("2001:db8::1", "fe80::")])
+async def test_a_host_without_an_address_outside_confirms_its_neighbours_after_a_restart(
+    monkeypatch: pytest.MonkeyPatch, address: str, source: str
+) -> None:
+    monkeypatch.setattr(random, "uniform", min)
+    switch, known = Switch(), Neighbour("ext", address, GATEWAY_MAC)
+    neighbours = UplinkNeighbours(opened(Change(Neighbour, known.id, known)), switch.put_out, switch.packets)
+    async with running(neighbours.run()):
+        await until(lambda: bool(switch.sent))
+    frame = switch.frames()[0]
+    assert (frame[:6].hex(":"), decode_question(frame)) == (GATEWAY_MAC, address)
+    assert str(ip_address(frame[22:38] if ":" in address else frame[28:32])).startswith(source)
 
 
 @pytest.mark.parametrize(
