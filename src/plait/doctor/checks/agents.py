@@ -27,7 +27,7 @@ _REMEDIES = {
 }
 _END_IN_REMEDY = (
     *("tunnels", "uplinks", "encryption", "kernel datapath", "host name", "direct", "mesh"),
-    "addresses outside",
+    *("addresses outside", "container names"),
 )
 """Components whose state names the way out."""
 _LEAST_FREE_BYTES = 16 << 20

@@ -15,6 +15,7 @@ engine          the Docker Engine API: containers and events, as types
 activation      Docker's socket, which is not used while a connection would start Docker
 containers      follows Docker's events, and removes leftovers of crashes
 applying        applies the names and labels of one container
+dns_servers     containers with DNS servers of their own
 stops           drains a container when Docker begins to stop it
 service_labels  labels of a swarm's services, for the hosts of their tasks
 starting        the container that is starting while Docker waits for the plugin

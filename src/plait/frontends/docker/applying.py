@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.frontends.docker import virtual
+from plait.frontends.docker.dns_servers import DnsServers
 from plait.frontends.docker.endpoints import Endpoints
 from plait.frontends.docker.engine import Container, Engine, Joined
 from plait.frontends.docker.networks import Networks
@@ -87,6 +88,7 @@ class Applying:
     engine: Engine
     networks: Networks
     endpoints: Endpoints
+    dns_servers: DnsServers
 
     async def apply(self, owner: Labelled, guests: Sequence[Labelled]) -> Applied:
         """Apply the names and labels of a container and its guests.
@@ -109,6 +111,8 @@ class Applying:
         if not places:
             return applied
         is_open = all([await self._filter(place, (owner, *guests), applied) for place in places])
+        with suppress(NotFound):
+            await self.dns_servers.follow(container.title, container.dns, [each.port for each in places])
         routed = [
             each
             for each in places

@@ -18,6 +18,7 @@ import structlog
 from plait.agent.frontend import Site
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.applying import Applying, Labelled
+from plait.frontends.docker.dns_servers import DnsServers
 from plait.frontends.docker.endpoints import PREFIX, Endpoints, key_of
 from plait.frontends.docker.engine import Container, Engine, Event
 from plait.frontends.docker.networks import Networks
@@ -59,7 +60,7 @@ class Containers:
         self._service_labels = service_labels
         self._engine = Engine.of(site)
         self._to_inspect = [asyncio.Queue[str]() for _ in range(AT_ONCE)]
-        self._applying = Applying(site, self._engine, networks, endpoints)
+        self._applying = Applying(site, self._engine, networks, endpoints, DnsServers(site))
         self._stops = Stops(site)
         self._guests: dict[str, tuple[str, Container]] = {}
         """Labelled containers in the network namespaces of others, each with the id of that owner."""

@@ -20,14 +20,15 @@ from plait.agent.frontend import Site
 from plait.frontends.attachments import Attached, Attachments, AttachmentSpec, Veth
 from plait.frontends.docker.networks import Networks
 from plait.frontends.docker.protocol import Interface
-from plait.frontends.endpoint_config import interface_config
+from plait.frontends.docker.starting import Starting
+from plait.frontends.endpoint_config import interface_config, refuse_small_mtu
 from plait.frontends.publishing import leads_out
 from plait.intent import IntentError, NotFound, PortSpec, Taken
 from plait.intent.closing import named_groups
 from plait.intent.ports.port_spec import PortSettings
 from plait.model import addresses, checks
 from plait.model.docker import DockerNetwork, DockerPool
-from plait.model.entities import FixedAddress, Port
+from plait.model.entities import FixedAddress, OtherNames, Port
 from plait.model.host_address import any_resolver
 from plait.model.topology import span
 from plait.model.view.lens import Lens
@@ -43,13 +44,16 @@ _NAMED = "docker-"
 class Endpoints:
     """The endpoints of this host's containers, by Docker's ids."""
 
-    def __init__(self, site: Site, attachments: Attachments, networks: Networks) -> None:
+    def __init__(self, site: Site, attachments: Attachments, networks: Networks, starting: Starting) -> None:
         self._site = site
         self._attachments = attachments
         self._networks = networks
+        self._starting = starting
         self._keys: dict[str, str] = {}
         self._beginning: set[str] = set()
         self._begun: dict[str, Port] = {}
+        self._preferred: dict[str, tuple[str, ...]] = {}
+        """The former addresses of the containers of begun attachments."""
         self._groups: dict[str, tuple[str, ...]] = {}
         self._addresses: dict[str, frozenset[tuple[str, str]]] = {}
         self._to_release: set[tuple[str, str]] = set()
@@ -59,6 +63,13 @@ class Endpoints:
         """Read the endpoints' ids from the links that an earlier agent left. Raises OSError."""
         marks = await self._attachments.keys(PREFIX)
         self._keys |= {id: key for key, id in marks.items() if id}
+
+    async def check_mtu(self, network: str) -> None:
+        """Raises IntentError if a Docker network has IPv6, but too small an MTU for it; StoreError."""
+        docker = await self._networks.get(network)
+        if any(":" in pool.prefix for pool in docker.pools):
+            found = await self._site.intent(docker.project).networks.get(docker.network)
+            refuse_small_mtu(self._site.engine.view, found)
 
     async def reserve(self, pool: str, address: str, mac: str) -> str:
         """Plug in an endpoint with `address` ("": any of the pool); returns it with its prefix length.
@@ -72,13 +83,15 @@ class Endpoints:
         key = key_of(docker.network, mac)
         port = await self._existing_port(key)
         if port is None:
+            self._preferred[key] = await self._former_addresses(docker)
             subnets = (of.subnet,) if asked is None else ()
             port = await self._begin(docker, mac, (asked,) if asked else (), subnets)
         elif self._has_endpoint(key, port):
             raise _twice(mac)
         if (fixed := _find(port, of, asked)) is None:
             more = self._site.intent(docker.project).secondary_addresses
-            port = await more.add(port.id, address=asked, subnet=of.subnet if asked is None else None)
+            subnet, preferred = of.subnet if asked is None else None, self._preferred.get(key, ())
+            port = await more.add(port.id, address=asked, subnet=subnet, preferred=preferred)
             self._begun[key] = port
             fixed = _find(port, of, asked)
         assert fixed is not None
@@ -150,14 +163,15 @@ class Endpoints:
         groups = (*self._groups.get(id, ()), *groups)
         try:
             if not _has_joined(port):
-                # It comes up while the container's name becomes known.
-                settings = PortSettings(name=_NAMED + id, namespace=namespace)
+                # It comes up while the container's name and DNS servers become known.
+                settings = PortSettings(name=_NAMED + id, namespace=namespace, other_names=OtherNames.HOLD)
                 if groups:
                     settings["groups"] = (*named_groups(port), *groups)
                 port = await self._site.intent(port.project).ports.set(port.id, **settings)
             return await self._attachments.finish(key, port)
         finally:
             self._begun.pop(key, None)
+            self._preferred.pop(key, None)
 
     async def routes_inside(self, attached: Attached, networks: AbstractSet[str | None]) -> list[Route]:
         """Return routes to all that a network without a way out has, instead of its default routes.
@@ -206,6 +220,7 @@ class Endpoints:
     async def detach(self, key: str) -> None:
         """Remove the attachment with that name."""
         self._begun.pop(key, None)
+        self._preferred.pop(key, None)
         await self._attachments.detach(key)
 
     def interface(self, attached: Attached) -> str:
@@ -218,6 +233,21 @@ class Endpoints:
             return self._begun[key]
         found = await self._attachments.get(key)
         return None if found is None else found.port
+
+    async def _former_addresses(self, docker: DockerNetwork) -> tuple[str, ...]:
+        """Return the addresses that the starting container had in a network before.
+
+        Of several containers that start at once, the one that stopped first is taken to ask first.
+        """
+        former = self._attachments.former
+        devices = former.devices_by_name(docker.network)
+        starting = await self._starting.among(devices, docker.id, self._networks.names) if devices else set()
+        if starting is None:
+            # Docker itself is starting, and each of its containers would wait for an answer.
+            for device in devices.values():
+                former.take(device)
+            return ()
+        return next((former.take(device) for name, device in devices.items() if name in starting), ())
 
     async def _begin(
         self, docker: DockerNetwork, mac: str, asked: tuple[str, ...], subnets: tuple[str, ...]
@@ -232,6 +262,7 @@ class Endpoints:
                 addresses=asked or None,
                 subnets=subnets,
                 groups=docker.groups,
+                preferred=self._preferred.get(key, ()),
             ),
             project=docker.project,
             link=Veth(interface=_interface(self._attachments.device_of(key))),
@@ -245,6 +276,8 @@ class Endpoints:
             raise
         finally:
             self._beginning.discard(key)
+            if key not in self._begun:
+                self._preferred.pop(key, None)
         return self._begun[key]
 
     async def _chosen(self, docker: DockerNetwork, port: Port) -> dict[int, str]:

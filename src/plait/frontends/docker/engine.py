@@ -15,6 +15,7 @@ import msgspec
 
 from plait.agent.frontend import Ask, Site
 from plait.frontends.docker.activation import EngineSocket
+from plait.frontends.docker.dns_servers import DnsSettings
 from plait.frontends.engines.labels import is_ours
 from plait.frontends.http import HttpError, whole
 
@@ -90,6 +91,9 @@ class _OfHost(_EngineObject, frozen=True, kw_only=True):
     network_mode: str = ""
     restart_policy: _Policy = _Policy()
     port_bindings: dict[str, object] | None = None
+    dns: list[str] | None = None
+    dns_options: list[str] | None = None
+    dns_search: list[str] | None = None
 
 
 class Container(_EngineObject, frozen=True, kw_only=True):
@@ -128,6 +132,11 @@ class Container(_EngineObject, frozen=True, kw_only=True):
         if self.network_settings.networks or self.owner is not None:
             return None
         return self.host_config.network_mode or None
+
+    @property
+    def dns(self) -> DnsSettings:
+        of = self.host_config
+        return DnsSettings(servers=of.dns or (), options=of.dns_options or (), search=of.dns_search or ())
 
     @property
     def restarts(self) -> bool:
@@ -212,6 +221,7 @@ class Listed(_Listed, frozen=True, kw_only=True):
     """A container as `docker ps --all` shows it, also one that Docker is starting."""
 
     state: str
+    names: list[str] | None = None
     labels: dict[str, str] | None = None
     network_settings: _ListedNetworking | None = None
 
@@ -219,6 +229,11 @@ class Listed(_Listed, frozen=True, kw_only=True):
     def networks(self) -> dict[str, Joined]:
         """Those that it is in or will be, by name."""
         return (self.network_settings and self.network_settings.networks) or {}
+
+    @property
+    def title(self) -> str:
+        """Its name as users write it. The other names are those of links to it, like `/client/alias`."""
+        return next((each[1:] for each in self.names or () if each.count("/") == 1), "")
 
     @property
     def endpoints(self) -> frozenset[str]:

@@ -71,7 +71,7 @@ class Plugin:
         self._engine = Engine.of(site)
         self._starting = Starting(self._engine)
         self.networks = Networks(site)
-        self.endpoints = Endpoints(site, attachments, self.networks)
+        self.endpoints = Endpoints(site, attachments, self.networks, self._starting)
         self.swarm = SwarmPools(site.store)
         self.service_labels = ServiceLabels(site, self._engine)
         self.restarts = Restarts(site, self._engine)
@@ -129,7 +129,13 @@ class Plugin:
         return {"Options": request.options or {}}
 
     async def _create_network(self, call: str, body: bytes) -> Reply:
-        await self.networks.create(decode(NetworkRequest, call, body))
+        request = decode(NetworkRequest, call, body)
+        await self.networks.create(request)
+        try:
+            await self.endpoints.check_mtu(request.network_id)
+        except IntentError:
+            await self.networks.remove(request.network_id)
+            raise
         return NOTHING
 
     async def _delete_network(self, call: str, body: bytes) -> Reply:

@@ -8,7 +8,7 @@ Source: moby, daemon/start.go (`containerStart`), container_operations.go (`Conn
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -60,13 +60,28 @@ class Starting:
             for each in listed
             if each.may_join(network, names) and self._sandboxes.get(each.endpoints, sandbox) == sandbox
         ]
-        return await self._locked(found) or found
+        return await self._locked(found, _traits) or found
 
-    async def _locked(self, found: Sequence[Listed]) -> list[Listed]:
+    async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
+        """Return those of these containers that Docker is bringing to a network; None as `candidates`."""
+        try:
+            async with asyncio.timeout(_LISTS_WITHIN_S):
+                listed = await self._engine.containers()
+        except _TROUBLE:
+            return None
+
+        def title(each: Listed) -> str:
+            return each.title if each.title in titles else ""
+
+        # The last are inspected first: if all of these return, the others need no inspection.
+        found = sorted((each for each in listed if each.may_join(network, names)), key=title)
+        return set(map(title, await self._locked(found, title))) - {""}
+
+    async def _locked(self, found: Sequence[Listed], traits: Callable[[Listed], object]) -> list[Listed]:
         """Return the candidates whose inspections have not returned, as soon as these are all alike."""
         remaining, waiting = {each.id: each for each in found}, list(found)
         asked: dict[asyncio.Task[bool], str] = {}
-        while len(set(map(_traits, remaining.values()))) > 1 and (waiting or asked):
+        while len(set(map(traits, remaining.values()))) > 1 and (waiting or asked):
             while waiting and len(asked) < _AT_ONCE:
                 task = asyncio.create_task(self._inspect(listed := waiting.pop()))
                 asked[task] = listed.id

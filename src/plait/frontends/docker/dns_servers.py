@@ -1,0 +1,97 @@
+"""Containers with DNS servers of their own (`--dns`), which replace those of daemon.json.
+
+    Plait's resolver, then others    it refuses names that are not Plait's, and Docker asks the next server
+    another server first             names of other hosts are not found: the host's status has the remedy
+
+Docker asks the next server after REFUSED or SERVFAIL, and takes NXDOMAIN as final. With the option `ndots` it
+passes on no name without a dot. Source: moby 20.10 to 29, libnetwork/resolver.go.
+"""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from plait.agent.frontend import Site
+from plait.model.entities import Endpoint, OtherNames, Port
+from plait.model.host_address import RESOLVERS, any_resolver, resolver_of
+from plait.model.view.facets import Key
+from plait.model.view.lens import Lens
+
+COMPONENT = "container names"
+
+
+class DnsSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """A container's `--dns`, `--dns-option` and `--dns-search`."""
+
+    servers: Sequence[str] = ()
+    options: Sequence[str] = ()
+    search: Sequence[str] = ()
+
+
+class DnsServers:
+    """See the module's docstring."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._problems: dict[str, str] = {}
+        """By port id: why its container would not find the names of other hosts."""
+        self._state = "ok"
+        site.engine.on_dirty(self._view_changed)
+
+    async def follow(self, container: str, settings: DnsSettings, ports: Sequence[Port]) -> None:
+        """Apply the settings of a container to all its ports. Raises NotFound, StoreError."""
+        ours = self._resolvers(ports)
+        asks_us_first = not settings.servers or settings.servers[0] in ours
+        has_own = asks_us_first and not ours.issuperset(settings.servers)
+        wanted = OtherNames.REFUSE if has_own else OtherNames.FORWARD
+        reason = self._ndots(settings) if asks_us_first else _other_server(settings, ports)
+        for port in ports:
+            if port.other_names is not wanted:
+                await self._site.intent(port.project).ports.set(port.id, other_names=wanted)
+            if reason and self._site.config.dns:
+                self._problems[port.id] = f"container {container!r} finds no names of other hosts, {reason}"
+            else:
+                self._problems.pop(port.id, None)
+        self._report()
+
+    def _resolvers(self, ports: Sequence[Port]) -> set[str]:
+        """Return the addresses at which these ports reach Plait's resolver."""
+        lens = Lens(self._site.engine.view)
+        networks = filter(None, (lens.network(port.network) for port in ports))
+        own = (resolver_of(network, subnet) for network in networks for subnet in lens.subnets(network.id))
+        return {*RESOLVERS, *filter(None, own)}
+
+    def _ndots(self, settings: DnsSettings) -> str:
+        zone = self._site.config.dns_zone
+        if zone in settings.search or not any(each.startswith("ndots:") for each in settings.options):
+            return ""
+        return f"because of its option ndots: start it with '--dns-search {zone}' (Compose's dns_search)"
+
+    def _view_changed(self, dirty: set[Key]) -> None:
+        if not self._problems:
+            return
+        view = self._site.engine.view
+        for key in dirty:
+            if key.kind == "port" and view.get(Port, key.id) is None:
+                self._problems.pop(key.id, None)
+        self._report()
+
+    def _report(self) -> None:
+        found = (problem for port, problem in self._problems.items() if self._has_other_hosts(port))
+        state = "; ".join(dict.fromkeys(found)) or "ok"
+        if state != self._state:
+            self._state = state
+            self._site.component(COMPONENT, state)
+
+    def _has_other_hosts(self, id: str) -> bool:
+        """Whether the network of a port has endpoints on other hosts."""
+        view = self._site.engine.view
+        port = view.get(Port, id)
+        members = () if port is None else view.members("endpoints", port.network).values()
+        return any(isinstance(each, Endpoint) and each.host != view.host for each in members)
+
+
+def _other_server(settings: DnsSettings, ports: Sequence[Port]) -> str:
+    has_v4 = any(":" not in address for port in ports for address in port.ips)
+    ours, first = any_resolver(version=4 if has_v4 else 6), settings.servers[0]
+    return f"because it asks {first} first: start it with '--dns {ours} --dns {first}' (Compose's dns)"

@@ -1,0 +1,149 @@
+"""Names of other hosts' containers: beside a container's own DNS server, by IPv6, on a physical network."""
+
+import re
+import socket
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import dns.message
+import dns.rcode
+import dns.rrset
+import pytest
+from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
+from tests.lab.docker.containers import address, says, start
+
+from plait.frontends.docker.dns_servers import COMPONENT
+from plait.lab.daemons.engine import Engine
+from plait.lab.daemons.image import IMAGE
+from plait.lab.host import plait_command
+from plait.lab.lab import Lab
+from plait.lab.waiting import wait_until
+from plait.model.entities import Network
+from plait.model.host_address import LINK_LOCAL_V4
+from plait.net import namespaces
+
+OWN_NAMES, OWN_ANSWER = ("mail.corp.example.", "printer."), "192.0.2.25"
+
+
+def found(engine: Engine, container: str, name: str, type: str = "A") -> set[str]:
+    """Return the addresses of a name, as a container gets them from Docker's resolver."""
+    return answers(says(engine, "exec", container, "nslookup", f"-type={type}", name))
+
+
+def answers(output: str) -> set[str]:
+    return set(re.findall(r"Name:.*\nAddress: (\S+)", output))
+
+
+def problems(lab: Lab, host: str) -> str:
+    return str(lab.host(host).ask("status")["components"].get(COMPONENT, "ok"))
+
+
+@contextmanager
+def dns_server(namespace: Path) -> Iterator[set[str]]:
+    """Answer for `OWN_NAMES` in a container's network namespace; yields the addresses of the clients."""
+    server = namespaces.inside(namespace, lambda: socket.socket(type=socket.SOCK_DGRAM))
+    server.bind(("", 53))
+    clients: set[str] = set()
+
+    def serve() -> None:
+        while (received := server.recvfrom(2048))[0]:
+            clients.add(received[1][0])
+            response = dns.message.make_response(dns.message.from_wire(received[0]))
+            name = response.question[0].name
+            if name.to_text() in OWN_NAMES:
+                response.answer.append(dns.rrset.from_text(name, 5, "IN", "A", OWN_ANSWER))
+            else:
+                response.set_rcode(dns.rcode.NXDOMAIN)
+            server.sendto(response.to_wire(), received[1])
+
+    thread = threading.Thread(target=serve)
+    thread.start()
+    try:
+        yield clients
+    finally:
+        server.sendto(b"", ("127.0.0.1", 53))
+        thread.join()
+        server.close()
+
+
+def test_a_container_finds_other_hosts_names_and_those_of_its_own_server(
+    engines: Engines, network: MakeNetwork
+) -> None:
+    web, h1, h2 = network(hosts=("h1", "h2")), engines["h1"], engines["h2"]
+    server = start(h2, web, "unbound")
+    servers = ("--dns", LINK_LOCAL_V4, "--dns", server)
+    with dns_server(h2.namespaces()["unbound"]) as clients:
+        client = start(h1, web, "postfix", *servers)
+        wait_until(lambda: found(h1, "postfix", "unbound") == {server}, "the other host's name is found")
+        assert clients == set()
+        for name in OWN_NAMES:
+            assert found(h1, "postfix", name) == {OWN_ANSWER}
+        assert clients == {client}
+        # Plait's resolver itself denies an unknown name without a dot, until it knows of the server.
+        first = h1.docker("run", "--rm", "--network", web, *servers, IMAGE, "nslookup", "-type=A", "printer.")
+        assert answers(first) == {OWN_ANSWER}
+
+
+def test_status_names_a_container_that_finds_no_names_of_other_hosts(
+    lab: Lab, engines: Engines, network: MakeNetwork
+) -> None:
+    web, h1, h2 = network(hosts=("h1", "h2")), engines["h1"], engines["h2"]
+    server = start(h1, web, "unbound")
+    start(h1, web, "postfix", "--dns", server)
+    start(h1, web, "dotted", "--dns-option", "ndots:2")
+    start(h1, web, "searching", "--dns-option", "ndots:2", "--dns-search", "plait.internal")
+    wait_until(
+        lambda: "searching" in lab.host("h1").run(plait_command(), "port", "list"), "all are inspected"
+    )
+    assert problems(lab, "h1") == "ok"
+    far = start(h2, web, "far")
+    wait_until(lambda: problems(lab, "h1").count("finds no names") == 2, "the status names both")
+    assert (
+        f"because it asks {server} first: start it with '--dns {LINK_LOCAL_V4} --dns {server}'"
+        in problems(lab, "h1")
+    )
+    assert "'dotted' finds no names of other hosts, because of its option ndots" in problems(lab, "h1")
+    wait_until(lambda: far in says(h1, "exec", "searching", "ping", "-c", "1", "far"), "the remedy works")
+    assert says(h1, "exec", "dotted", "ping", "-c", "1", "far") == ""
+    h1.docker("rm", "--force", "dotted")
+    wait_until(lambda: "dotted" not in problems(lab, "h1"), "it is forgotten with the container")
+    h2.docker("rm", "--force", "far")
+    wait_until(lambda: problems(lab, "h1") == "ok", "no other host has a name")
+
+
+def test_names_of_other_hosts_are_found_on_a_physical_network(engines: Engines, internet: Network) -> None:
+    h1, h2 = engines["h1"], engines["h2"]
+    for engine in (h1, h2):
+        create_network(internet.name, engine)
+    far = start(h2, internet.name, "far")
+    start(h1, internet.name, "near")
+    wait_until(lambda: found(h1, "near", "far") == {far}, "the name is found")
+
+
+def test_names_of_other_hosts_are_found_in_a_network_of_ipv6_alone(
+    engines: Engines, network: MakeNetwork
+) -> None:
+    h1, h2 = engines["h1"], engines["h2"]
+    if int(h1.ask("GET", "/version")["Version"].partition(".")[0]) < 28:
+        pytest.skip("networks without IPv4 need Docker 28: 'make engines' fetches one")
+    six = network("--ipv6", "--ipv4=false", hosts=("h1", "h2"))
+    start(h2, six, "far")
+    start(h1, six, "near")
+    far = address(h2, "far", six, "GlobalIPv6Address")
+    wait_until(lambda: found(h1, "near", "far", "AAAA") == {far}, "the name is found")
+
+
+def test_the_full_name_of_an_alias_has_the_addresses_of_all_hosts(
+    engines: Engines, network: MakeNetwork
+) -> None:
+    web, h1, h2 = network(), engines["h1"], engines["h2"]
+    here = start(h1, web, "es1", "--network-alias", "es")
+    everywhere = {here, *(start(h2, web, name, "--network-alias", "es") for name in ("es2", "es3"))}
+    start(engines["h3"], web, "client")
+    for engine, container in ((h1, "es1"), (h2, "es2")):
+        for name in ("es.plait.internal", f"es.{web}.plait.internal"):
+            wait_until(lambda at=(engine, container, name): found(*at) == everywhere, f"{name} has all")
+    wait_until(lambda: found(engines["h3"], "client", "es") == everywhere, "a host without one has all")
+    assert found(h1, "es1", "es") == {here}, "Docker answers first"
