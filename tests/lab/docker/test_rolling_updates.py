@@ -135,7 +135,8 @@ def test_a_swarm_loses_no_request_while_it_starts_new_tasks_first(
         for _ in range(2):
             before = taking(lab, "web.tasks")
             manager.docker("service", "update", "--force", "--quiet", "web", timeout_s=120)
-            assert before.isdisjoint(taking(lab, "web.tasks"))
+            # The command may return before Docker stops the last old task.
+            wait_until(lambda old=before: old.isdisjoint(taking(lab, "web.tasks")), "old tasks are drained")
     manager.docker("service", "rm", "web", "client")
     wait_until(lambda: not any(each.docker("ps", "-q") for each in engines.values()), "all end", timeout_s=60)
     manager.docker("network", "rm", "tasks")
