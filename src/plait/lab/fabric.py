@@ -56,6 +56,8 @@ def join(hosts: Sequence[LabHost], *, settings: Settings, journal: Journal) -> N
             nat.make(host, settings=settings, journal=journal)
             end, at = nat.WAN, nat.namespace_before(host, settings)
         ends = f"peer name {end} netns {at} mtu {mtu}"
+        if settings.provider and settings.encryption:
+            ends += f" address {host.mac}"
         lines.append(f"link add {host.name} netns {settings.fabric} mtu {mtu} type veth {ends}")
     netns.ip_batch(lines, journal=journal.path)
     netns.configure(

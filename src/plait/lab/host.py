@@ -56,6 +56,7 @@ class LabHost:
         self.namespace = settings.namespace(self.name)
         self.directory = directory / self.name
         self.address = settings.underlay_address(index)
+        self.mac = f"02:ee:00:00:{index >> 8:02x}:{index & 255:02x}"
         self.switch = Switch(
             self.name, namespace=self.namespace, rundir=self.directory / "ovs", journal=journal
         )
@@ -78,10 +79,9 @@ class LabHost:
         )
         if self._settings.encryption:
             return outside.removeprefix("-- ") if self._settings.outside else ""
-        mac = f"02:ee:00:00:{self.index >> 8:02x}:{self.index & 255:02x}"
         bridge = (
             f"add-br {UNDERLAY_BRIDGE} -- set bridge {UNDERLAY_BRIDGE} datapath_type={datapath} "
-            f"fail_mode=standalone other_config:hwaddr={mac} other_config:disable-in-band=true "
+            f"fail_mode=standalone other_config:hwaddr={self.mac} other_config:disable-in-band=true "
             f"-- add-port {UNDERLAY_BRIDGE} {UNDERLAY_LINK} "
             f"-- set interface {UNDERLAY_BRIDGE} mtu_request={self._settings.underlay_mtu_bytes}"
         )
@@ -259,6 +259,7 @@ class LabHost:
             if self._settings.nat_address(self.index):
                 lines.append(f"route replace default via {NAT}")
             netns.ip_batch(lines, namespace=self.namespace)
+            self._use_provider(UNDERLAY_LINK)
             return
         # The bridge's device outlives a killed switch, but forwards nothing until the next one has opened it.
         wait_until(
@@ -271,6 +272,21 @@ class LabHost:
             ],
             namespace=self.namespace,
         )
+        self._use_provider(UNDERLAY_BRIDGE)
+
+    def _use_provider(self, device: str) -> None:
+        """Give the host its IPv6 address and its default routes, if it has a provider."""
+        settings = self._settings
+        if not settings.provider:
+            return
+        gateways = [settings.underlay_address(0)]
+        lines = []
+        if settings.underlay_mtu_bytes >= 1280:
+            netns.configure(self.namespace, {f"ipv6/conf/{each}/disable_ipv6": 0 for each in ("lo", device)})
+            lines.append(f"addr replace {settings.public_v6(self.index)}/64 dev {device} nodad")
+            gateways.append(settings.public_v6(0))
+        lines += (f"route replace default via {each}" for each in gateways)
+        netns.ip_batch(lines, namespace=self.namespace)
 
     @property
     def _agent_name(self) -> str:

@@ -22,7 +22,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     devices of endpoints, `underlay_io` how they read the underlay's link. `fast_path`: whether connections
     may go past the userspace datapath. `encryption`: whether hosts encrypt what they send to each other.
     `hidden`: how many hosts, the last ones, are behind a NAT each; `are_nat_ports_random`: it shows them at
-    another port to each host.
+    another port to each host. `provider`: whether the fabric is the hosts' gateway (`provider.py`).
     Addresses of the underlay are the same in every lab: each has a fabric of its own.
     """
 
@@ -42,6 +42,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     encryption: bool = False
     hidden: int = 0
     are_nat_ports_random: bool = False
+    provider: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.name, "lab")
@@ -54,6 +55,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         if self.members not in ((1, 3, 5) if self.store == "etcd" else (1,)):
             raise Invalid(
                 f"a lab's {self.store} can't have {self.members} members: choose 1, or 3 or 5 of etcd"
+            )
+        if self.provider and (self.outside or self.hidden or self.v6_underlay):
+            raise Invalid(
+                "hosts of a provider have one NIC with IPv4: choose no uplinks, NAT or IPv6 underlay"
             )
         least = 1280 if self.v6_underlay else 576
         if not least <= self.underlay_mtu_bytes <= 65535:
@@ -86,6 +91,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         if self.v6_underlay:
             return f"fd00:16::{index:x}" if index else "fd00:16::fffe"
         return f"172.16.0.{index}" if index else "172.16.0.254"
+
+    def public_v6(self, index: int) -> str:
+        """Return the IPv6 address that a provider gives host `index`; 0 is the gateway."""
+        return f"2001:db8:16::{index or 0xFFFE:x}"
 
     def nat_address(self, index: int) -> str | None:
         """Return the address on the fabric of the NAT before host `index`; None if there is none."""

@@ -105,6 +105,11 @@ def enter(name: str | Path) -> None:
 
 def run(*command: str, lines: str = "", may_fail: bool = False) -> None:
     """Run a command to its end, with `lines` as its input. Raises NamespaceUnusable with its error output."""
+    output(*command, lines=lines, may_fail=may_fail)
+
+
+def output(*command: str, lines: str = "", may_fail: bool = False) -> str:
+    """As `run`; return the command's standard output."""
     try:
         done = subprocess.run(
             command, input=lines, text=True, capture_output=True, check=False, timeout=_TIMEOUT_S
@@ -113,6 +118,7 @@ def run(*command: str, lines: str = "", may_fail: bool = False) -> None:
         raise NamespaceUnusable(f"{' '.join(command)}: {error}") from None
     if done.returncode and not may_fail:
         raise NamespaceUnusable(f"{' '.join(command)}: {done.stderr.strip() or done.returncode}")
+    return done.stdout
 
 
 def _has_own_mounts() -> bool:

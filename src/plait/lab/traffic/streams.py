@@ -56,7 +56,8 @@ class TcpStream:
         self._errors: list[str] = []
         self._stopping = threading.Event()
         self._progress = threading.Condition()
-        listener = netns.inside(sink, lambda: socket.create_server(behind or (address, port), family=family))
+        at = behind or (address, port)
+        listener = netns.inside(sink, lambda: socket.create_server(at, family=_family(at[0])))
         with listener:
             listener.settimeout(connect_timeout_s)
             self._out = netns.inside(source, lambda: socket.socket(family, socket.SOCK_STREAM))
