@@ -5,7 +5,7 @@ The agent knows none of them. Its caller passes a function that makes them from 
     Driver(..., frontends=lambda site: Frontends(parts=(Docker(site),)))
 """
 
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -14,6 +14,7 @@ from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.intent import Intent
 from plait.model.entities import DEFAULT_PROJECT, Port, PortStatus
+from plait.model.host_uplink import Listener
 from plait.net.host_links import HostLinks
 from plait.store.api import Store
 
@@ -55,12 +56,25 @@ class PortStates(Protocol):
         ...
 
 
+class HostPorts(Protocol):
+    """The ports that this host publishes at its own addresses, by the host uplink."""
+
+    async def refuse_taken(self, listeners: Iterable[Listener]) -> None:
+        """Raises Taken if a program of the host has one of these ports, or the host lacks its address."""
+        ...
+
+    async def in_force(self, publications: Collection[str]) -> None:
+        """Return once clients reach these published ports (ids) here. Raises Taken, NotUp."""
+        ...
+
+
 @dataclass(frozen=True, slots=True)
 class Site:
     """A frontend's access to its host. It writes intent by `intent`, and reads the results in `engine.view`
     and `ports`. `component` publishes the state of a part: "ok", or the problem. `others`: None if there are
     no other hosts. `takes_offloads`: whether endpoints may leave checksums and segments to the host.
-    `ask_docker`: None if Docker answers on this machine, at the socket of the options."""
+    `ask_docker`: None if Docker answers on this machine, at the socket of the options. `host_uplink`: None on
+    a host without an agent."""
 
     config: Config
     store: Store
@@ -71,6 +85,7 @@ class Site:
     takes_offloads: Callable[[], bool] = lambda: True
     links: HostLinks = field(default_factory=HostLinks)
     ask_docker: Ask | None = None
+    host_uplink: HostPorts | None = None
     _intents: dict[str, Intent] = field(default_factory=dict)
 
     def intent(self, project: str = DEFAULT_PROJECT) -> Intent:

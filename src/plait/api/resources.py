@@ -127,6 +127,7 @@ RESOURCES = (
     Resource("GET", P + "/observations", "observe"),
     Resource("GET", P + "/events", "events"),
     *_collection("/hosts/{host}", "host"),
+    Resource("GET", P + "/host-uplink", "host-uplink show"),
     Resource("GET", "/controllers", "controller list"),
     Resource("GET", "/status", "status"),
     Resource("GET", "/flows", "flows"),

@@ -20,7 +20,7 @@ from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, ROUTER, TO_OURS
 from plait.flows.zones import nat_zone
-from plait.model.external import FIRST_SHARED_PORT, LAST_SHARED_PORT, V6Way, ours
+from plait.model.external import V6Way, ours
 from plait.model.routers import Router
 from plait.model.topology import span
 from plait.model.view.lens import Lens
@@ -63,13 +63,9 @@ def _translated(
     if address is None or zone is None:
         return
     alias = (alias_v6 if version == 6 else alias_v4)(to.ofport, TRANSLATED)
+    first_port, last_port = lens.snat_ports(here.network.id)
     as_host = ct(
-        nat(
-            "src",
-            first=ip_address(address).packed,
-            first_port=FIRST_SHARED_PORT,
-            last_port=LAST_SHARED_PORT,
-        ),
+        nat("src", first=ip_address(address).packed, first_port=first_port, last_port=last_port),
         commit=True,
         zone=zone,
         # Where no port is free the packet comes there untranslated, and is dropped.

@@ -13,7 +13,7 @@ from plait.cli.declare import examples
 from plait.cli.rendering.output import Columns, Printer, remark
 from plait.cli.session import Session, output_options
 from plait.lab import directory
-from plait.lab.daemons.engine import start_engines
+from plait.lab.daemons.engine import AS_INSTALLED, start_engines
 from plait.lab.errors import LabError, require
 from plait.lab.host import PHYSICAL
 from plait.lab.journal import Journal
@@ -136,14 +136,17 @@ def up(
         outside=outside,
         encryption=encryption,
         hidden=hidden,
+        provider=not (outside or hidden or v6_underlay),
     )
     try:
         if controllers:
             made.pool.start(controllers=controllers, docker=docker)
         elif not no_agents:
             made.start_agents(docker=docker)
+        if not controllers:
+            made.enable_host_uplink()
         if docker:
-            start_engines(made.hosts.values())
+            start_engines(made.hosts.values(), AS_INSTALLED)
         made.journal.keep()
     except BaseException:
         made.down()
@@ -155,6 +158,9 @@ def up(
             f"outside: physical network {PHYSICAL!r}, with {SUBNET_V4} and {SUBNET_V6}, "
             f"gateways {GATEWAY_V4} and {GATEWAY_V6}; behind them is {FAR!r}, at {FAR_V4} and {FAR_V6}"
         )
+    if made.settings.provider:
+        addresses = ", ".join(each.address for each in made.hosts.values())
+        lines.append(f"the hosts have {addresses}; behind their gateway is {FAR!r}, at {FAR_V4} and {FAR_V6}")
     lines.append(f"next: eval $(plait lab env --name {made.name})")
     _printer().answer({"name": made.name, "hosts": list(made.hosts), "store": made.settings.store_url}, lines)
 

@@ -65,6 +65,10 @@ COMMANDS = {
         "Make a cluster of machines: init, join, leave, status.",
     ),
     "host": ("plait.cli.cluster.hosts:host", "Hosts that the cluster knows, alive or not."),
+    "host-uplink": (
+        "plait.cli.cluster.host_uplink:host_uplink",
+        "Egress and published ports by the hosts' own addresses.",
+    ),
     "store": ("plait.cli.cluster.stores:store", "The store itself, and which hosts follow it."),
     "status": ("plait.cli.diagnose.status:status", "How the store, every host and all ports are doing."),
     "doctor": ("plait.cli.diagnose.doctor:doctor", "Check this host and the cluster, and name remedies."),

@@ -173,7 +173,9 @@ class ConnectionCheck:
         reason = self._unready.get(sender.id) or self.denied(judgement) or taken.reason
         if taken.is_outside and taken.router is not None:
             target = attempt.target if outward is Direction.EGRESS else attempt.source
-            leaving = leave(self._stored, sender, source, target, taken.router)
+            leaving = leave(
+                self._stored, sender, source, target, taken.router, None if is_answer else attempt
+            )
             reason = reason or leaving.reason or self._unanswered(sender, outward, attempt)
             return msgspec.structs.replace(passage, leaving=leaving, reason=reason)
         if reason or taken.is_answered or taken.elsewhere is not None:

@@ -2,7 +2,7 @@
 
 floating address         its endpoint, at that endpoint's own host; or a port of it that is published, at a
                          gateway host
-a host's address         a port that is published there, at an endpoint or a service
+a host's address         on an uplink, or its own: a port that is published there, at an endpoint or a service
 an endpoint's own        on a physical network; or IPv6 that a router leads out untranslated
 
 A client outside is in no group.
@@ -13,7 +13,9 @@ from ipaddress import ip_address
 
 import msgspec
 
+from plait.diagnose import host_uplink
 from plait.diagnose.connection import Arrival, ConnectionCheck
+from plait.diagnose.host_uplink import OnLink
 from plait.diagnose.question import QuestionRecords
 from plait.diagnose.service import Served, ServiceCheck
 from plait.diagnose.to_outside import external_subnet, no_uplink, no_way_back
@@ -21,8 +23,9 @@ from plait.intent.lookup import names
 from plait.intent.lookup.outside import external_networks
 from plait.intent.lookup.reading import decoded
 from plait.intent.lookup.stored_view import Stored
-from plait.model.entities import Network, Port
+from plait.model.entities import LiveHost, Network, Port
 from plait.model.external import AT_FLOATING, FloatingAddress, Publication, V6Way
+from plait.model.host_uplink import Listener
 from plait.model.policy import Protocol
 from plait.model.segments import physical_of
 from plait.model.topology import span
@@ -35,7 +38,8 @@ class Entering(msgspec.Struct, frozen=True, kw_only=True):
     """A connection from outside, that comes in by `host`. `leads_to`: the owner of the address, as text.
 
     `attempt` is what the endpoint sees of it; `served` how a service deals it out, `port` and `arrival` are
-    of an endpoint. `reason`: why it does not get in.
+    of an endpoint. `reason`: why it does not get in. `on_link`: the connection behind the host's own NAT,
+    if it comes in by the host uplink.
     """
 
     client: str
@@ -49,6 +53,7 @@ class Entering(msgspec.Struct, frozen=True, kw_only=True):
     attempt: Attempt | None = None
     arrival: Arrival | None = None
     served: Served | None = None
+    on_link: OnLink | None = None
     reason: str = ""
 
 
@@ -88,6 +93,8 @@ async def enter(store: Store, records: QuestionRecords, asked: Asked) -> Enterin
             entering = msgspec.structs.replace(entering, leads_to="an endpoint's own address")
             return await _to_port(records, entering, network, port, asked.address, asked.number)
         return _unassigned(entering, await names.describe_port(store, owner.encode()) if owner else "")
+    if (owner_of_address := host_uplink.host_at(stored, asked.address)) is not None:
+        return await _by_host_uplink(records, entering, *owner_of_address)
     for id in externals if ":" in asked.address else ():
         routed = await _routed(store, records, entering, id)
         if routed is not None:
@@ -169,6 +176,38 @@ async def _published(records: QuestionRecords, entering: Entering, network: Netw
         at=f"host {host!r}",
         way_out=f"'plait publish {entering.number}/{entering.protocol} --network {network.name}'",
     )
+
+
+async def _by_host_uplink(
+    records: QuestionRecords, entering: Entering, uplink: Network, host: LiveHost
+) -> Entering:
+    """An address of the host itself."""
+    called = f"the address of host {host.name!r}"
+    entering = msgspec.structs.replace(entering, network=uplink.name, host=host.name, leads_to=called)
+    if entering.protocol is Protocol.ICMP:
+        return entering
+    asked = Listener(entering.protocol, entering.address, entering.number)
+    publication = host_uplink.published_at(records.reading.stored(), uplink, host.name, asked)
+    if publication is None:
+        reason = f"nothing is published at {asked} of host {host.name!r}: the host itself gets it"
+        return msgspec.structs.replace(entering, reason=reason)
+    await records.reading.exits([host.name])
+    if publication.service is not None:
+        await records.service(publication.service)
+    stored = records.reading.stored()
+    service = stored.services.get(publication.service or "")
+    inside = publication.inside if service is None else tuple(service.ips)
+    link = host_uplink.on_link(stored, publication, host.name, entering.client, inside)
+    if link is None:
+        return msgspec.structs.replace(entering, reason=host_uplink.missing_link(stored, host.name))
+    behind = msgspec.structs.replace(
+        entering,
+        client=link.client,
+        leads_to=f"published port {publication.name!r} at {called}",
+        on_link=link,
+    )
+    follow = _to_published_port if publication.service is None else _to_service
+    return msgspec.structs.replace(await follow(records, behind, uplink, publication), client=entering.client)
 
 
 async def _by_number(

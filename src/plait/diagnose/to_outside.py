@@ -4,15 +4,19 @@ floating address     its port's packets leave as it, by their own host
 IPv6, routed         leaves as it is, by its own host; but to addresses outside that are Plait's as any other
 else                 as its host's address outside; or, of a router with gateway hosts, by the first of these
                      that lives, as the router
+the host uplink      as its host's own address
 """
 
 import msgspec
 
+from plait.diagnose import host_uplink
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.external import FloatingAddress, RouterGateway, V6Way, is_unique_local, ours
+from plait.model.host_uplink import is_host_uplink, version_of
 from plait.model.routers import Router
 from plait.model.topology import span
+from plait.model.verdict import Attempt
 from plait.model.view.facets import PeerStates
 from plait.model.view.router_peers import first_living
 from plait.model.view.way import no_router_on
@@ -35,8 +39,13 @@ class Leaving(msgspec.Struct, frozen=True, kw_only=True):
     note: str = ""
 
 
-def leave(stored: Stored, sender: Port, source: str, target: str, router: Router) -> Leaving:
-    """Follow a packet from address `source` of `sender` to `target` through a router's gateway."""
+def leave(
+    stored: Stored, sender: Port, source: str, target: str, router: Router, opens: Attempt | None = None
+) -> Leaving:
+    """Follow a packet from address `source` of `sender` to `target` through a router's gateway.
+
+    `opens`: the connection that the packet begins, if it is known to begin one.
+    """
     gateway = router.gateway
     assert gateway is not None
     external = stored.networks.get(gateway.network)
@@ -44,6 +53,8 @@ def leave(stored: Stored, sender: Port, source: str, target: str, router: Router
         reason = f"the external network of router {router.name!r} is not known"
         return Leaving(router=router.name, network=gateway.network, reason=reason)
     leaving = Leaving(router=router.name, network=external.name)
+    if is_host_uplink(external):
+        return _by_host_uplink(stored, leaving, sender.host or "", external, target, opens)
     floating = _floating(stored, sender, source, external)
     if floating is not None:
         way = (sender.host or "", floating.address, f"floating address {floating.name!r}", "")
@@ -78,6 +89,8 @@ def no_uplink(stored: Stored, external: Network, host: str) -> str:
     """Why a host can't send to an external network, or be reached from there; "" if it can."""
     if any((each.host, each.network) == (host, external.id) for each in stored.exits):
         return ""
+    if is_host_uplink(external):
+        return host_uplink.missing_link(stored, host)
     segments = " or ".join(map(repr, external.segments))
     return (
         f"host {host!r} has no address on network {external.name!r}: it needs an uplink to "
@@ -126,6 +139,25 @@ def _floating(stored: Stored, sender: Port, source: str, external: Network) -> F
     wanted = sender.network, source, external.id
     floating = stored.floating.values()
     return next((each for each in floating if (each.port_network, each.inside, each.network) == wanted), None)
+
+
+def _by_host_uplink(
+    stored: Stored, leaving: Leaving, host: str, external: Network, target: str, opens: Attempt | None
+) -> Leaving:
+    version = version_of(target)
+    source = host_uplink.public_address(stored, host, version)
+    note = f"the routes and the firewall of host {host!r} decide from there on"
+    if source is None:
+        note = f"host {host!r} has no default route for IPv{version}: only its other routes lead on"
+    guarded = "" if opens is None else host_uplink.guard(stored, target, opens.protocol, opens.number)
+    return msgspec.structs.replace(
+        leaving,
+        host=host,
+        source=source or "",
+        whose=f"the address of host {host!r}",
+        reason=no_uplink(stored, external, host) or guarded,
+        note=note,
+    )
 
 
 def _by_gateway_host(

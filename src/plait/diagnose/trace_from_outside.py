@@ -36,7 +36,16 @@ async def trace_in(store: Store, client: str, address: str, probe: Probe) -> Ver
     asked = Asked(client=str(ends[0]), address=str(ends[1]), protocol=probe.protocol, number=probe.number)
     entering = await enter(store, records, asked)
     await records.outside()
-    return _TracingIn(records.reading.stored(), entering, probe).verdict()
+    if (link := entering.on_link) is None:
+        return _TracingIn(records.reading.stored(), entering, probe).verdict()
+    behind = msgspec.structs.replace(entering, client=link.client, address=link.address)
+    verdict = _TracingIn(
+        records.reading.stored(), behind, msgspec.structs.replace(probe, number=link.number)
+    ).verdict()
+    note = f"host {entering.host!r} translates {entering.address} to {link.address}, its switch's address"
+    return msgspec.structs.replace(
+        verdict, client=entering.client, address=entering.address, notes=(note, *verdict.notes)
+    )
 
 
 class _TracingIn:
@@ -86,6 +95,9 @@ class _TracingIn:
         segment = None if external is None or here is None else external.segment_at(here.uplinks)
         if segment is None:
             return entering.reason or f"host {host!r} is not alive: start its agent"
+        if here is not None and entering.address in here.addresses:  # The switch never sees it.
+            self._is_delivered = not entering.reason
+            return entering.reason
         asking = packets.request(MAC_OUTSIDE, self._gateway or entering.client, entering.address)
         question = question_text(entering.address)
         mac = answered_mac(self._passages.send_in(host, segment, question, asking))

@@ -150,6 +150,9 @@ FIRST: Final = 65000
 CROWDED_PRIORITY: Final = 63000
 """The priority of flows that drop the new connections of a port that holds too many; nothing else has it."""
 
+GUARD_PRIORITY: Final = 62000
+"""In EXIT_NEW: the priority of flows that drop connections which the host uplink forbids."""
+
 COUNTED_PRIORITY: Final = 1
 """The priority of flows that drop what a miss would drop, and count it by port."""
 

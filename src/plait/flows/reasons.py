@@ -7,6 +7,7 @@ from plait.flows.pipeline import (
     CROWDED_PRIORITY,
     DECLARATIONS,
     FIRST,
+    GUARD_PRIORITY,
     WITHHELD_PRIORITY,
     Table,
     table_name,
@@ -34,6 +35,7 @@ _NOT_HERE_YET = "the network that the route leads to is not known here yet"
 _PORT_TAKEN = "the UDP port at which the other host's tunnels arrive is another program's on this host"
 _OVERDUE = "it is a fragment whose datagram never came together"
 _CROWDED = "the port holds too many connections, and opens no more"
+GUARDED = "endpoints may not reach the hosts' tunnels, their mesh, or the private link of the host uplink"
 RECIRCULATED = "its way is too long for the switch, which looks a packet up again 6 times at most"
 _WITHHELD = "another machine on the physical network has this address, or is being asked whether it has"
 _NO_IPV6 = "the port has no IPv6 address"
@@ -84,6 +86,8 @@ def of_drop(table: int, flow: Flow | None) -> str:
         return _OVERDUE
     if flow.priority == CROWDED_PRIORITY:
         return _CROWDED
+    if table == Table.EXIT_NEW and flow.priority == GUARD_PRIORITY:
+        return GUARDED
     if table == Table.PORT_SECURITY and "in_port" in decode_match(flow.match):
         return _NO_IPV6
     if table == Table.CHAIN:

@@ -1,17 +1,20 @@
 """Ports of this host that lead to a container, by one of its networks: its answers leave by only one."""
 
+import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 
 from plait.agent.frontend import Site
 from plait.intent import IntentError, NotFound
-from plait.intent.external.publishing import PortNumber
+from plait.intent.external.publishing import PortNumber, merged
 from plait.intent.lookup.names import network_names
 from plait.intent.lookup.network_view import load
+from plait.intent.lookup.outside import load_external
 from plait.intent.lookup.uses import uses_of_all
 from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.external import Publication
+from plait.model.host_uplink import is_host_uplink
 from plait.model.routers import Router, RouterInterface
 from plait.store import keys
 
@@ -27,9 +30,33 @@ async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], externa
             "answers leave by one only",
             "configure one of the networks without 'external' and without the capability 'portMappings'",
         )
-    await site.intent(port.project).published.publish_all(
-        numbers, network=external, port=port.id, host=site.config.host
-    )
+    await publish_here(site, port, numbers, external)
+
+
+async def publish_here(site: Site, port: Port, numbers: Sequence[PortNumber], external: str) -> None:
+    """Publish all of these ports at this host, or none; on the host uplink, wait until they are in force.
+
+    Raises IntentError, Invalid, StoreError.
+    """
+    if not numbers:
+        return
+    wanted, published = merged(numbers), site.intent(port.project).published
+    network = (await load_external(site.store, port.project, external)).network
+    uplink = site.host_uplink if is_host_uplink(network) else None
+    if uplink is not None:
+        await uplink.refuse_taken([at for each in wanted for at in each.listeners])
+    elif is_host_uplink(network):
+        raise IntentError(
+            f"port {wanted[0].number} can't be published, because a host without an agent has no host uplink",
+            "create the network with '-o plait.external=NETWORK'",
+        )
+    made = await published.publish_all(wanted, network=external, port=port.id, host=site.config.host)
+    try:
+        if uplink is not None:
+            await uplink.in_force([each.id for each in made])
+    except BaseException:
+        await asyncio.shield(published.unpublish_all([each.id for each in made]))
+        raise
 
 
 async def published_beside(site: Site, namespace: str, port: str = "") -> Publication | None:
@@ -90,5 +117,5 @@ async def _led_out_to(site: Site, project: str, network: str) -> str:
         )
     raise IntentError(
         f"no port can be published, because no router leads out of network {of.name!r}",
-        "create the network with '-o plait.external=NETWORK'",
+        f"run 'plait host-uplink enable {of.name}', or create the network with '-o plait.external=NETWORK'",
     )

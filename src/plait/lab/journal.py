@@ -87,9 +87,10 @@ class Journal:
         with their ids."""
         yield from self._outliving(f"{host}/*.resolver.sock.pid")
 
-    def relays(self) -> Iterator[ProcessId]:
-        """Yield the relays that run on hosts; they are like resolvers."""
-        yield from self._outliving("*/state/relay-*")
+    def relays(self, host: str = "*") -> Iterator[ProcessId]:
+        """Yield the relays that run on hosts, of the mesh and of published ports; they are like resolvers."""
+        yield from self._outliving(f"{host}/state/relay-*")
+        yield from self._outliving(f"{host}/state/host-ports.pid")
 
     def _outliving(self, files: str) -> Iterator[ProcessId]:
         for path in self.path.parent.glob(files):

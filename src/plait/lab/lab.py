@@ -19,6 +19,7 @@ import msgspec
 
 from plait.agent.api.calls import CallFailed
 from plait.intent import PortSpec
+from plait.intent.egress import enable_host_uplink
 from plait.lab import directory as directories
 from plait.lab import fabric
 from plait.lab.endpoint import Endpoint, Plug
@@ -29,6 +30,7 @@ from plait.lab.host import UNDERLAY_LINK, LabHost
 from plait.lab.journal import Journal
 from plait.lab.outside import FAR, Outside
 from plait.lab.pool import LabPool
+from plait.lab.provider import Provider
 from plait.lab.settings import Settings
 from plait.lab.storage import Storage
 from plait.lab.traffic.capture import Capture
@@ -83,9 +85,11 @@ class Lab:
         encryption: bool = False,
         hidden: int = 0,
         are_nat_ports_random: bool = False,
+        provider: bool = False,
         persistent: bool = False,
     ) -> "Lab":
-        """Make a lab, without agents yet; `outside` gives its hosts uplinks (see outside.py).
+        """Make a lab, without agents yet; `outside` gives its hosts uplinks (see outside.py), and `provider`
+        a default route by their one NIC (see provider.py).
 
         `fast_path` None: unless the variable PLAIT_LAB_FAST_PATH is "off", for a whole run of tests. Likewise
         `store` None: the variable PLAIT_LAB_STORE, or else "sqlite".
@@ -116,8 +120,10 @@ class Lab:
             encryption=encryption or bool(hidden),
             hidden=hidden,
             are_nat_ports_random=are_nat_ports_random,
+            provider=provider,
         )
         require(*(("wg", "wireguard-go", "nft") if wanted.encryption else ()))
+        require(*(("nft",) if wanted.provider else ()))
         require(*(("iptables",) if wanted.hidden else ()))
         require(*(("etcd",) if wanted.store == "etcd" else ()))
         directory = directories.claim(name)
@@ -178,6 +184,13 @@ class Lab:
         return Outside(self.settings, directory=self.directory, journal=self.journal)
 
     @property
+    def provider(self) -> Provider:
+        """The network beyond the hosts' own NICs."""
+        if not self.settings.provider:
+            raise LabError(f"lab {self.name!r} has no provider: make one with Lab.up(provider=True)")
+        return Provider(self.settings, self.journal)
+
+    @property
     def pool(self) -> LabPool:
         """The controllers, for hosts without an agent."""
         return LabPool(self)
@@ -228,6 +241,17 @@ class Lab:
             wait_until(all_ready, "agents are ready", timeout_s=timeout_s, every_s=0.02)
         except WaitedInVain:
             raise LabError(f"agents are not ready after {timeout_s:g} s: {missing}") from None
+
+    def enable_host_uplink(self) -> None:
+        """Switch the host uplink on, as in a new cluster, and wait until the running agents have it."""
+        self.frontend.run(lambda intent: enable_host_uplink(intent.store))
+        running = [each for each in self.hosts.values() if each.agent is not None]
+        wait_until(
+            lambda: all("host uplink" in each.ask("status")["components"] for each in running),
+            "the agents know of the host uplink",
+            timeout_s=30,
+        )
+        self.wait_ready(*(each.name for each in running))
 
     def differences(self) -> dict[str, list[str]]:
         """By host, where the agent, a fresh compile and the switch do not agree; empty when they all do."""
@@ -346,7 +370,8 @@ class Lab:
             return host.namespace, host.env | options
         if self._endpoint_path(name).exists():
             return self.find_endpoint(name).namespace, {}
-        beyond = {FAR: self.outside.far} if self.settings.outside else {}
+        has_far = self.settings.outside or self.settings.provider
+        beyond = {FAR: self.settings.namespace(FAR)} if has_far else {}
         if name in beyond:
             return beyond[name], {}
         known = ", ".join((*self.hosts, *self.endpoints(), *beyond))
@@ -376,6 +401,8 @@ class Lab:
         fabric.make(hosts, settings=self.settings, journal=self.journal)
         if self.settings.outside:
             self.outside.make(hosts)
+        if self.settings.provider:
+            self.provider.make(hosts)
         if self.settings.store != "sqlite":
             self.storage.open_to_outside(entrance)
         with ThreadPoolExecutor(max_workers=min(len(hosts) + 1, 8)) as pool:

@@ -16,7 +16,7 @@ def cut(lab: Lab, name: str, *, with_disk: bool = False) -> None:
     host = lab.host(name)
     running = [each for each in lab.journal.processes() if each.name.startswith(f"{name}/")]
     processes = [each.id for each in running if with_disk or each.name != f"{name}/{DISK}"]
-    processes += lab.journal.resolvers(name)
+    processes += (*lab.journal.resolvers(name), *lab.journal.relays(name))
     for each in processes:
         each.signal(signal.SIGKILL)
     for each in processes:

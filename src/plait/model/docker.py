@@ -25,7 +25,8 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
 
     Its containers are in `groups` (ids) and publish ports on the external network `external` (None: where the
     network's router leads). `is_made`: the network is there for Docker alone, and goes with the last of
-    these.
+    these. `router`: the one that its options name (an id). `listen`: the host's address for ports that are
+    published without one; "": all.
     """
 
     kind: ClassVar[str] = "Docker network"
@@ -39,6 +40,8 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     external: str | None = None
     is_internal: bool = False
     is_made: bool = False
+    router: str | None = None
+    listen: str = ""
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")

@@ -477,6 +477,7 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     addresses for the transport `direct`. `misses`: the hosts whose switches stopped answering its probes;
     `denies`: the hosts that miss it, although its agent runs (`losses.py`). `budgets`: whether its ports'
     frames have budgets: "on", "off", or either and the reason why not all have.
+    `addresses`: those at which clients reach its published ports, if it has the host uplink.
     `is_unattended`, only in views: its lease has ended, and its switch goes on with the flows that it had
     (`agent/health/unattended.py`).
     """
@@ -503,6 +504,7 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     misses: tuple[str, ...] = ()
     denies: tuple[str, ...] = ()
     budgets: str = ""
+    addresses: tuple[str, ...] = ()
     is_unattended: bool = False
 
     @property

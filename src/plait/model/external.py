@@ -10,9 +10,11 @@ Exit               a host's own address on an external network: publications are
                    address of its own leaves with it
 """
 
+from collections.abc import Collection
 from enum import StrEnum
 from functools import lru_cache
 from ipaddress import ip_address, summarize_address_range
+from itertools import pairwise
 from typing import ClassVar
 
 import msgspec
@@ -20,6 +22,7 @@ import msgspec
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Entity, FixedAddress, Network, Subnet
+from plait.model.host_uplink import Listener, listeners
 from plait.model.policy import Protocol
 from plait.model.qos import Qos
 
@@ -29,6 +32,18 @@ UPLINK_MTU_BYTES = 1500
 """The largest packet of an external network without an MTU of its own."""
 FIRST_SHARED_PORT, LAST_SHARED_PORT = 32768, 60999
 """The ports of a host's address outside that connections from inside share (Linux's own for clients)."""
+LAST_PORT = 65535
+
+
+def snat_ports(published: Collection[int]) -> tuple[int, int]:
+    """Return the first and last source port for SNAT: the longest range without a published port.
+
+    Open vSwitch takes one range, and an answer to a published number would go to that port's endpoint.
+    """
+    taken = {each for each in published if each >= FIRST_SHARED_PORT}
+    bounds = sorted({FIRST_SHARED_PORT - 1, *taken, LAST_SHARED_PORT + 1, LAST_PORT + 1})
+    below, above = max(pairwise(bounds), key=lambda pair: pair[1] - pair[0])
+    return (below + 1, above - 1) if above - below > 1 else (FIRST_SHARED_PORT, LAST_SHARED_PORT)
 
 
 def uplink_mtu_bytes(external: Network) -> int:
@@ -126,6 +141,10 @@ class Publication(Entity, frozen=True, kw_only=True, gc=False):
 
     To `target_port` of a port's address `inside`, or of a service (then the service's port of that number).
     `host` None: at every host. With `floating` it is a port of that floating address (its id) instead.
+
+    On the host uplink, clients connect to the host's own addresses: to those in `listen`, or to all. If they
+    use another port than the private link does, that is `host_number`: two endpoints then have one number,
+    each at other addresses.
     """
 
     kind: ClassVar[str] = "published port"
@@ -143,13 +162,15 @@ class Publication(Entity, frozen=True, kw_only=True, gc=False):
     inside: tuple[str, ...] = ()
     service: str | None = None
     floating: str | None = None
+    listen: tuple[str, ...] = ()
+    host_number: int | None = None
 
     def __post_init__(self) -> None:
         checks.name(self.id, "published port id")
         checks.name(self.name, "published port")
         if self.protocol not in (Protocol.TCP, Protocol.UDP):
             raise Invalid(f"{self.protocol} can't be published: choose tcp or udp")
-        for number in (self.number, self.target_port):
+        for number in (self.number, self.public_number, self.target_port):
             if not 1 <= number <= 65535:
                 raise Invalid(f"port {number} is out of range: choose 1 to 65535")
         if (self.port is None) == (self.service is None):
@@ -158,6 +179,18 @@ class Publication(Entity, frozen=True, kw_only=True, gc=False):
             raise Invalid("a floating address is at no host of one's choice: leave out the host")
         for address in self.inside:
             checks.address(address)
+        for address in self.listen:
+            checks.ip(address)
+
+    @property
+    def public_number(self) -> int:
+        """The port that clients connect to."""
+        return self.number if self.host_number is None else self.host_number
+
+    @property
+    def listeners(self) -> tuple[Listener, ...]:
+        """The ports that it takes on a host, if it is on the host uplink."""
+        return listeners(self.protocol, self.public_number, self.listen)
 
     @property
     def needs_schema(self) -> int:

@@ -7,7 +7,7 @@ Source: include/uapi/linux/netfilter/nfnetlink_conntrack.h.
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import NamedTuple
@@ -38,6 +38,17 @@ class _Wanted(NamedTuple):
     reply: set[Field]
 
 
+class Connection(NamedTuple):
+    """A connection of the host itself: its first packet, and the addresses that its answers have."""
+
+    protocol: int
+    source: str
+    destination: str
+    destination_port: int
+    reply_source: str
+    reply_destination: str
+
+
 def delete(connections: Iterable[FlushConnections]) -> int:
     """Delete all connections of this network namespace that match one of these; return their number.
 
@@ -56,13 +67,44 @@ def delete(connections: Iterable[FlushConnections]) -> int:
             continue  # Zone 0: the host's own connections.
         original, reply = _fields(found[_ORIGINAL][1]), _fields(found[_REPLY][1])
         if any(each.original <= original and each.reply <= reply for each in candidates):
-            name = b"".join(attribute(*found[kind]) for kind in (_ORIGINAL, _ZONE, _ID))
-            # It may have expired since.
-            with suppress(FileNotFoundError):
-                for _ in ask(_NETLINK_NETFILTER, _DELETE, _ACKNOWLEDGE, body[:_GENERIC_BYTES] + name):
-                    pass
-                deleted += 1
+            deleted += _delete(body, found)
     return deleted
+
+
+def delete_of_host(is_stale: Callable[[Connection], bool]) -> int:
+    """Delete the stale connections of zone 0; return their number. Blocks and raises as `delete` does."""
+    deleted = 0
+    for _, body in ask(_NETLINK_NETFILTER, _GET, DUMP, bytes(_GENERIC_BYTES)):
+        found = {kind & _KIND: (kind, value) for kind, value in attributes(body[_GENERIC_BYTES:])}
+        if _ZONE not in found and is_stale(_connection(found[_ORIGINAL][1], found[_REPLY][1])):
+            deleted += _delete(body, found)
+    return deleted
+
+
+def _delete(body: bytes, found: dict[int, tuple[int, bytes]]) -> bool:
+    """Delete a connection that the kernel has listed; return False if it has expired since."""
+    name = b"".join(attribute(*found[kind]) for kind in (_ORIGINAL, _ZONE, _ID) if kind in found)
+    with suppress(FileNotFoundError):
+        for _ in ask(_NETLINK_NETFILTER, _DELETE, _ACKNOWLEDGE, body[:_GENERIC_BYTES] + name):
+            pass
+        return True
+    return False
+
+
+def _connection(original: bytes, reply: bytes) -> Connection:
+    there, back = ({(part, kind): value for part, kind, value in _fields(each)} for each in (original, reply))
+
+    def address(fields: dict[tuple[int, int], bytes], kinds: dict[int, int]) -> str:
+        return str(ip_address(fields.get((_IP, kinds[4])) or fields[_IP, kinds[16]]))
+
+    return Connection(
+        protocol=there[_PROTOCOL, _NUMBER][0],
+        source=address(there, _SOURCE),
+        destination=address(there, _DESTINATION),
+        destination_port=int.from_bytes(there.get((_PROTOCOL, _DESTINATION_PORT), b""), "big"),
+        reply_source=address(back, _SOURCE),
+        reply_destination=address(back, _DESTINATION),
+    )
 
 
 def count_by_zone() -> Counter[int]:

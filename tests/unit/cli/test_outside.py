@@ -186,7 +186,7 @@ def test_limits_are_set_shown_and_taken_away(plait) -> None:
             "floating release nope",
             "there is no floating address 'nope' in project 'default': 'plait floating",
         ),
-        ("publish a 40000 --network ext", "connections leave with 32768 to 60999: choose another number"),
+        ("publish a 80 --network ext --listen localhost", "'localhost' is no address to listen at"),
         ("publish a 80/sctp --network ext", "port '80/sctp' can't be read: write it like 8080:80/tcp"),
         ("publish a 80 --network web", "network 'web' is not external"),
         ("publish a 80 --network ext --host h9", "host 'h9' is not known: known hosts are h1"),

@@ -125,9 +125,9 @@ def test_containers_of_one_name_have_ports_of_different_names() -> None:
         (
             "ADD",
             {},
-            {"runtimeConfig": {"portMappings": [{"hostPort": 1, "containerPort": 1}]}},
+            {"runtimeConfig": {"portMappings": [{"hostPort": 1, "containerPort": 1, "protocol": "sctp"}]}},
             7,
-            "external",
+            "use tcp or udp",
         ),
     ],
 )

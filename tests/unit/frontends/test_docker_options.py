@@ -11,6 +11,8 @@ from plait.model.entities import Transport
 from plait.model.policy import Protocol
 from plait.model.services import Check, HealthCheck, ServicePort
 
+BRIDGE = "com.docker.network.bridge."
+
 
 def test_options_say_what_a_network_is_to_be() -> None:
     requested = options.read(
@@ -43,11 +45,29 @@ def test_options_say_what_a_network_is_to_be() -> None:
         ({"plait.transport": "pigeon"}, "option plait.transport=pigeon: transport 'pigeon' is unknown"),
         ({"plait.external": "a/b/c"}, "option plait.external=a/b/c: network 'b/c' is not a name"),
         ({"plait.dscp": "99"}, "option plait.dscp=99: "),
+        (
+            {f"{BRIDGE}enable_icc": "false"},
+            f"option {BRIDGE}enable_icc=false can't be followed: say '-o plait.g",
+        ),
+        ({f"{BRIDGE}enable_ip_masquerade": "0"}, f"option {BRIDGE}enable_ip_masquerade=0 can't be followed"),
+        ({f"{BRIDGE}gateway_mode_ipv4": "isolated"}, f"option {BRIDGE}gateway_mode_ipv4=isolated can't be"),
+        ({f"{BRIDGE}host_binding_ipv4": "me"}, f"option {BRIDGE}host_binding_ipv4=me: 'me' is no address"),
     ],
 )
 def test_an_option_that_can_t_be_is_named(given: dict[str, str], says: str) -> None:
     with pytest.raises(Invalid, match="^" + re.escape(says)):
         options.read(given)
+
+
+def test_options_of_docker_s_bridge_are_followed_or_passed_over() -> None:
+    given = {
+        f"{BRIDGE}name": "br-app",
+        f"{BRIDGE}enable_icc": "True",
+        f"{BRIDGE}host_binding_ipv4": "0.0.0.0",
+        "com.docker.network.enable_ipv6": "false",
+    }
+    assert options.read(given) == options.read({})
+    assert options.read({f"{BRIDGE}host_binding_ipv4": "127.0.0.1"}).listen == "127.0.0.1"
 
 
 def test_a_network_s_label_may_be_meant_to_filter() -> None:

@@ -77,7 +77,10 @@ def test_a_network_option_that_can_t_be_followed_is_refused(network: dict[str, A
         ({"options": {"groups": "x"}}, "unknown option 'groups'"),
         ({"network": {"options": {"plait.publish": "maybe"}}}, "choose yes or no"),
         ({"network": {"options": {"isolate": "true"}}}, "unknown network option 'isolate'"),
-        ({"port_mappings": [{"host_port": 1, "container_port": 1, "host_ip": "127.0.0.1"}]}, "leave it out"),
+        (
+            {"port_mappings": [{"host_port": 1, "container_port": 1, "host_ip": "here"}]},
+            "no address to listen",
+        ),
         ({"port_mappings": [{"host_port": 1, "container_port": 1, "protocol": "sctp"}]}, "use tcp or udp"),
     ],
 )

@@ -33,6 +33,7 @@ from plait.agent.feeds.sources import (
     SourceId,
     interfaces_known,
 )
+from plait.model import host_uplink
 from plait.model.entities import LiveHost, Network
 from plait.model.view.facets import Change, Key, Uplinks
 from plait.model.view.needs import Needs, Place, needs
@@ -51,6 +52,7 @@ class IntentFeed:
     None: by leases. `reaches`: whether a host's encryption fits this one's. Other hosts count as
     dead, because packets to them would be lost, or leave unencrypted; `on_strangers` gets their names.
     `asked` returns the networks whose endpoints are not followed, because the host asks for them.
+    `can_have_host_uplink`: the host uplink is followed, although the switch has no port to it yet.
     """
 
     def __init__(
@@ -64,6 +66,7 @@ class IntentFeed:
         reaches: Callable[[LiveHost], bool] | None = None,
         on_strangers: Callable[[Set[str]], None] = lambda names: None,
         asked: Callable[[], frozenset[str]] = frozenset,
+        can_have_host_uplink: bool = False,
     ) -> None:
         self._living = living or partial(living_hosts, store, assumed_alive=tuple(engine.view.all(LiveHost)))
         self._store = store
@@ -76,6 +79,7 @@ class IntentFeed:
         self._host_changes: list[Change] = []
         self._have_hosts_changed = asyncio.Event()
         self._asked = asked
+        self._unplugged = (host_uplink.PHYSICAL,) if can_have_host_uplink else ()
         self._joined: frozenset[str] = frozenset()
         self._follower = PrefixFollower(
             store, engine, self._wanted, on_complete=self._recheck_ports, on_store=on_store
@@ -89,6 +93,8 @@ class IntentFeed:
         engine.on_dirty(self._follow_uplinks, endpoints=False)
         engine.on_dirty(self._follow_new_networks, endpoints=False)
         engine.gate.wait_for(PortsSource.named(engine.view.host), HOSTS)
+        if can_have_host_uplink:
+            engine.gate.wait_for(ExternalSource.named(""))
 
     @property
     def refused(self) -> dict[str, str]:
@@ -120,6 +126,8 @@ class IntentFeed:
         yield from ((MetadataSource, id) for id in view.sets("has metadata"))
         if view.get(Uplinks, "") is not None:
             yield from self._of_uplinks
+        elif self._unplugged:
+            yield ExternalSource, ""
         groups = set(view.sets("ports of group"))
         if isinstance(ports := self._follower.get(PortsSource.named(view.host)), PortsSource):
             groups |= ports.groups_waited_for()
@@ -154,7 +162,7 @@ class IntentFeed:
 
     def _external(self) -> Iterable[str]:
         source = self._follower.get(ExternalSource.named(""))
-        return source.networks() if isinstance(source, ExternalSource) else ()
+        return source.networks(self._unplugged) if isinstance(source, ExternalSource) else ()
 
     def _gateways(self) -> Iterable[str]:
         source = self._follower.get(GatewaysSource.named(self._engine.view.host))

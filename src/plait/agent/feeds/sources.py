@@ -423,11 +423,14 @@ class ExternalSource(Source):
             physical, _, network = rest.partition("/")
             (self._networks.discard if value is None else self._networks.add)((physical, network))
 
-    def networks(self) -> list[str]:
-        """The ids of networks with an uplink here; until the source is complete, of those in the view."""
+    def networks(self, besides: Iterable[str] = ()) -> list[str]:
+        """The ids of networks with an uplink here, or on the physical networks `besides`.
+
+        Until the source is complete, they are those of the view.
+        """
         uplinks = self._view.get(Uplinks, "")
         segments = () if uplinks is None else uplinks.ofports
-        physicals = {physical_of(name) for name, _ in segments}
+        physicals = {physical_of(name) for name, _ in segments}.union(besides)
         known = {(physical_of(on), each.id) for each in self._view.all(Network) for on in each.segments}
         networks = self._networks if self._is_read else known
         return sorted({network for physical, network in networks if physical in physicals})

@@ -7,6 +7,7 @@ from typing import Annotated, Self
 
 from plait.agent.options.option import ConfigError, Option
 from plait.model import checks
+from plait.model.host_uplink import PHYSICAL
 from plait.net.stream import TlsFiles
 from plait.net.vswitch import PortIo
 
@@ -152,6 +153,10 @@ class SwitchOptions:
     def _check_mappings(self) -> None:
         seen: dict[str, BridgeMapping] = {}
         for mapping in self.bridge_mappings:
+            if mapping.physical == PHYSICAL:
+                raise ConfigError(
+                    f"option bridge_mappings: {PHYSICAL!r} is the host uplink: choose another name"
+                )
             if mapping.bridge == self.bridge:
                 raise ConfigError(
                     f"option bridge_mappings: {mapping} leads to the agent's own bridge: "

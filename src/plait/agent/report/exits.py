@@ -27,6 +27,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Network
 from plait.model.external import Exit
+from plait.model.host_uplink import PHYSICAL, is_host_uplink
 from plait.model.routers import Router
 from plait.model.segments import physical_of
 from plait.model.view.facets import Key, KeyKind, Uplinks, Withheld
@@ -150,7 +151,8 @@ class Exits:
                 continue
             routers = view.members("gateways to", network.id).values()
             gateways = [each.gateway for each in routers if isinstance(each, Router) and each.gateway]
-            if network.id in published or any(each.snat and not each.hosts for each in gateways):
+            is_translating = any(each.snat and not each.hosts for each in gateways)
+            if network.id in published or is_translating or is_host_uplink(network):
                 yield network.id, VERSIONS
             elif gateways:
                 yield network.id, () if all(each.hosts for each in gateways) else (6,)
@@ -160,7 +162,7 @@ class Exits:
         key = keys.network(network)
         item = (await self._store.get([key])).items.get(key)
         segments = () if item is None else decode(Network, item.value).segments
-        return any(physical_of(each) in self._physicals for each in segments)
+        return any(physical_of(each) in {*self._physicals, PHYSICAL} for each in segments)
 
 
 def _conflicts(view: View) -> list[Withheld]:

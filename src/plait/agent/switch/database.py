@@ -78,6 +78,14 @@ class Mesh(Protocol):
         ...
 
 
+class HostUplink(Protocol):
+    """The link to the host's own routes and addresses."""
+
+    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+        """Keep its port on the bridge, as long as the database is connected."""
+        ...
+
+
 class SwitchDatabase:
     """Keeps the database as desired, through its restarts. `on_state` gets "ok" or the problem.
 
@@ -86,6 +94,7 @@ class SwitchDatabase:
     are none. `has_names`: these services answer DNS queries; `metadata`: where they serve metadata.
     `tunnels`: the ports to other hosts. `peers`: the hosts watched by BFD. `switch`: the open connection that
     flows are sent by, if any. `mesh` makes the way for encrypted tunnels, if they are.
+    `host_uplink` None: this host can't have one.
     """
 
     def __init__(
@@ -112,6 +121,7 @@ class SwitchDatabase:
         switch: Callable[[], OpenFlowConnection | None] = lambda: None,
         junctions: Junctions | None = None,
         mesh: Mesh | None = None,
+        host_uplink: HostUplink | None = None,
     ) -> None:
         self._engine = engine
         self._access = access
@@ -128,6 +138,7 @@ class SwitchDatabase:
         self._peers = peers
         self._junctions = junctions
         self._mesh = mesh
+        self._host_uplink = host_uplink
         self._configured_io = port_io
         self._io = PortIo.PACKET
         self._on_state = on_state
@@ -225,6 +236,7 @@ class SwitchDatabase:
         self._all_dirty = True
         self._wake.set()
         self._unflushed.clear()
+        uplink = self._host_uplink
         await until_one_ends(
             self._receive(vswitch),
             self._carry_out(vswitch),
@@ -234,6 +246,7 @@ class SwitchDatabase:
             self._vlans.carry_out(vswitch),
             self._applications.carry_out(vswitch),
             *(() if self._peers is None else (self._peers.carry_out(vswitch),)),
+            *(() if uplink is None else (uplink.carry_out(vswitch, is_userspace=self._is_userspace),)),
         )
 
     async def _connect_services(self, vswitch: Vswitch) -> None:
@@ -281,8 +294,9 @@ class SwitchDatabase:
         gone = [a.port for a in self._engine.view.all(Attachment) if a.port not in here]
         self._on_port_devices(dict.fromkeys(gone))
         changes = [Change(Attachment, port, None) for port in gone]
-        if self._config.uplinks:
+        if self._config.uplinks or self._engine.view.get(Uplinks, "") is not None:
             changes.append(self._uplinks(vswitch.uplink_ofports()))
+        if self._config.uplinks:
             self._report_uplinks(vswitch.uplink_problems())
         changes.append(self._host_services(vswitch.services_ofport()))
         changes += self._watched(vswitch)

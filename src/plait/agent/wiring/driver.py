@@ -211,6 +211,7 @@ class Driver:
             reaches=None if self._entered is None else self._entered.reaches,
             on_strangers=self._report_strangers,
             asked=self.ask.networks.wanted,
+            can_have_host_uplink=tenure is None,
         )
 
     def _wire_database(self, access: SwitchAccess) -> None:
@@ -249,6 +250,7 @@ class Driver:
             switch=lambda: self.programming.connection,
             junctions=machine.junctions,
             mesh=machine.mesh,
+            host_uplink=machine.host_uplink,
         )
 
     def _wire_flows(self, access: SwitchAccess) -> None:
@@ -336,6 +338,7 @@ class Driver:
                 self.presence.component,
                 self._reach,
                 self._takes_offloads,
+                host_uplink=machine.host_uplink,
             )
         )
 

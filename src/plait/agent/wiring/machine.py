@@ -6,6 +6,7 @@ from typing import Any
 
 from plait.agent.api.calls import Handler
 from plait.agent.frontend import Runs
+from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.shares.budgets import Budgets
 from plait.agent.switch.database import Mesh, Services
 from plait.agent.switch.junctions import Junctions
@@ -17,14 +18,15 @@ from plait.net.vswitch import Underlay
 class Machine:
     """All that a driver asks of its host's machine, and reports to it. This one can do nothing.
 
-    `rundir`: the folder of the switch's control socket; None: it is out of reach. `services`, `junctions` and
-    `mesh`: see `SwitchDatabase`. `budgets`: those of the ports' frames.
+    `rundir`: the folder of the switch's control socket; None: it is out of reach. `services`, `junctions`,
+    `mesh` and `host_uplink`: see `SwitchDatabase`. `budgets`: those of the ports' frames.
     """
 
     rundir: str | None = None
     services: Services | None = None
     junctions: Junctions | None = None
     mesh: Mesh | None = None
+    host_uplink: HostUplink | None = None
     budgets: Budgets | None = None
 
     def parts(self) -> tuple[Runs, ...]:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from plait.agent.api.calls import Handler
 from plait.agent.frontend import Runs
 from plait.agent.health.checks import HealthChecks
+from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.mesh.entry import Entered
 from plait.agent.mesh.mesh import Mesh
 from plait.agent.mesh.migration import Migration
@@ -34,6 +35,7 @@ from plait.agent.switch.underlay import UnderlayNeighbours
 from plait.agent.wiring.driver import Driver
 from plait.agent.wiring.machine import Machine
 from plait.dns.protocol import Report
+from plait.model import host_uplink
 from plait.model.entities import LiveHost
 from plait.net.fastpath.shares import Rates
 from plait.net.host_services import place_of
@@ -50,6 +52,7 @@ class OwnMachine(Machine):
     Guards       end floods of ports that have no fast path
     CachedFlows  flushes the userspace datapath's cache after changes
     Mesh         encrypts tunnels, if the host has `entered` it
+    HostUplink   leads endpoints out by the host's own routes, and clients in by its addresses
     names, health checks and metadata live in the namespace of `HostServicesPlace`
     """
 
@@ -64,6 +67,13 @@ class OwnMachine(Machine):
         self._health: HealthChecks | None = None
         self._names: ResolverSupervisor | None = None
         self._wire_datapath()
+        self.host_uplink = self._host_uplink = HostUplink(
+            driver.engine,
+            driver.config,
+            on_state=partial(driver.presence.component, "host uplink"),
+            on_addresses=driver.appear_again,
+        )
+        self._parts.append(self._host_uplink)
         if entered is not None:
             self._wire_mesh(entered)
         if driver.config.host_services:
@@ -211,6 +221,8 @@ class OwnMachine(Machine):
             underlay_mtu_bytes=underlay.mtu_bytes,
             fast_path=self._fast_path.state,
             budgets=self._budgets_state(),
+            abilities=(*here.abilities, host_uplink.ABILITY),
+            addresses=self._host_uplink.addresses,
         )
         if self._entered is not None and self._mesh is not None:
             return self._entered.describe(here, self._mesh.kind)
@@ -230,6 +242,7 @@ class OwnMachine(Machine):
         self._cached_flows.confirmed()
         self._switch_sockets.check()
         self._kernel_packets.check()
+        self._host_uplink.confirmed()
 
     def connections_deleted(self) -> None:
         self._fast_path.connections_deleted()

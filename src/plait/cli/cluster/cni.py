@@ -54,13 +54,13 @@ def install(session: Session, directory: Path) -> None:
 @click.option(
     "--external",
     metavar="NETWORK",
-    help="The external network on which ports of containers are published.",
+    help="The external network on which ports of containers are published [default: that of its router].",
 )
 @click.option(
     "--no-publish",
     "is_silent",
     is_flag=True,
-    help="Leave ports of containers to another one of their networks [default: refuse them].",
+    help="Leave ports of containers to another one of their networks.",
 )
 @click.pass_obj
 def config(

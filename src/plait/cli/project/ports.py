@@ -92,7 +92,7 @@ def show(session: Session, port: str) -> None:
         return {
             **await _row(intent, found),
             "floating": [each.address for each in uses.floating],
-            "published": [f"{each.number}/{each.protocol}" for each in uses.publications],
+            "published": [f"{each.public_number}/{each.protocol}" for each in uses.publications],
             "learned": list(learned),
             "notes": await _notes(intent, found, learned),
             "dropped": drops,

@@ -13,7 +13,9 @@ from plait.cli.rendering.outside_rows import PublishedRow, published_rows
 from plait.cli.session import Session, shared_options
 from plait.intent import Intent
 from plait.intent.external.publishing import parse_numbers
+from plait.intent.lookup.outside import find_host_uplink
 from plait.model.checks import Invalid
+from plait.model.host_uplink import listen_addresses
 
 LIST = ListOf(
     PublishedRow,
@@ -27,6 +29,8 @@ LIST = ListOf(
 
 @click.command(
     epilog=examples(
+        "plait publish web-1 8080:80",
+        "plait publish db-1 5432 --host h1 --listen 127.0.0.1",
         "plait publish web-1 8080:80/tcp --network wan",
         "plait publish --service shop 443 --address 203.0.113.20",
     )
@@ -43,7 +47,7 @@ LIST = ListOf(
     "--network",
     metavar="NETWORK",
     shell_complete=names_of("network"),
-    help="External network: name, PROJECT/NAME or id.",
+    help="External network: name, PROJECT/NAME or id [default: the host uplink].",
 )
 @click.option(
     "--address",
@@ -56,6 +60,12 @@ LIST = ListOf(
     metavar="HOST",
     shell_complete=names_of("host"),
     help="Publish on this host only [default: on all].",
+)
+@click.option(
+    "--listen",
+    multiple=True,
+    metavar="ADDRESS",
+    help="On the host uplink: publish at this address of the host [default: at all]; repeatable.",
 )
 @click.option("--name", metavar="NAME", help="Name for people [default: the id].")
 @click.option(
@@ -75,6 +85,7 @@ def publish(
     network: str | None,
     address: str | None,
     host: str | None,
+    listen: tuple[str, ...],
     name: str | None,
     inside: tuple[str, ...],
 ) -> None:
@@ -87,20 +98,16 @@ def publish(
     if len(target) != (2 if service is None else 1):
         raise click.UsageError("name a PORT and a NUMBER, like 'web 8080:80/tcp', or --service and a NUMBER")
 
-    if network is None and address is None:
-        raise click.UsageError(
-            "name the external network (--network), or a floating address there (--address)"
-        )
-
     async def work(intent: Intent) -> list[PublishedRow]:
+        external = network if network is not None or address is not None else await _host_uplink(intent)
         numbers = parse_numbers(target[-1])
         if name is not None and len(numbers) > 1:
             raise Invalid(
                 f"{target[-1]} are {len(numbers)} ports, which can't have one name: leave out --name"
             )
         made = await intent.published.publish_all(
-            [replace(each, name=name) for each in numbers],
-            network=network,
+            [replace(each, name=name, listen=listen_addresses(listen)) for each in numbers],
+            network=external,
             port=target[0] if service is None else None,
             service=service,
             host=host,
@@ -114,6 +121,17 @@ def publish(
         session.printer.name(rows[0], of="published")
     else:
         session.printer.listing(rows, LIST.columns)
+
+
+async def _host_uplink(intent: Intent) -> str:
+    """Return the name of the host uplink in every project. Raises UsageError if there is none."""
+    uplink = await find_host_uplink(intent.store)
+    if uplink is None:
+        raise click.UsageError(
+            "name the external network (--network), or a floating address there (--address), or run "
+            "'plait host-uplink enable NETWORK'"
+        )
+    return f"{uplink.project}/{uplink.name}"
 
 
 @click.command(epilog=examples("plait unpublish 8080/tcp"))

@@ -4,6 +4,7 @@ from typing import TypedDict
 
 from plait.intent.cluster.host_states import HostState
 from plait.intent.cluster.silent_hosts import utc_text
+from plait.model.host_uplink import is_private
 
 
 class HostRow(TypedDict):
@@ -31,6 +32,7 @@ class HostRow(TypedDict):
 def host_row(state: HostState) -> HostRow:
     """A host with the state that its agent reports."""
     live, health = state.live, state.health
+    exits = [fixed.address for exit in state.exits for fixed in exit.addresses]
     return {
         "name": state.host.name,
         "state": "alive" if state.alive else "dead",
@@ -42,7 +44,10 @@ def host_row(state: HostState) -> HostRow:
         "fast_path": (live.fast_path or None) if live is not None else None,
         "encryption": (live.encryption or None) if live is not None else None,
         "uplinks": list(live.uplinks) if live is not None else [],
-        "outside": [fixed.address for exit in state.exits for fixed in exit.addresses],
+        "outside": [
+            *(() if live is None else live.addresses),
+            *(each for each in exits if not is_private(each)),
+        ],
         "version": (live.version or None) if live is not None else None,
         "controller": state.controller,
         "lacks": list(state.agentless.lacks) if state.agentless is not None else [],

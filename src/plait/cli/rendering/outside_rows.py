@@ -54,7 +54,10 @@ async def floating_rows(intent: Intent, floating: Sequence[FloatingAddress]) -> 
 
 
 class PublishedRow(TypedDict):
-    """A published port, like 8080/tcp: at a `host`, at "all", or at a floating `address`."""
+    """A published port, like 8080/tcp: at a `host`, at "all", or at a floating `address`.
+
+    `listen`: the only addresses of the host that have it, on the host uplink; `address` shows them, too.
+    """
 
     published: str
     name: str
@@ -64,6 +67,7 @@ class PublishedRow(TypedDict):
     network_id: str
     host: str | None
     address: str | None
+    listen: list[str]
     leads_to: str
     port_id: str | None
     service_id: str | None
@@ -88,14 +92,15 @@ async def published_rows(intent: Intent, publications: Sequence[Publication]) ->
         called[service.id] = service.name
     return [
         {
-            "published": f"{each.number}/{each.protocol}",
+            "published": f"{each.public_number}/{each.protocol}",
             "name": each.name,
             "id": each.id,
             "project": each.project,
             "network": networks[each.network],
             "network_id": each.network,
             "host": None if each.floating is not None else each.host or "all",
-            "address": addresses.get(each.floating or ""),
+            "address": addresses.get(each.floating or "") or ", ".join(each.listen) or None,
+            "listen": list(each.listen),
             "leads_to": f"{'port' if each.service is None else 'service'} {called.get(_target(each))}",
             "port_id": each.port,
             "service_id": each.service,

@@ -12,7 +12,7 @@ from plait.intent.cluster.host_states import host_states
 from plait.intent.errors import some
 from plait.intent.external.exits import exits_of
 from plait.intent.lookup import listing
-from plait.intent.lookup.outside import load_external
+from plait.intent.lookup.outside import find_host_uplink, load_external, refuse_host_uplink
 from plait.model.external import RouterGateway
 from plait.model.routers import Router
 from plait.model.segments import physical_of
@@ -66,13 +66,16 @@ async def choose_way(
 async def _gateways_in_use(store: Store) -> dict[str, RouterGateway]:
     """Return a router's gateway for each external network (id); prefer one that translates on every host."""
     routers = await listing.things(store, Router, keys.ROUTERS, None)
-    gateways = [each.gateway for each in routers if each.gateway is not None]
+    uplink = await find_host_uplink(store)  # It has no addresses from which a test could be a client outside.
+    every = (each.gateway for each in routers if each.gateway is not None)
+    gateways = [each for each in every if uplink is None or each.network != uplink.id]
     return {each.network: each for each in sorted(gateways, key=lambda each: (each.snat, not each.hosts))}
 
 
 async def _way(intent: Intent, ref: str, gateways: dict[str, RouterGateway]) -> WayOut:
     external = await load_external(intent.store, intent.project, ref)
     network = external.network
+    refuse_host_uplink(network, "a test's floating addresses", "name an uplink with a pool, or none")
     gateway = gateways.get(network.id) or RouterGateway(network=network.id)
     physicals = set(map(physical_of, network.segments))
     living = (each.live for each in await host_states(intent.store) if each.live is not None)

@@ -301,7 +301,7 @@ def _floating(lens: Lens, floating: FloatingAddress) -> summaries.FloatingSummar
 
 
 def _published(lens: Lens, publication: Publication) -> summaries.PublishedSummary:
-    project, published = publication.project, f"{publication.number}/{publication.protocol}"
+    project, published = publication.project, f"{publication.public_number}/{publication.protocol}"
     return summaries.PublishedSummary(
         **_identity(publication, unnamed=published),
         network=_name(lens, keys.network(publication.network), project),

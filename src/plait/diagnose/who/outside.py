@@ -10,11 +10,13 @@ from plait.diagnose.from_outside import Asked, enter
 from plait.diagnose.question import QuestionRecords
 from plait.diagnose.who.inside import addresses_of
 from plait.diagnose.who.traffic import Allowed, Only, Traffic, allowed, kinds
+from plait.intent.lookup.outside import find_host_uplink
 from plait.intent.lookup.reading import decoded
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.lookup.uses import uses_of
-from plait.model.entities import Port
+from plait.model.entities import LiveHost, Port
 from plait.model.external import Exit, FloatingAddress
+from plait.model.host_uplink import covers
 from plait.model.policy import Protocol
 from plait.model.topology import span
 from plait.model.verdict import Attempt, Judgement
@@ -90,16 +92,25 @@ async def _entrances(store: Store, stored: Stored, port: Port) -> AsyncIterator[
     for backend in uses.backends:
         published += (await uses_of(store, backend.service)).publications
     exits = list(decoded(Exit, (await store.snapshot(keys.EXITS)).items)) if published else []
+    uplink = await find_host_uplink(store) if published else None
+    uplinks = () if uplink is None else (uplink.id,)
+    living = list(decoded(LiveHost, (await store.snapshot(keys.HOSTS)).items)) if uplinks else []
     for each in sorted(published, key=lambda each: (each.number, each.protocol)):
         if each.floating is not None:
             shared = (await store.get([keys.floating(each.floating)])).items
             addresses = [one.address for one in decoded(FloatingAddress, shared)]
+        elif each.network in uplinks:
+            hosts = (one for one in living if each.host in (None, one.name))
+            own_addresses = sorted(address for one in hosts for address in one.addresses)
+            addresses = [
+                one for one in own_addresses if any(covers(at.address, one) for at in each.listeners)
+            ]
         else:
             there = (one for one in exits if one.network == each.network and each.host in (None, one.host))
             addresses = sorted(fixed.address for one in there for fixed in one.addresses)
         for family in _EVERYBODY:
             yield _Entrance(
-                [one for one in addresses if span(one).version == family], each.protocol, each.number
+                [one for one in addresses if span(one).version == family], each.protocol, each.public_number
             )
 
 

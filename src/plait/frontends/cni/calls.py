@@ -8,13 +8,14 @@ import msgspec
 
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.frontend import Site
-from plait.frontends.attachments import REFUSALS, Attachments
+from plait.frontends.attachments import REFUSALS, Attachments, AttachmentSpec
 from plait.frontends.cni import result
 from plait.frontends.cni.errors import CniError, Code
 from plait.frontends.cni.request import VERSIONS, Config, Request, prefix, read, spec_of
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.podman import PodmanLabels
 from plait.frontends.engines.serving import attach
+from plait.frontends.publishing import outside_of
 from plait.intent import IntentError, NotUp
 from plait.intent.errors import Stale
 from plait.net import links
@@ -59,7 +60,7 @@ class Cni:
     async def _carry_out(self, request: Request) -> result.Document | None:
         match request.command:
             case "ADD":
-                wanted = spec_of(request)
+                wanted = await self._with_external(spec_of(request))
                 settings = ContainerSettings()
                 if request.is_podmans:
                     # Other runtimes have no labels, or pass them on as the configuration says.
@@ -82,6 +83,22 @@ class Cni:
             case "VERSION":
                 return result.versions(request)
         return None
+
+    async def _with_external(self, wanted: AttachmentSpec) -> AttachmentSpec:
+        """Publish ports where the network has egress, if the configuration names none. Raises CniError."""
+        if not wanted.published or wanted.external is not None:
+            return wanted
+        network = await self._site.intent(wanted.project).networks.get(wanted.port.network)
+        try:
+            external = await outside_of(self._site, wanted.project, network.id)
+        except IntentError:
+            raise CniError(
+                Code.WRONG_CONFIG,
+                f"port {wanted.published[0].number} can't be published: run 'plait host-uplink enable "
+                f"{network.name}', name an external network as 'external' in the configuration or, if "
+                "another network publishes the container's ports, leave out the capability 'portMappings'",
+            ) from None
+        return msgspec.structs.replace(wanted, external=external)
 
     async def _check_ready(self, config: Config) -> None:
         """Raises CniError if an ADD with this configuration would be refused."""

@@ -15,6 +15,7 @@ from plait.intent.external.publishing import PortNumber
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT
+from plait.model.host_uplink import listen_addresses
 from plait.model.policy import Protocol
 from plait.model.qos import Qos
 
@@ -27,8 +28,6 @@ _SPECIFIED = (
 )
 """Keys of a configuration: ours, and those that the specification reserves or knows."""
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*\Z")
-ANYWHERE = ("", "0.0.0.0", "::")
-"""Host addresses of a published port that mean all of the host's."""
 _LONGEST_NAME = 63
 _UNCHOSEN_BURST = (1 << 31) - 1
 """Runtimes that let nobody choose a burst say so much or more: it would be no limit for minutes."""
@@ -79,7 +78,8 @@ class _Valid(msgspec.Struct):
 
 class Config(msgspec.Struct, rename="camel"):
     """A network configuration; of ours are `network` (None: the name of the configuration), `project`,
-    `groups` (or `group`), and `external`, the network on which port mappings are published."""
+    `groups` (or `group`), and `external`, the network on which port mappings are published (None: the one
+    that the network has egress to)."""
 
     cni_version: str = "0.1.0"
     name: str = ""
@@ -189,7 +189,7 @@ def spec_of(request: Request) -> AttachmentSpec:
         port=port,
         project=config.project,
         link=Veth(interface=request.interface, namespace=request.namespace),
-        published=tuple(_published(config, each) for each in runtime.port_mappings),
+        published=tuple(map(_published, runtime.port_mappings)),
         external=config.external,
     )
 
@@ -273,22 +273,11 @@ def _args(text: str) -> dict[str, str]:
     return args
 
 
-def _published(config: Config, wanted: PortMapping) -> PortNumber:
-    if config.external is None:
-        raise CniError(
-            Code.WRONG_CONFIG,
-            f"port {wanted.host_port} can't be published: name an external network as 'external' in the "
-            "configuration or, if another network publishes the container's ports, leave out the capability "
-            "'portMappings'",
-        )
-    if wanted.host_ip not in ANYWHERE:
-        raise CniError(
-            Code.WRONG_CONFIG,
-            f"port {wanted.host_port} can't be published at {wanted.host_ip} alone: leave out the address",
-        )
+def _published(wanted: PortMapping) -> PortNumber:
     if wanted.protocol.lower() not in ("tcp", "udp"):
         raise CniError(Code.WRONG_CONFIG, f"port {wanted.host_port} is of {wanted.protocol}: use tcp or udp")
-    return PortNumber(wanted.host_port, wanted.container_port, Protocol(wanted.protocol.lower()))
+    protocol, listen = Protocol(wanted.protocol.lower()), listen_addresses([wanted.host_ip])
+    return PortNumber(wanted.host_port, wanted.container_port, protocol, listen=listen)
 
 
 def port_name(called: str, key: str) -> str:

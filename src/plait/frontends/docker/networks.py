@@ -17,6 +17,7 @@ from plait.frontends.docker.protocol import DOCKERS_OWN, NetworkRequest, Pool, P
 from plait.frontends.engines import options, prefixes
 from plait.frontends.engines.options import NetworkOptions
 from plait.frontends.engines.provisioning import Asked, Provided, give_up, keep_in, provide
+from plait.frontends.engines.routing import retract
 from plait.frontends.publishing import leads_out
 from plait.intent import NotFound
 from plait.intent.cluster.docker import docker_networks, remove_docker, write_docker
@@ -154,6 +155,8 @@ class Networks:
                 external=provided.external,
                 is_internal=request.is_internal,
                 is_made=provided.is_new,
+                router=None if requested.router is None else (await intent.routers.get(requested.router)).id,
+                listen=requested.listen,
             )
             self._young.add(docker.id)
             await write_docker(self._site.store, docker)
@@ -189,6 +192,7 @@ class Networks:
         self._seen.pop(id, None)
         docker = await remove_docker(self._site.store, self._host, id)
         if docker is not None and docker.is_made:
+            await retract(self._site.intent(docker.project), docker)
             await give_up(self._site.intent(docker.project), docker.network)
 
     async def lead_out(self, ids: AbstractSet[str | None]) -> bool:

@@ -1,7 +1,6 @@
-"""`docker run -p`: ports of this host's address outside that lead to a container, with the client's address
-kept.
+"""`docker run -p`: ports of this host that lead to a container, with the client's address kept.
 
-Docker says them when a network becomes the container's way out, and takes them back when another one does.
+Docker names them when a network becomes the container's way out, and takes them back when another one does.
 """
 
 import random
@@ -9,18 +8,23 @@ from collections.abc import Sequence
 
 from plait.agent.frontend import Site
 from plait.frontends.docker.protocol import PortBinding
-from plait.frontends.publishing import outside_of
+from plait.frontends.publishing import outside_of, publish_here
 from plait.intent import Taken
-from plait.intent.external.publishing import PortNumber
+from plait.intent.egress import routers_on
+from plait.intent.external.publishing import PortNumber, merged
+from plait.intent.lookup.names import describe_port
+from plait.intent.lookup.outside import find_host_uplink
 from plait.intent.lookup.uses import uses_of
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Port
-from plait.model.external import FIRST_SHARED_PORT
+from plait.model.external import FIRST_SHARED_PORT, Publication
+from plait.model.host_uplink import listen_addresses
 from plait.model.policy import Protocol
+from plait.model.view.indexes import number_outside
+from plait.store import keys
 
 _PROTOCOLS = {6: Protocol.TCP, 17: Protocol.UDP, 132: Protocol.SCTP}
-_ANYWHERE = ("", "0.0.0.0", "::")
 _FIRST_FREE = 20000
 """Where numbers begin that are chosen; they end below those that connections from inside leave with."""
 _TRIES = 100
@@ -35,11 +39,8 @@ async def publish(site: Site, docker: DockerNetwork, port: Port, bindings: Seque
         return
     await unpublish(site, docker, port)
     outside = await outside_of(site, docker.project, docker.network, docker.external)
-    wanted = [_numbers(binding) for binding in bindings]
-    published = site.intent(docker.project).published
-    certain = [numbers[0] for numbers in wanted if len(numbers) == 1]
-    if certain:
-        await published.publish_all(certain, network=outside, port=port.id, host=site.config.host)
+    wanted = [_numbers(docker, binding) for binding in bindings]
+    await publish_here(site, port, [numbers[0] for numbers in wanted if len(numbers) == 1], outside)
     for numbers in wanted:
         if len(numbers) > 1:
             await _publish_one(site, port, numbers, outside)
@@ -51,26 +52,61 @@ async def unpublish(site: Site, docker: DockerNetwork, port: Port) -> None:
     await site.intent(docker.project).published.unpublish_all([each.id for each in published])
 
 
+async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[PortBinding]) -> None:
+    """Raises IntentError, Invalid for ports that `publish` will refuse for certain, and StoreError.
+
+    Docker names a container's ports with each of its endpoints, and names no container. So a port that leads
+    into another network may be this container's own.
+    """
+    choices = [_numbers(docker, binding) for binding in bindings]
+    wanted = merged(numbers[0] for numbers in choices if len(numbers) == 1)
+    if not wanted or docker.is_internal:
+        return
+    external = docker.external or await _external_of(site, docker)
+    if external is None:
+        return
+    for number in wanted:
+        await _refuse_published(site, docker, external, number)
+    uplink = await find_host_uplink(site.store)
+    if site.host_uplink is not None and uplink is not None and uplink.id == external:
+        await site.host_uplink.refuse_taken([at for number in wanted for at in number.listeners])
+
+
+async def _external_of(site: Site, docker: DockerNetwork) -> str | None:
+    gateways = (each.gateway for each in await routers_on(site.store, docker.network))
+    return next((each.network for each in gateways if each is not None), None)
+
+
+async def _refuse_published(site: Site, docker: DockerNetwork, external: str, number: PortNumber) -> None:
+    """Raises Taken if a port leads to another container of the network, or to a service."""
+    known = site.engine.view.members(*number_outside(external, number.protocol, number.number))
+    for each in [each for each in known.values() if isinstance(each, Publication)]:
+        is_here = each.floating is None and each.host in (None, site.config.host)
+        is_others = each.port_network in (None, docker.network)
+        overlaps = any(one.overlaps(other) for one in each.listeners for other in number.listeners)
+        # The view may still have the port of this container's last run: the store decides.
+        if is_here and is_others and overlaps and (await site.store.get([keys.publication(each.id)])).items:
+            holder = await describe_port(site.store, (each.port or each.service or "").encode())
+            raise Taken(
+                f"port {number.number}/{number.protocol} is published at this host already, and leads to "
+                f"{holder}",
+                "choose another number, or stop that container",
+            )
+
+
 async def _publish_one(site: Site, port: Port, numbers: Sequence[PortNumber], outside: str) -> None:
     """Publish the first of these that is free. Raises Taken if none is."""
     for number in numbers:
         try:
-            await site.intent(port.project).published.publish(
-                number, network=outside, port=port.id, host=site.config.host
-            )
+            await publish_here(site, port, [number], outside)
             return
         except Taken:
             if number == numbers[-1]:
                 raise
 
 
-def _numbers(binding: PortBinding) -> list[PortNumber]:
+def _numbers(docker: DockerNetwork, binding: PortBinding) -> list[PortNumber]:
     """Return the ports of the host that would do for a binding, of which it takes one. Raises Invalid."""
-    if binding.host_ip not in _ANYWHERE:
-        raise Invalid(
-            f"port {binding.port} can't be published at {binding.host_ip}: ports are published where the "
-            "host is on the external network, so leave the address out"
-        )
     protocol = _PROTOCOLS.get(binding.proto)
     if protocol is None:
         raise Invalid(
@@ -80,4 +116,5 @@ def _numbers(binding: PortBinding) -> list[PortNumber]:
         numbers = list(range(binding.host_port, max(binding.host_port, binding.host_port_end) + 1))
     else:
         numbers = random.sample(range(_FIRST_FREE, FIRST_SHARED_PORT), _TRIES)
-    return [PortNumber(number, binding.port, protocol) for number in numbers]
+    listen = listen_addresses([binding.host_ip or docker.listen])
+    return [PortNumber(number, binding.port, protocol, listen=listen) for number in numbers]

@@ -12,9 +12,12 @@ from plait.intent.networks.qos import QosChange
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, TransportChoice
+from plait.model.host_uplink import listen_addresses
 
 MTU = "plait.mtu"
-_DOCKERS_MTU = "com.docker.network.driver.mtu"
+_DOCKERS = "com.docker.network."
+_BRIDGES = f"{_DOCKERS}bridge."
+_DOCKERS_MTU = f"{_DOCKERS}driver.mtu"
 
 
 class NetworkOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -23,7 +26,7 @@ class NetworkOptions(msgspec.Struct, frozen=True, kw_only=True):
     `network`: the name in Plait, by which hosts agree. `router` joins it with others; `external` is the
     network by which it leads out and on which containers' ports are published. Its containers are in
     `groups`. Rates are (kbit/s, kbit of burst), of each container. `domain` is appended to containers' names,
-    besides Plait's.
+    besides Plait's. `listen`: the host's address for ports that are published without one.
     """
 
     network: str | None = None
@@ -38,6 +41,7 @@ class NetworkOptions(msgspec.Struct, frozen=True, kw_only=True):
     egress: tuple[int, int | None] | None = None
     dscp: int | None = None
     domain: str | None = None
+    listen: str = ""
 
     @property
     def limits(self) -> QosChange:
@@ -74,6 +78,11 @@ def _external(text: str) -> str:
     return text
 
 
+def _listen(text: str) -> str:
+    """0.0.0.0 is Docker's default, and means both IP versions."""
+    return "" if text == "0.0.0.0" else "".join(listen_addresses([text]))
+
+
 _OPTIONS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     "plait.network": ("network", _named("network")),
     "plait.project": ("project", _named("project")),
@@ -89,7 +98,23 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     "plait.egress": ("egress", spelling.rate),
     "plait.dscp": ("dscp", spelling.dscp),
     "plait.domain": ("domain", checks.domain),
+    f"{_BRIDGES}host_binding_ipv4": ("listen", _listen),
 }
+_TRUE, _FALSE = ("true", "t", "1"), ("false", "f", "0")
+_WITH_NAT = "Plait translates to the address of the host's route: leave it out"
+_RESTRICTING: Mapping[str, tuple[tuple[str, ...], str]] = {
+    f"{_BRIDGES}enable_icc": (_TRUE, "say '-o plait.groups=GROUP' with a group that has no rule for ingress"),
+    f"{_BRIDGES}enable_ip_masquerade": (_TRUE, "say --internal for a network without egress"),
+    f"{_BRIDGES}inhibit_ipv4": (_FALSE, "say --internal for a network without egress"),
+    f"{_BRIDGES}gateway_mode_ipv4": (("nat",), "say --internal, or '-o plait.external=NETWORK'"),
+    f"{_BRIDGES}gateway_mode_ipv6": (("nat",), "say --internal, or '-o plait.external=NETWORK'"),
+    f"{_DOCKERS}host_ipv4": ((), _WITH_NAT),
+    f"{_DOCKERS}host_ipv6": ((), _WITH_NAT),
+    f"{_DOCKERS}container_iface_prefix": (("eth",), "interfaces are called eth0 and so on: leave it out"),
+}
+"""Docker's options that change what containers may do: the values that Plait follows, and the remedy for
+others. Its other options describe a Linux bridge, and are passed over. Source: Docker's manual, "Bridge
+network driver"."""
 
 
 def may_filter(label: str) -> bool:
@@ -108,8 +133,12 @@ def read(options: Mapping[str, Any]) -> NetworkOptions:
     """Raises Invalid for an unknown option or a value that can't be."""
     wanted: dict[str, Any] = {}
     for name, value in options.items():
+        if name in _RESTRICTING and str(value).lower() not in _RESTRICTING[name][0]:
+            raise Invalid(f"option {name}={value} can't be followed: {_RESTRICTING[name][1]}")
+        if name not in _OPTIONS and name.startswith(_DOCKERS):
+            continue
         if name not in _OPTIONS:
-            known = [each for each in _OPTIONS if each != _DOCKERS_MTU]
+            known = [each for each in _OPTIONS if not each.startswith(_DOCKERS)]
             raise Invalid(f"unknown network option {name!r}: {way_out(name, known)}")
         field, parse = _OPTIONS[name]
         try:

@@ -7,13 +7,13 @@ if it asks for something else.
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from functools import partial
 
 import msgspec
 
 from plait.frontends.engines.options import NetworkOptions
+from plait.frontends.engines.routing import route
 from plait.intent import Intent, IntentError, InUse, NotFound, Stale, Taken
-from plait.intent.lookup.outside import load_external
+from plait.intent.egress import remove_own_router
 from plait.intent.networks.qos import Kind, QosChange
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
@@ -82,7 +82,7 @@ async def _provide(
     network, is_new = await network_for(intent, name, options, prefixes, is_internal=is_internal)
     try:
         subnets = [await subnet_for(intent, network, options, each, is_new=is_new) for each in asked]
-        outside = await lead_out(intent, network, options)
+        outside = await route(intent, network, options, is_new=is_new)
         if is_internal:
             await keep_in(intent, network)
         groups = [await intent.groups.get(each) for each in options.groups]
@@ -193,36 +193,6 @@ async def subnet_for(
     )
 
 
-async def lead_out(intent: Intent, network: Network, options: NetworkOptions) -> str | None:
-    """Put the router that was named, or one of the network's own, on its subnets.
-
-    Returns the id of the external network that it leads to, if one was named. Raises IntentError, Invalid.
-    """
-    if options.router is None and options.external is None:
-        return None
-    outside = None
-    if options.external is not None:
-        outside = (await load_external(intent.store, intent.project, options.external)).network.id
-    router_name = options.router or _own_router(network)
-    if options.router is None:
-        create = partial(intent.routers.create, router_name)
-        await _unless_there(partial(_exists, intent, router_name), create)
-    router = (await intent.routers.get(router_name)).id
-
-    async def is_on(subnet: str) -> bool:
-        return any(each.subnet == subnet for each in (await intent.routers.state(router)).interfaces)
-
-    async def leads_out(to: str) -> bool:
-        gateway = (await intent.routers.get(router)).gateway
-        return gateway is not None and gateway.network == to
-
-    for subnet in await intent.subnets.list(network.id):
-        await _unless_there(partial(is_on, subnet.id), partial(intent.interfaces.add, router, subnet.id))
-    if outside is not None:
-        await _unless_there(partial(leads_out, outside), partial(intent.gateways.set, router, outside))
-    return outside
-
-
 async def give_up(intent: Intent, id: str) -> None:
     """Remove a network with its services and its own router, unless it is still in use."""
     in_use = [keys.docked_prefix(id), keys.port_prefix(id)]
@@ -236,34 +206,7 @@ async def give_up(intent: Intent, id: str) -> None:
         for key in (await intent.store.snapshot(keys.routers_on_network_prefix(network.id))).items:
             router, subnet = key.removeprefix(keys.routers_on_network_prefix(network.id)).split("/")
             await intent.interfaces.remove(router, subnet)
-        if await _exists(intent, _own_router(network)):
-            await intent.routers.delete(_own_router(network))
+        await remove_own_router(intent, network)
         for subnet in subnets:
             await intent.subnets.delete(subnet)
         await intent.networks.delete(network.id)
-
-
-def _own_router(network: Network) -> str:
-    """The name of the router that is there for the network alone."""
-    return f"docker-{network.id}"
-
-
-async def _exists(intent: Intent, router: str) -> bool:
-    try:
-        await intent.routers.get(router)
-    except NotFound:
-        return False
-    return True
-
-
-async def _unless_there(
-    is_there: Callable[[], Awaitable[bool]], make: Callable[[], Awaitable[object]]
-) -> None:
-    """Make a thing; that it exists already is no error."""
-    if await is_there():
-        return
-    try:
-        await make()
-    except Taken:
-        if not await is_there():
-            raise

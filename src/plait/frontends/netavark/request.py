@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 
 from plait.frontends.attachments import AttachmentSpec, Veth
-from plait.frontends.cni.request import ANYWHERE, is_domain, port_name
+from plait.frontends.cni.request import is_domain, port_name
 from plait.frontends.engines import labels, options
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.options import NetworkOptions
@@ -13,6 +13,7 @@ from plait.intent import PortSpec
 from plait.intent.external.publishing import PortNumber
 from plait.model import checks
 from plait.model.checks import Invalid
+from plait.model.host_uplink import listen_addresses
 from plait.model.policy import Protocol
 
 _MTU = "mtu"
@@ -147,12 +148,10 @@ def numbers_of(container: Container) -> list[PortNumber]:
 
 
 def _numbers(mapping: PortMapping) -> list[PortNumber]:
-    if mapping.host_ip not in ANYWHERE:
-        raise Invalid(f"port {mapping.host_port} can't be published at {mapping.host_ip} alone: leave it out")
     if mapping.protocol not in ("tcp", "udp"):
         raise Invalid(f"port {mapping.host_port} is of {mapping.protocol}: use tcp or udp")
-    protocol = Protocol(mapping.protocol)
+    protocol, listen = Protocol(mapping.protocol), listen_addresses([mapping.host_ip])
     return [
-        PortNumber(mapping.host_port + each, mapping.container_port + each, protocol)
+        PortNumber(mapping.host_port + each, mapping.container_port + each, protocol, listen=listen)
         for each in range(mapping.range)
     ]

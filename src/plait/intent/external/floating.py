@@ -11,7 +11,7 @@ from plait.intent.errors import IntentError, InUse, Taken, some
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.external.way_out import address_of, read_way_out
 from plait.intent.lookup import names
-from plait.intent.lookup.outside import external_networks, load_external
+from plait.intent.lookup.outside import external_networks, load_external, refuse_host_uplink
 from plait.intent.lookup.uses import released, uses_of
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
@@ -61,6 +61,7 @@ class FloatingAddresses:
             if name is not None:
                 await names.refuse_taken(self.store, FloatingAddress, self.project, name, failed)
             view = await load_external(self.store, self.project, network)
+            refuse_host_uplink(view.network, "a floating address", "publish ports by 'plait publish'")
             if given is not None and keys.mac(view.network.id, given) in failed:
                 raise Taken(f"MAC {given} is taken in network {view.network.name!r}", "choose another")
             fixed = await choice.address(view, failed)

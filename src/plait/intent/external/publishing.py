@@ -5,11 +5,14 @@ the router have that leads there.
 
 Rule 1: a claim at one host requires that no claim for all hosts exists; a claim for all hosts requires that
 no single host has the number.
+Rule 2: on the host uplink, a number that is claimed for other addresses of the host takes a spare one on the
+private link. The host's kernel then decides whether its addresses are free.
 """
 
 import asyncio
+import random
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TypedDict, Unpack
 
@@ -25,7 +28,8 @@ from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Network, Port
-from plait.model.external import AT_FLOATING, FIRST_SHARED_PORT, LAST_SHARED_PORT, Publication
+from plait.model.external import AT_FLOATING, LAST_PORT, LAST_SHARED_PORT, Publication
+from plait.model.host_uplink import EVERY_ADDRESS, Listener, is_host_uplink, listen_addresses, listeners
 from plait.model.policy import Protocol
 from plait.model.routers import Router
 from plait.model.services import Service
@@ -44,6 +48,7 @@ from plait.store.api import (
 
 _TOGETHER = MAX_COMMIT_OPS // 7
 """Published ports in one commit: each has six claims that are compared, and their target has some, too."""
+_SPARE_NUMBERS, _SPARE_TRIES = range(LAST_SHARED_PORT + 1, LAST_PORT + 1), 20
 _RANGE = r"([0-9]{1,5})(?:-([0-9]{1,5}))?"
 _NUMBERS = re.compile(rf"\s*{_RANGE}(?::{_RANGE})?(?:/([A-Za-z0-9]+))?\s*\Z")
 
@@ -52,18 +57,33 @@ _NUMBERS = re.compile(rf"\s*{_RANGE}(?::{_RANGE})?(?:/([A-Za-z0-9]+))?\s*\Z")
 class PortNumber:
     """A port number to publish: `number` outside, `target` inside (None: the same).
 
-    `name` is for people (None: the published port's id).
+    `name` is for people (None: the published port's id). `listen`: the addresses of the host that have the
+    port, on the host uplink; empty: all.
     """
 
     number: int
     target: int | None = None
     protocol: Protocol = Protocol.TCP
     name: str | None = None
+    listen: tuple[str, ...] = ()
 
     @property
     def inside(self) -> int:
         """The number that it leads to."""
         return self.number if self.target is None else self.target
+
+    @property
+    def listeners(self) -> tuple[Listener, ...]:
+        """The ports that it takes on a host."""
+        return listeners(self.protocol, self.number, self.listen)
+
+
+def merged(numbers: Iterable[PortNumber]) -> list[PortNumber]:
+    """Return one number for all that differ only in the addresses that they listen at. Raises Invalid."""
+    addresses: dict[PortNumber, list[str]] = {}
+    for each in numbers:
+        addresses.setdefault(replace(each, listen=()), []).extend(each.listen or ("",))
+    return [replace(each, listen=listen_addresses(listen)) for each, listen in addresses.items()]
 
 
 def parse_number(text: str) -> PortNumber:
@@ -164,9 +184,6 @@ class PublishedPorts:
             raise Invalid(f"floating address {address} is at no host of one's choice: leave out --host")
         if address is None and network is None:
             raise Invalid("a published port is on an external network: name it, or a floating address there")
-        if address is None:
-            for each in wanted:
-                _refuse_shared(each.number)
         addresses = tuple(str(spelling.address(each)) for each in inside)
 
         async def make(failed: Failed) -> Plan[list[Publication]]:
@@ -176,7 +193,8 @@ class PublishedPorts:
             at = None if address is None else await find_front(self.store, self.project, address)
             view = await load_external(self.store, self.project, network or (at.network if at else ""))
             known = [] if host is None else [await self._known(host)]
-            free = await self._free(view.network, wanted, host, at)
+            placed = await self._placed(view.network, wanted, host)
+            free = await self._free(view.network, placed, host, at)
             target = (
                 await self._to_port(port, view.network, addresses, at)
                 if port is not None
@@ -190,7 +208,7 @@ class PublishedPorts:
                 held, moved = await at.held_by(target.router)
                 compares.extend(held)
                 writes.extend(moved)
-            for each in wanted:
+            for asked, each in zip(wanted, placed, strict=True):
                 id = names.new_id()
                 publication = Publication(
                     id=id,
@@ -206,6 +224,8 @@ class PublishedPorts:
                     inside=target.inside,
                     service=target.service,
                     floating=None if at is None else at.floating.id,
+                    listen=each.listen,
+                    host_number=None if each.number == asked.number else asked.number,
                 )
                 absent, records_of_it = born(records.of_publication(publication))
                 made.append(publication)
@@ -303,6 +323,37 @@ class PublishedPorts:
 
     # -- who has the number
 
+    async def _placed(
+        self, network: Network, wanted: Sequence[PortNumber], host: str | None
+    ) -> Sequence[PortNumber]:
+        """Return the numbers as they are to be claimed (rule 2). Raises Invalid, Taken."""
+        placed: list[PortNumber] = []
+        numbers: dict[tuple[Protocol, int], list[Listener]] = {}
+        for each in wanted if is_host_uplink(network) else map(_at_every_address, wanted):
+            earlier = numbers.setdefault((each.protocol, each.number), [])
+            if _overlap(each.listeners, earlier):
+                raise Taken(f"port {each.number}/{each.protocol} is named twice", "choose another for one")
+            others = earlier or (await self._listeners(network, each, host) if each.listen else [])
+            is_beside = bool(others) and not _overlap(each.listeners, others)
+            earlier.extend(each.listeners)
+            placed.append(await self._spare(network, each) if is_beside else each)
+        return placed
+
+    async def _listeners(self, network: Network, wanted: PortNumber, host: str | None) -> Sequence[Listener]:
+        """Return the listeners of the published ports that have claimed a number at a host, or at any."""
+        claims = await self.store.snapshot(keys.published_prefix(network.id, wanted.protocol, wanted.number))
+        ids = [keys.publication(item.value.decode()) for item in claims.items.values()]
+        found = map(_decoded, (await names.read_all(self.store, ids)).values())
+        return [at for each in found if host is None or each.host in (None, host) for at in each.listeners]
+
+    async def _spare(self, network: Network, wanted: PortNumber) -> PortNumber:
+        """Return `wanted` with a number that is not claimed. If all tries fail, the claim is refused."""
+        for number in random.sample(_SPARE_NUMBERS, _SPARE_TRIES):
+            prefix = keys.published_prefix(network.id, wanted.protocol, number)
+            if not (await self.store.snapshot(prefix)).items:
+                break
+        return replace(wanted, number=number, target=wanted.inside)
+
     async def _free(
         self, network: Network, wanted: Sequence[PortNumber], host: str | None, at: Front | None
     ) -> Sequence[Compare]:
@@ -381,7 +432,10 @@ class PublishedPorts:
         ]
         claims = [item for each in await self.store.snapshots(prefixes) for item in each.items.values()]
         records = [keys.publication(claim.value.decode()) for claim in claims]
-        return _of_project(await names.read_all(self.store, records), self.project)
+        if found := _of_project(await names.read_all(self.store, records), self.project):
+            return found
+        port = wanted.protocol, wanted.number
+        return [each for each in await self._all() if (each[0].protocol, each[0].host_number) == port]
 
     async def _all(self) -> Sequence[tuple[Publication, Revision]]:
         return _of_project((await self.store.snapshot(keys.PUBLICATIONS)).items, self.project)
@@ -412,10 +466,17 @@ def _decoded(item: Item) -> Publication:
     return decode(Publication, item.value)
 
 
-def _refuse_shared(number: int) -> None:
-    """Raises Invalid for a number that connections from inside leave with."""
-    if FIRST_SHARED_PORT <= number <= LAST_SHARED_PORT:
-        raise Invalid(
-            f"port {number} can't be published, because connections leave with {FIRST_SHARED_PORT} to "
-            f"{LAST_SHARED_PORT}: choose another number"
-        )
+def _overlap(some: Iterable[Listener], others: Sequence[Listener]) -> bool:
+    return any(one.overlaps(other) for one in some for other in others)
+
+
+def _at_every_address(wanted: PortNumber) -> PortNumber:
+    """Return a number for an uplink with a pool, where a host has one address. Raises Invalid."""
+    for address in wanted.listen:
+        if address not in EVERY_ADDRESS.values():
+            raise Invalid(
+                f"port {wanted.number} can't be published at {address}, because its network has an uplink "
+                "with a pool, where all clients would reach it: use a network with the host uplink, or let "
+                "the host join this one by option host_networks"
+            )
+    return replace(wanted, listen=())

@@ -19,6 +19,7 @@ from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, bo
 from plait.intent.errors import Taken
 from plait.intent.lookup.known_hosts import host_keys, known_host
 from plait.intent.lookup.network_view import NetworkView, load, load_all, touched
+from plait.intent.lookup.outside import refuse_host_uplink
 from plait.intent.lookup.segments import within_reach
 from plait.intent.ports.address_pairs import check_among, check_port, refuse_gateways
 from plait.intent.ports.dns_names import Spelling, check_ports
@@ -181,6 +182,7 @@ class Creation:
         return await parents[spec.parent].adopt(self._store, port, spec.vlan)
 
     async def _port(self, draft: Draft, view: NetworkView, groups: Mapping[str, str]) -> Port:
+        refuse_host_uplink(view.network, "a port", "use another network, and 'plait host-uplink enable' it")
         for pair in draft.spec.address_pairs:
             refuse_gateways(view, pair)
         if draft.spec.addresses is None and not draft.spec.subnets:

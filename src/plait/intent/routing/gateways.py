@@ -11,13 +11,14 @@ from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import host_keys, known_host
-from plait.intent.lookup.outside import load_external
+from plait.intent.lookup.outside import load_external, refuse_host_uplink
 from plait.intent.routing.router_checks import PlannedRouters, RouterState
 from plait.model import checks, spelling
 from plait.model.addresses import mac_of
 from plait.model.checks import Invalid
 from plait.model.entities import FixedAddress
 from plait.model.external import RouterGateway, V6Way
+from plait.model.host_uplink import is_host_uplink
 from plait.model.routers import Router
 from plait.store import keys
 from plait.store.api import Compare, Store
@@ -68,6 +69,9 @@ class Gateways:
             state = await planned.router(of.id)
             view = await load_external(self.store, self.project, network)
             await self._refuse_second(state)
+            if hosts or not snat or v6 is V6Way.ROUTED:
+                way_out = "leave out --via-host, --no-snat and --v6 routed"
+                refuse_host_uplink(view.network, "a router or untranslated packets", way_out)
             if last is not None and last.gateway is not None and last.gateway.mac is not None:
                 attempt += keys.mac(view.network.id, last.gateway.mac) in failed
                 if given is not None and attempt:
@@ -85,7 +89,7 @@ class Gateways:
             gateway = RouterGateway(
                 network=view.network.id,
                 snat=snat,
-                v6=v6 or V6Way.ROUTED,
+                v6=v6 or (V6Way.NAT66 if is_host_uplink(view.network) else V6Way.ROUTED),
                 v6_local=V6Way.NAT66 if v6 is None else None,
                 hosts=tuple(hosts),
                 addresses=tuple(own),

@@ -15,6 +15,7 @@ from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import Clash, IntentError, InUse, NotFound, Taken
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView, load, touched
+from plait.intent.lookup.outside import refuse_host_uplink
 from plait.intent.lookup.segments import refuse_lone
 from plait.intent.ports.address_pairs import refuse_covered
 from plait.intent.routing.router_checks import PlannedRouters, RouterState
@@ -95,6 +96,7 @@ class Interfaces:
         wanted = next((each for each in view.subnets if each.id == found.id), None)
         if wanted is None:
             raise names.not_found(Subnet.kind, self.project, subnet)
+        refuse_host_uplink(view.network, "a router", "use 'plait router set-gateway ROUTER host'")
         if view.network.is_internal:
             raise IntentError(*no_router_on(view.network))
         refuse_lone([wanted])

@@ -28,6 +28,8 @@ from plait.model.host_address import RESOLVERS
 
 WITHOUT_BRIDGE = "--bridge=none"
 """An option of dockerd: make no default network."""
+AS_INSTALLED = "--userland-proxy=true"
+"""An option of dockerd: with it alone, the engine has its bridge, firewall rules and proxy, as users' has."""
 DISK = "disk"
 """The name, behind its host's name, of the process that keeps an engine's storage."""
 _SETTINGS = ("--change", 'CMD ["/bin/sh"]', "--change", "EXPOSE 80")
@@ -61,11 +63,11 @@ exec docker-init -s -- sleep infinity
 """
 
 
-def start_engines(hosts: Iterable[LabHost]) -> dict[str, "Engine"]:
-    """Start an engine on each host, without Docker's default network; by name. Raises LabError."""
+def start_engines(hosts: Iterable[LabHost], option: str = WITHOUT_BRIDGE) -> dict[str, "Engine"]:
+    """Start an engine on each host, by default without Docker's own network; by name. Raises LabError."""
     made = {host.name: Engine(host) for host in hosts}
     with ThreadPoolExecutor(max_workers=8) as pool:
-        list(pool.map(lambda engine: engine.start(WITHOUT_BRIDGE), made.values()))
+        list(pool.map(lambda engine: engine.start(option), made.values()))
     return made
 
 

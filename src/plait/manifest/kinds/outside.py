@@ -20,6 +20,7 @@ from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress, Publication
+from plait.model.host_uplink import listen_addresses
 from plait.model.services import Service
 
 
@@ -98,6 +99,12 @@ class FloatingObject(NamedObject):
         await intent.floating.delete(self.name)
 
 
+def _listen_address(text: str) -> str:
+    """Raises Invalid, also for an empty text, which would mean every address."""
+    (address,) = listen_addresses([text or " "])
+    return address
+
+
 @dataclass(frozen=True, kw_only=True)
 class PublishedObject(Object):
     """A port number outside that leads to a port or a service."""
@@ -113,6 +120,7 @@ class PublishedObject(Object):
         None, "Floating address in place of the hosts'.", refers_to="floating address"
     )
     host: str | None = option(None, "The only host that publishes it [all].", values.name)
+    listen: tuple[str, ...] = option((), "Addresses of the host, on the host uplink [all].", _listen_address)
     name: str | None = option(None, "Name for people.", values.name)
     inside: tuple[str, ...] = option(
         (),
@@ -128,7 +136,8 @@ class PublishedObject(Object):
     def label(self) -> str:
         wanted = parse_number(self.number)
         place = f"at {self.address}" if self.address else f"on {self.network}"
-        return f"{wanted.number}/{wanted.protocol} {place}" + (f" at {self.host}" if self.host else "")
+        at = "".join(f" at {each}" for each in (self.host, *sorted(self.listen)) if each)
+        return f"{wanted.number}/{wanted.protocol} {place}{at}"
 
     @property
     def _usual_name(self) -> str:
@@ -139,12 +148,13 @@ class PublishedObject(Object):
         for each in entities.own(Publication):
             found = cls(
                 id=each.id,
-                number=values.port_mapping(each.number, each.target_port, each.protocol),
+                number=values.port_mapping(each.public_number, each.target_port, each.protocol),
                 port=each.port and entities.name(Port, each.port),
                 service=each.service and entities.name(Service, each.service),
                 network=None if each.floating else entities.name(Network, each.network),
                 address=each.floating and entities.name(FloatingAddress, each.floating),
                 host=each.host,
+                listen=each.listen,
                 inside=each.inside,
                 is_anonymous=each.name == each.id or is_declared(each),
             )
@@ -176,11 +186,12 @@ class PublishedObject(Object):
 
     def canonical(self, world: World) -> Self:
         name = None if self.name == self._usual_name else self.name
-        return replace(self, name=name, inside=tuple(dict.fromkeys(self.inside)))
+        inside, listen = tuple(dict.fromkeys(self.inside)), listen_addresses(self.listen)
+        return replace(self, name=name, inside=inside, listen=listen)
 
     async def create(self, intent: Intent) -> str:
         made = await intent.published.publish(
-            parse_number(self.number),
+            replace(parse_number(self.number), listen=self.listen),
             name=None if self.is_anonymous else self.name or self._usual_name,
             network=self.network,
             port=self.port,

@@ -100,6 +100,7 @@ KeyKind = Literal[
     "prefix",
     "publications",
     "published by number",
+    "published high",
     "reach",
     "rules",
     "rules by address group",

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from plait.model.asking import Asking
 from plait.model.chains import Chain, MemberHealth, Step
 from plait.model.entities import Endpoint, Network, Port, ReachMode, Subnet
-from plait.model.external import FloatingAddress, Publication
+from plait.model.external import FIRST_SHARED_PORT, FloatingAddress, Publication
 from plait.model.mirrors import Mirroring
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
@@ -108,6 +108,8 @@ def _of_floating(floating: FloatingAddress) -> Iterator[Key]:
 def _of_publication(publication: Publication) -> Iterator[Key]:
     yield Key("publications", publication.network)
     yield number_outside(publication.network, publication.protocol, publication.number)
+    if publication.number >= FIRST_SHARED_PORT:
+        yield Key("published high", f"{publication.network}/{publication.holder or '*'}")
     target = publication.port_network or publication.service
     kind = "service" if publication.port_network is None else "network"
     yield Key("lead in", f"{publication.network}/{publication.holder or '*'}/{kind}/{target}")

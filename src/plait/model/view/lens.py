@@ -8,7 +8,7 @@ from plait.model.asking import About, Asking, Question
 from plait.model.chains import Chain, Function, Member, MemberHealth, Step
 from plait.model.direct import DirectConnection
 from plait.model.entities import LiveHost, Network, Port, Subnet, Transport
-from plait.model.external import Exit, FloatingAddress, Publication
+from plait.model.external import Exit, FloatingAddress, Publication, snat_ports
 from plait.model.mirrors import Collector, Mirroring
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Router, RouterInterface
@@ -453,6 +453,15 @@ class Lens:
         """Whether any port is published on the external network."""
         self.reads.add(Key("publishes", network))
         return bool(self._view.members("publications", network))
+
+    def snat_ports(self, network: str) -> tuple[int, int]:
+        """The first and last source port of connections that leave with this host's address there."""
+        published: set[int] = set()
+        for holder in ("*", self._view.host):
+            self.reads.add(key := Key("published high", f"{network}/{holder}"))
+            members = self._view.members(*key).values()
+            published.update(each.number for each in members if isinstance(each, Publication))
+        return snat_ports(published)
 
     def remote_prefix(self, id: str) -> RemotePrefix | None:
         """A prefix that a router learned by BGP."""

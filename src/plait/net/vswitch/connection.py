@@ -10,6 +10,8 @@ import contextlib
 import secrets
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence, Set
 
+from msgspec import UNSET, UnsetType
+
 from plait.model.mirrors import Collector
 from plait.model.tunnels import Tunnel
 from plait.net import netlink
@@ -17,6 +19,7 @@ from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import DIAL_TIMEOUT_S, TlsFiles
 from plait.net.vswitch.applications import Application, plan_applications
 from plait.net.vswitch.collectors import collector_ports, plan_collectors
+from plait.net.vswitch.host_uplink import host_uplink_ports, plan_host_uplink
 from plait.net.vswitch.index import MONITORED, Difference, SwitchIndex, ovn_zones
 from plait.net.vswitch.mesh import plan_way_out
 from plait.net.vswitch.peers import peer_ofports, peers_up, plan_peers
@@ -67,6 +70,7 @@ class Vswitch:
         self._uplinks: tuple[UplinkPort, ...] = ()
         self._vlans: tuple[UplinkPort, ...] | None = None
         self._applications: Set[Application] | None = None
+        self._host_uplink: str | UnsetType | None = UNSET
         self._writing = asyncio.Lock()
         self._is_woken = asyncio.Event()
         self._untended: set[str] = set()
@@ -265,6 +269,13 @@ class Vswitch:
             self._vlans = tuple(vlans)
             self._is_woken.set()
 
+    def lead_to_host(self, device: str | None) -> None:
+        """From now on this device is to be the host uplink's port, or none. Until the first call it stays."""
+        if self._host_uplink != device:
+            self._host_uplink = device
+            self._untended.update(each.name for each in host_uplink_ports(self._index, self._report.bridge))
+            self._is_woken.set()
+
     def keep_applications(self, applications: Set[Application]) -> None:
         """From now on these are to have their bridges, and no others. Until the first call all stay."""
         if self._applications != applications:
@@ -348,6 +359,7 @@ class Vswitch:
             return
         await self._write(lambda: self._plan_uplinks().operations)
         await self._write(self._plan_services)
+        await self._write(self._plan_host_uplink)
         await self._write(self._plan_applications)
         if bridge.datapath_type != USERSPACE:
             return  # the kernel removes a deleted device's port by itself, and ovs-vswitchd makes the new one
@@ -359,6 +371,10 @@ class Vswitch:
 
     def _plan_uplinks(self) -> UplinkPlan:
         return plan_uplinks(self._index, self._report.bridge, self._uplinks, self._vlans)
+
+    def _plan_host_uplink(self) -> Sequence[Operation]:
+        wanted = self._host_uplink
+        return () if wanted is UNSET else plan_host_uplink(self._index, self._report.bridge, wanted)
 
     def _plan_applications(self) -> Sequence[Operation]:
         wanted = self._applications
@@ -378,10 +394,13 @@ class Vswitch:
             gone = plan_unplug(self._index, self._bridge(), [request.port_id for request in requests])
             if any(interface.name == self._report.services for interface in interfaces):
                 gone += plan_services(self._index, self._bridge(), None)
+            if any(interface.name == self._host_uplink for interface in interfaces):
+                gone += plan_host_uplink(self._index, self._bridge(), None)
             with contextlib.suppress(SwitchNotResponding):  # when it comes back it makes all ports anew
                 await self._settle(gone)
         await self.plug(requests)
         await self._write(self._plan_services)
+        await self._write(self._plan_host_uplink)
 
     async def _write(self, plan: Callable[[], Sequence[Operation]]) -> None:
         """Plan and write. If another program takes a name in between, plan anew with its changes."""

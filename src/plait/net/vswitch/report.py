@@ -9,6 +9,7 @@ from typing import Generic, TypeVar
 from plait.flows.zones import LAST_PORT
 from plait.model.tunnels import Tunnel
 from plait.net.vswitch.collectors import collector_ports
+from plait.net.vswitch.host_uplink import host_uplink_ports
 from plait.net.vswitch.index import SwitchIndex
 from plait.net.vswitch.peers import peer_ofports, peers_up
 from plait.net.vswitch.services import services_ofport
@@ -135,7 +136,7 @@ class Report:
         """The devices of uplinks that packet sockets read, with their MTUs."""
         return {
             each.name: each.mtu_bytes
-            for each in self._devices_of_uplinks()
+            for each in (*self._devices_of_uplinks(), *host_uplink_ports(self._index, self.bridge))
             if each.io is PortIo.PACKET and each.mtu_bytes is not None
         }
 

@@ -123,7 +123,8 @@ def _ours(index: SwitchIndex, bridge: str) -> Iterator[Interface]:
     """All ends of uplinks of our bridge, wherever they are."""
     for name in sorted(index.uplinks):
         interface = index.interfaces[name]
-        if interface.is_owned and interface.uplink is not None and interface.uplink[0] == bridge:
+        is_patch = interface.is_owned and not interface.is_device
+        if is_patch and interface.uplink is not None and interface.uplink[0] == bridge:
             yield interface
 
 

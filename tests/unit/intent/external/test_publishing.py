@@ -110,12 +110,10 @@ async def test_a_published_port_that_can_not_be_is_refused(intent: Intent, refus
         request = publish(parse_number(number), network="ext", port="a")
         await refused(request, Invalid, "is out of range: choose 1 to 65535")
     for number in (32768, 60999):
-        await refused(
-            publish(PortNumber(number), network="ext", port="a"),
-            Invalid,
-            f"port {number} can't be published, because connections leave with 32768 to 60999",
-        )
+        await intent.published.unpublish((await publish(PortNumber(number), network="ext", port="a")).id)
     await publish(PortNumber(61000), network="ext", port="a")
+    for_the_host = publish(PortNumber(80, listen=("127.0.0.1",)), network="ext", port="a")
+    await refused(for_the_host, Invalid, "at 127.0.0.1, because its network has an uplink with a pool")
     inside = ["10.0.0.3"]
     await refused(publish(eighty, network="ext", port="a", inside=inside), IntentError, "no address 10.0.0.3")
     await intent.secondary_addresses.add("a", address="10.0.0.77")

@@ -1,0 +1,91 @@
+"""The state of the host uplink that follows from the view. Pure."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from plait.model.entities import LiveHost, Network
+from plait.model.external import Publication, uplink_mtu_bytes
+from plait.model.host_uplink import (
+    EVERY_ADDRESS,
+    GATEWAY,
+    PROXY,
+    Listener,
+    is_host_uplink,
+    tunnel_ports,
+    version_of,
+)
+from plait.model.view.lens import Lens
+from plait.model.view.view import View
+from plait.net.host_uplink.relay import Port
+
+
+@dataclass(frozen=True, slots=True)
+class HostPort:
+    """A port of the host for a published port (an id). `is_translated`: NAT serves it, not only the relay."""
+
+    publication: str
+    listener: Listener
+    relayed: Port
+    is_translated: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Desired:
+    """`exits`: the switch's addresses by IP version; `forwarded`: the versions that endpoints use.
+
+    `mtu_bytes`: the largest packet that reaches every endpoint.
+    """
+
+    exits: Mapping[int, str]
+    forwarded: tuple[int, ...]
+    mtu_bytes: int
+    tunnel_ports: tuple[int, ...]
+    ports: tuple[HostPort, ...]
+
+
+def desired(view: View, versions: tuple[int, ...]) -> Desired | None:
+    """Return the desired state for a kernel with these IP versions; None without a host uplink."""
+    network = next(filter(is_host_uplink, view.all(Network)), None)
+    if network is None:
+        return None
+    lens = Lens(view)
+    exit = lens.exit(network.id)
+    addresses = [] if exit is None else [each.address for each in exit.addresses]
+    exits = {version_of(each): each for each in addresses if version_of(each) in versions}
+    interfaces = [each for router in lens.gateways_to(network.id) for each in lens.answers_for(router.id)]
+    inside = [
+        found for id in {each.network for each in interfaces} if (found := lens.network(id)) is not None
+    ]
+    sizes = [*map(lens.mtu_bytes, inside), lens.tunnel_mtu_bytes(network), uplink_mtu_bytes(network)]
+    published = view.members("publications", network.id).values()
+    own = [each for each in published if isinstance(each, Publication) and each.host in (None, view.host)]
+    # Those with a spare number come last, and lose against one that has claimed the host's number.
+    own.sort(key=lambda each: (each.host_number is not None, each.id))
+    ports = tuple(port for each in own for port in _ports(lens, each, exits, versions))
+    used = {4, *(each.version for each in interfaces)}
+    used.update(version_of(each.relayed.target) for each in ports)
+    return Desired(
+        exits=exits,
+        forwarded=tuple(sorted(used & exits.keys())),
+        mtu_bytes=min(size for size in sizes if size is not None),
+        tunnel_ports=tunnel_ports(view.all(LiveHost)),
+        ports=ports,
+    )
+
+
+def _ports(
+    lens: Lens, publication: Publication, exits: Mapping[int, str], versions: tuple[int, ...]
+) -> Iterator[HostPort]:
+    service = None if publication.service is None else lens.service(publication.service)
+    inside = {version_of(each) for each in (publication.inside if service is None else service.ips)}
+    reached = sorted(inside & exits.keys())
+    for listener in publication.listeners if reached else ():
+        version = version_of(listener.address)
+        if version not in versions and listener.address == EVERY_ADDRESS[version]:
+            continue
+        is_translated = version in reached and listener.address != "::1"
+        to = version if version in reached else reached[0]
+        relayed = Port(
+            *listener, exits[to], publication.number, GATEWAY[to], "" if is_translated else PROXY[to]
+        )
+        yield HostPort(publication.id, listener, relayed, is_translated)

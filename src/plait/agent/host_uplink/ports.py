@@ -1,0 +1,170 @@
+"""The published ports that this host holds, by the process of `net/host_uplink/relay.py`.
+
+Rule 1: NAT leads only held ports to endpoints, so a published port never takes a program's clients.
+Rule 2: a port that a program had is taken only after it was free for `FREE_FOR_S`, also after a reboot.
+Otherwise a published port 22 would lock the operator out when sshd restarts.
+"""
+
+import errno
+import json
+import socket
+import subprocess
+import sys
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from plait.agent.host_uplink.desired import HostPort
+from plait.model.host_uplink import Listener
+from plait.net.host_uplink import relay, sockets
+from plait.net.process_id import ProcessId
+from plait.own_modules import environment
+
+FREE_FOR_S = 60.0
+PID_FILE = "host-ports.pid"
+_CONTESTED = "host-ports.contested"
+_ANSWERS_WITHIN_S = 60.0
+
+Refusal = tuple[str, str]
+"""The problem, and its remedy."""
+
+
+class HeldPorts:
+    """See the module's docstring. Calls block, and raise OSError.
+
+    `control`: the process's socket. `own_ports`: the remedies for UDP ports that Plait has itself.
+    """
+
+    def __init__(self, control: Path, state_dir: Path, own_ports: dict[int, str]) -> None:
+        self.held: Sequence[HostPort] = ()
+        self.refused: dict[str, Refusal] = {}
+        """The published ports (ids) that lack a port of the host."""
+        self._control = control
+        self._state_dir = state_dir
+        self._own_ports = own_ports
+        self._child: subprocess.Popen[bytes] | None = None
+        self._free_since: dict[str, float | None] = dict.fromkeys(self._read_contested())
+
+    def hold(self, wanted: Sequence[HostPort], now: float) -> None:
+        """Hold these ports as far as they are free, and no others. `now` is in monotonic seconds."""
+        refused: dict[str, Refusal] = {}
+        asked: dict[Listener, HostPort] = {}
+        contested: dict[str, float | None] = {}
+        for port in wanted:
+            if port.listener in asked:
+                refused[port.publication] = _refusal(port.listener, "a container has it", "choose another")
+            elif (waiting := self._waits(port, now, contested)) is not None:
+                refused[port.publication] = waiting
+            else:
+                asked[port.listener] = port
+        held = []
+        for port, code in zip(
+            asked.values(), self._ask([each.relayed for each in asked.values()]), strict=True
+        ):
+            if not code:
+                held.append(port)
+                continue
+            refused.setdefault(port.publication, self._why(port.listener, code))
+            if code == errno.EADDRINUSE:
+                contested[_key(port)] = None
+        if contested.keys() != self._free_since.keys():
+            (self._state_dir / _CONTESTED).write_text("".join(f"{each}\n" for each in sorted(contested)))
+        self.held, self.refused, self._free_since = held, refused, contested
+
+    def refusal(self, listeners: Iterable[Listener]) -> Refusal | None:
+        """Return why one of these ports can't be published; None if no other program has one."""
+        ours = {(each.listener.protocol, each.listener.number) for each in self.held}
+        for each in listeners:
+            code = 0 if (each.protocol, each.number) in ours else _try(each)
+            if code and (code != errno.EAFNOSUPPORT or each.address != "::"):
+                return self._why(each, code)
+        return None
+
+    def is_alive(self) -> bool:
+        """Return whether the process runs, or need not."""
+        with suppress(OSError, ValueError):
+            return (
+                not self.held or ProcessId(*map(int, (self._state_dir / PID_FILE).read_text().split())).alive
+            )
+        return False
+
+    def _waits(self, port: HostPort, now: float, contested: dict[str, float | None]) -> Refusal | None:
+        """Return why a port that a program had is not taken yet, and note it in `contested` (rule 2)."""
+        key = _key(port)
+        if key not in self._free_since:
+            return None
+        if code := _try(port.listener):
+            contested[key] = None
+            return self._why(port.listener, code)
+        since = self._free_since[key] or now
+        if now - since >= FREE_FOR_S:
+            return None
+        contested[key] = since
+        return _refusal(
+            port.listener, "a program had it", f"it is taken when it was free for {FREE_FOR_S:g} s"
+        )
+
+    def _why(self, listener: Listener, code: int) -> Refusal:
+        if code == errno.EADDRINUSE and listener.protocol == "udp" and listener.number in self._own_ports:
+            return _refusal(listener, "Plait uses it", self._own_ports[listener.number])
+        return _refusal(listener, *sockets.refusal(listener.protocol, listener.number, code))
+
+    def _ask(self, ports: Sequence[relay.Port]) -> list[int]:
+        """Send the process all ports, and start it if need be; return an error number for each."""
+        if self._child is not None:
+            self._child.poll()
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(_ANSWERS_WITHIN_S)
+            try:
+                connection.connect(str(self._control))
+            except (FileNotFoundError, ConnectionRefusedError):
+                if not ports:
+                    return []
+                self._start()
+                connection.connect(str(self._control))
+            connection.sendall(json.dumps(ports).encode() + b"\n")
+            with connection.makefile("rb") as answer:
+                line = answer.readline()
+        if not line:
+            raise ConnectionResetError(errno.ECONNRESET, "the process that holds published ports has ended")
+        errors: list[int] = json.loads(line)
+        return errors
+
+    def _start(self) -> None:
+        self._control.unlink(missing_ok=True)
+        with socket.socket(socket.AF_UNIX) as control:
+            control.bind(str(self._control))
+            self._control.chmod(0o600)
+            control.listen()
+            self._child = subprocess.Popen(
+                [sys.executable, "-m", relay.__name__, str(control.fileno())],
+                pass_fds=[control.fileno()],
+                stdin=subprocess.DEVNULL,
+                start_new_session=True,
+                env=environment(),
+            )
+        id = ProcessId.of_child(self._child.pid)
+        (self._state_dir / PID_FILE).write_text(f"{id.pid} {id.start}")
+
+    def _read_contested(self) -> list[str]:
+        try:
+            return (self._state_dir / _CONTESTED).read_text(errors="replace").splitlines()
+        except OSError:
+            return []
+
+
+def _key(port: HostPort) -> str:
+    return f"{port.publication} {port.listener.address}"
+
+
+def _try(listener: Listener) -> int:
+    """Return the error number of an attempt to bind a port; 0 if it is free."""
+    try:
+        sockets.bound(*listener).close()
+    except OSError as error:
+        return error.errno or -1
+    return 0
+
+
+def _refusal(listener: Listener, reason: str, remedy: str) -> Refusal:
+    return f"port {listener} of this host can't be published, because {reason}", remedy

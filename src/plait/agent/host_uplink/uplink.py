@@ -1,0 +1,277 @@
+"""Keep this host's end of the host uplink as the view demands, whatever other programs change.
+
+    the view, notices of the kernel --> link --> the switch's port --> the host's Exit is claimed
+                                    --> held ports --> nftables, forwarding, other firewalls
+
+Rule 1: nothing is removed before the view is complete, or when the agent stops.
+Rule 2: a host of a cluster without the host uplink is not touched.
+"""
+
+import asyncio
+import socket
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from time import monotonic
+
+import structlog
+
+from plait.agent.engine import Engine
+from plait.agent.host_uplink import kernel
+from plait.agent.host_uplink.desired import Desired, desired
+from plait.agent.host_uplink.kernel import UNUSABLE, Kernel
+from plait.agent.host_uplink.ports import HeldPorts
+from plait.agent.options.config import Config
+from plait.intent.errors import NotUp, Taken
+from plait.model.external import Publication
+from plait.model.host_uplink import PHYSICAL, Listener
+from plait.model.mesh import Encryption
+from plait.model.view.facets import Key, KeyKind, Uplinks
+from plait.net.host_services import digest_of
+from plait.net.host_uplink import firewalls, link, nftables
+from plait.net.threads import to_its_end
+from plait.net.vswitch import Vswitch
+
+log = structlog.get_logger("plait.uplink")
+
+CHECK_S = 2.0
+"""Between checks of what sends no notice: iptables-legacy, the process that holds ports, refused ports."""
+QUIET_S = 0.2
+"""The shortest time between two passes that notices cause: a busy engine changes links all the time."""
+IN_FORCE_WITHIN_S = 15.0
+
+_MESH_REMEDY = "give the mesh another one by option mesh_port, or choose another port"
+_RELEVANT_KINDS: frozenset[KeyKind] = frozenset(
+    {"network", "exit", "publications", "service", "gateways to", "interfaces", "room", "host", "uplinks"}
+)
+
+
+def owner_of(config: Config) -> str:
+    """Return the text that marks the link as this agent's."""
+    return f"host uplink {digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)}"
+
+
+def held_ports(config: Config) -> HeldPorts:
+    """Return the published ports of the agent with these options."""
+    mesh = {} if config.encryption is Encryption.OFF else {config.mesh_port: _MESH_REMEDY}
+    return HeldPorts(config.socket.with_name(f"{config.socket.stem}.ports.sock"), config.state_dir, mesh)
+
+
+def leave(config: Config) -> None:
+    """Remove all that a stopped agent has left of the host uplink. Blocks; raises `UNUSABLE`."""
+    held_ports(config).hold((), monotonic())
+    kernel.remove(owner_of(config))
+
+
+class HostUplink:
+    """See the module's docstring. `on_state` gets "ok" or the problems, once there is a host uplink.
+
+    `on_addresses` is called when `addresses` has changed.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        config: Config,
+        *,
+        on_state: Callable[[str], None],
+        on_addresses: Callable[[], None],
+    ) -> None:
+        self.addresses: tuple[str, ...] = ()
+        self._engine = engine
+        self._owner = owner_of(config)
+        self._on_state = on_state
+        self._on_addresses = on_addresses
+        self._ports = held_ports(config)
+        self._kernel = Kernel(self._owner, None if config.encryption is Encryption.OFF else str(config.mesh))
+        self._is_userspace: bool | None = None
+        self._vswitch: Vswitch | None = None
+        self._is_linked: bool | None = None
+        self._applied: Desired | None = None
+        self._state = self._fault = ""
+        self._suspects = {"link", "rules"}
+        self._wake = asyncio.Event()
+        self._progress = asyncio.Event()
+        engine.on_dirty(self._on_dirty, endpoints=False)
+
+    # -- frontends ask
+
+    async def refuse_taken(self, listeners: Iterable[Listener]) -> None:
+        """Raises Taken if a program of the host has one of these ports, or the host lacks its address."""
+        if (refusal := await to_its_end(partial(self._ports.refusal, listeners))) is not None:
+            raise Taken(*refusal)
+
+    async def in_force(self, publications: Collection[str]) -> None:
+        """Return once clients reach these published ports (ids) here. Raises Taken, NotUp."""
+        try:
+            async with asyncio.timeout(IN_FORCE_WITHIN_S):
+                while not self._are_in_force(publications):
+                    await self._progress.wait()
+        except TimeoutError:
+            raise NotUp(
+                "the host uplink of this host is not ready", self._fault or "see 'plait status'"
+            ) from None
+
+    def _are_in_force(self, publications: Collection[str]) -> bool:
+        for id in publications:
+            if id in self._ports.refused:
+                raise Taken(*self._ports.refused[id])
+        applied = set() if self._applied is None else {each.publication for each in self._applied.ports}
+        return self._has_port and all(
+            id in applied and self._engine.is_in_force(Key("publication", id)) for id in publications
+        )
+
+    # -- the agent reports
+
+    def confirmed(self) -> None:
+        """Wake the frontends that wait for flows."""
+        self._progress.set()
+        self._progress = asyncio.Event()
+
+    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+        """Keep the switch's port, as long as its database is connected."""
+        self._vswitch, self._is_userspace = vswitch, is_userspace
+        self._plug()
+        self._wake.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self._vswitch = None
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        kinds = _RELEVANT_KINDS if self._is_linked or self._fault else ("network",)
+        if any(key.kind in kinds for key in dirty):
+            self._wake.set()
+
+    # -- the work
+
+    async def run(self) -> None:
+        """Run for ever."""
+        await self._engine.gate.opened()
+        while True:
+            await self._wake.wait()
+            self._wake.clear()
+            if self._is_userspace is not None and self._desired() is not None:
+                with self._notices():
+                    await self._keep()
+            if self._is_userspace is not None and self._is_linked is not False:
+                await self._remove()
+
+    async def _keep(self) -> None:
+        """Keep the desired state, for as long as the view has a host uplink."""
+        self._suspects = {"link", "rules"}
+        while (wanted := self._desired()) is not None:
+            suspects, self._suspects = self._suspects, set()
+            try:
+                await self._apply(wanted, suspects)
+                self._applied, self._fault = wanted, ""
+            except UNUSABLE as error:
+                self._applied, self._fault = None, " ".join(str(error).split())
+                self._suspects |= {"link", "rules"}
+            self._report(wanted)
+            self.confirmed()
+            await self._rest(wanted, after_notices=bool(suspects))
+
+    async def _apply(self, wanted: Desired, suspects: set[str]) -> None:
+        before = self._applied
+        if before is None or "link" in suspects or _of_link(before) != _of_link(wanted):
+            await to_its_end(partial(self._kernel.ensure_link, wanted, is_userspace=bool(self._is_userspace)))
+            self._is_linked = True
+            self._plug()
+        held = self._ports.held
+        if (
+            before is None
+            or before.ports != wanted.ports
+            or self._ports.refused
+            or not self._ports.is_alive()
+        ):
+            await to_its_end(partial(self._ports.hold, wanted.ports, monotonic()))
+        if suspects or before != wanted or held != self._ports.held:
+            rules = partial(
+                self._kernel.ensure_rules, wanted, self._ports.held, is_suspect="rules" in suspects
+            )
+            await to_its_end(rules)
+        else:
+            await to_its_end(firewalls.open_legacy)
+
+    async def _rest(self, applied: Desired, *, after_notices: bool) -> None:
+        """Return when the view demands another state, when a notice has come, or after `CHECK_S`."""
+        began = monotonic()
+        pause_s = CHECK_S if self._fault else QUIET_S if after_notices else 0
+        while self._desired() == applied:
+            left_s = began + (pause_s if self._suspects else CHECK_S) - monotonic()
+            if left_s <= 0:
+                return
+            self._wake.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(left_s):
+                    await self._wake.wait()
+            self._report(applied)
+
+    async def _remove(self) -> None:
+        self._is_linked, self._applied = False, None
+        self._plug()
+        try:
+            await to_its_end(partial(self._ports.hold, (), monotonic()))
+            await to_its_end(partial(kernel.remove, self._owner))
+            self._fault = ""
+        except UNUSABLE as error:
+            self._is_linked = None
+            self._fault = f"can't be removed: {' '.join(str(error).split())}: restart the agent"
+        if self._state or self._fault:
+            self._report(None)
+
+    def _desired(self) -> Desired | None:
+        return desired(self._engine.view, link.versions())
+
+    def _plug(self) -> None:
+        if self._vswitch is not None and self._is_linked is not None:
+            self._vswitch.lead_to_host(link.TO_SWITCH if self._is_linked else None)
+
+    @property
+    def _has_port(self) -> bool:
+        return PHYSICAL in dict((self._engine.view.get(Uplinks, "") or Uplinks()).ofports)
+
+    def _report(self, wanted: Desired | None) -> None:
+        problems = [self._fault] if self._fault else []
+        if wanted is not None and not problems:
+            if not self._has_port:
+                problems.append(f"the switch has no port {link.TO_SWITCH} yet")
+            elif not wanted.exits:
+                problems.append("this host has no address on its private link yet")
+        view = self._engine.view
+        problems += (": ".join(why) for id, why in self._ports.refused.items() if view.get(Publication, id))
+        state = "; ".join(dict.fromkeys(problems)) or "ok"
+        if state != self._state:
+            self._state = state
+            self._on_state(state)
+            if self._fault or self._ports.refused:
+                log.warning("host uplink is not as desired, trying again", reason=state)
+        if (addresses := () if wanted is None else self._kernel.addresses) != self.addresses:
+            self.addresses = addresses
+            self._on_addresses()
+
+    @contextmanager
+    def _notices(self) -> Iterator[None]:
+        """Note other programs' changes of links and rules."""
+        loop = asyncio.get_running_loop()
+        with ExitStack() as stack:
+            for part, subscribe in (("link", link.subscribe), ("rules", nftables.subscribe)):
+                with suppress(OSError):  # A kernel without netfilter refuses the rules, too.
+                    changes = stack.enter_context(subscribe())
+                    loop.add_reader(changes, self._notice, part, changes)
+                    stack.callback(loop.remove_reader, changes)
+            yield
+
+    def _notice(self, part: str, changes: socket.socket) -> None:
+        try:
+            notice = changes.recv(1 << 16)
+        except OSError:  # ENOBUFS: notices were lost.
+            notice = b""
+        if part == "link" or not notice or nftables.changes_rules(notice):
+            self._suspects.add(part)
+            self._wake.set()
+
+
+def _of_link(state: Desired) -> object:
+    return state.exits, state.mtu_bytes

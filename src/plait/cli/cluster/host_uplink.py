@@ -1,0 +1,115 @@
+"""`plait host-uplink`."""
+
+from typing import TypedDict
+
+import click
+
+from plait.cli.complete import names_of
+from plait.cli.declare import answers, examples
+from plait.cli.session import Session, shared_options
+from plait.intent import Intent, egress
+from plait.intent.lookup.outside import find_host_uplink
+from plait.model.entities import Network
+from plait.model.host_uplink import ABILITY
+
+
+class HostUplinkRow(TypedDict):
+    """Whether the cluster has the host uplink, and the project's networks that have egress by it.
+
+    `hosts_without`: the living hosts that can't have it: those without an agent, or with an earlier one.
+    """
+
+    enabled: bool
+    networks: list[str]
+    hosts_without: list[str]
+
+
+_networks = click.argument("networks", metavar="[NETWORK]...", nargs=-1, shell_complete=names_of("network"))
+
+
+@click.group(name="host-uplink")
+def host_uplink() -> None:
+    """Egress and published ports by each host's own routes and addresses, with NAT."""
+
+
+@host_uplink.command(
+    epilog=examples(
+        "plait host-uplink enable", "plait host-uplink enable web", "plait host-uplink enable --all"
+    )
+)
+@shared_options
+@_networks
+@click.option("--all", "is_all", is_flag=True, help="All isolated networks of the project but internal ones.")
+@answers(HostUplinkRow)
+@click.pass_obj
+def enable(session: Session, networks: tuple[str, ...], is_all: bool) -> None:
+    """Switch the host uplink on, and give these NETWORKs egress by it.
+
+    From then on the networks that Docker and podman create have it, except internal ones. Other networks
+    stay isolated until they are named here.
+    """
+    if networks and is_all:
+        raise click.UsageError("--all means every network: leave it out, or name no NETWORK")
+
+    async def work(intent: Intent) -> HostUplinkRow:
+        chosen = await _isolated(intent) if is_all else [await intent.networks.get(each) for each in networks]
+        for each in chosen:
+            await egress.refuse_unconnectable(intent.store, each, await find_host_uplink(intent.store))
+        uplink = await egress.enable_host_uplink(intent.store)
+        for each in chosen:
+            await egress.connect(intent, each, router=None, external=uplink.id)
+        return await _row(intent)
+
+    session.printer.show(session.run(work))
+
+
+@host_uplink.command(epilog=examples("plait host-uplink disable web", "plait host-uplink disable"))
+@shared_options
+@_networks
+@answers(HostUplinkRow)
+@click.pass_obj
+def disable(session: Session, networks: tuple[str, ...]) -> None:
+    """Isolate these NETWORKs. Without any: isolate those of all projects, and remove it from all hosts."""
+
+    async def work(intent: Intent) -> HostUplinkRow:
+        chosen = [await intent.networks.get(each) for each in networks]
+        if not chosen:
+            await egress.disable_host_uplink(intent.store)
+        elif (uplink := await find_host_uplink(intent.store)) is not None:
+            for each in chosen:
+                await egress.leave_host_uplink(intent, each, uplink)
+        return await _row(intent)
+
+    session.printer.show(session.run(work))
+
+
+@host_uplink.command(epilog=examples("plait host-uplink show"))
+@shared_options
+@answers(HostUplinkRow)
+@click.pass_obj
+def show(session: Session) -> None:
+    """Show whether the host uplink is on, and which networks of the project use it."""
+    session.printer.show(session.run(_row))
+
+
+async def _isolated(intent: Intent) -> list[Network]:
+    """Return the networks without egress, except internal ones."""
+    found = []
+    for each in await intent.networks.list():
+        routers = await egress.routers_on(intent.store, each.id)
+        if each.physical is None and not each.is_internal and all(at.gateway is None for at in routers):
+            found.append(each)
+    return found
+
+
+async def _row(intent: Intent) -> HostUplinkRow:
+    uplink = await find_host_uplink(intent.store)
+    routers = [] if uplink is None else await egress.routers_to(intent.store, uplink)
+    own = [each for each in routers if each.project == intent.project]
+    networks = {each.name for router in own for each in await egress.networks_of(intent.store, router)}
+    living = [each.live for each in await intent.hosts.list() if each.live is not None]
+    return {
+        "enabled": uplink is not None,
+        "networks": sorted(networks),
+        "hosts_without": sorted(each.name for each in living if ABILITY not in each.abilities),
+    }

@@ -1,0 +1,105 @@
+"""The host uplink: an external network that is each host itself, behind the host's own NAT.
+
+    endpoint -- switch ==== private link ==== the host's kernel -- the host's routes and addresses
+                the host's Exit               GATEWAY
+
+The switch treats it as any external network. The kernel translates between the host's `Exit` on the private
+link and the host's own addresses, so no address of the link appears on a wire.
+"""
+
+from collections.abc import Iterable
+from ipaddress import ip_address, ip_network
+from typing import NamedTuple
+
+from plait.model.checks import Invalid
+from plait.model.entities import LiveHost, Network
+from plait.model.policy import Protocol
+
+PHYSICAL = "plait-host"
+"""The physical network that marks the external network as the host uplink."""
+PROJECT, NAME = "plait", "host"
+"""It has a project of its own, so that no file prunes it. All projects call it `host`."""
+ABILITY = "host uplink"
+"""The ability of an agent to set up its host's end."""
+
+SUBNETS = {4: "198.19.64.0/20", 6: "fd70:6c61:6974::/64"}
+"""No network routes 198.18.0.0/15 (RFC 2544). Routers drop link-local addresses, and Tailscale drops
+100.64.0.0/10."""
+GATEWAY = {4: "198.19.64.1", 6: "fd70:6c61:6974::1"}
+"""The host on the private link. Endpoints see it as the source of the host's loopback clients."""
+PROXY = {4: "198.19.80.1", 6: "fd70:6c61:6974:1::1"}
+"""The source of other clients whose address can't be kept: the host's own endpoints, and clients of the other
+IP version. It differs from `GATEWAY`, so that a rule for the host admits none of them."""
+GATEWAY_MAC = "02:50:4c:00:00:02"
+
+EVERY_ADDRESS = {4: "0.0.0.0", 6: "::"}
+
+
+def is_host_uplink(network: Network) -> bool:
+    return network.physical == PHYSICAL
+
+
+def version_of(address: str) -> int:
+    """Return 4 or 6."""
+    return 6 if ":" in address else 4
+
+
+def is_private(address: str) -> bool:
+    """Return whether an address is on the private link."""
+    return ip_address(address) in ip_network(SUBNETS[version_of(address)])
+
+
+class Listener(NamedTuple):
+    """A port of a host, at one of its addresses or at `EVERY_ADDRESS` of an IP version."""
+
+    protocol: Protocol
+    address: str
+    number: int
+
+    def __str__(self) -> str:
+        port = f"{self.number}/{self.protocol}"
+        return port if self.address in EVERY_ADDRESS.values() else f"{port} at {self.address}"
+
+    def overlaps(self, other: "Listener") -> bool:
+        """Return whether one packet can be for both."""
+        is_same_port = (self.protocol, self.number) == (other.protocol, other.number)
+        return is_same_port and (covers(self.address, other.address) or covers(other.address, self.address))
+
+
+def listeners(protocol: Protocol, number: int, addresses: Iterable[str]) -> tuple[Listener, ...]:
+    """Return the listeners of a port at these addresses of a host; without any, at all of its addresses."""
+    return tuple(Listener(protocol, each, number) for each in tuple(addresses) or EVERY_ADDRESS.values())
+
+
+def covers(listening_at: str, address: str) -> bool:
+    """Return whether a listener at the first address receives packets for the second."""
+    return listening_at in (address, EVERY_ADDRESS[version_of(address)])
+
+
+def listen_addresses(texts: Iterable[str]) -> tuple[str, ...]:
+    """Return addresses of a host in canonical form, without those that others cover; () for all.
+
+    An empty text stands for all addresses, as in Docker. Raises Invalid.
+    """
+    found = {each for text in texts for each in ([_address(text)] if text else EVERY_ADDRESS.values())}
+    kept = {each for each in found if not any(covers(other, each) for other in found - {each})}
+    return () if kept == set(EVERY_ADDRESS.values()) else tuple(sorted(kept))
+
+
+def _address(text: str) -> str:
+    try:
+        address = ip_address(text.strip().removeprefix("[").removesuffix("]"))
+    except ValueError:
+        raise Invalid(f"{text!r} is no address to listen at: write it like 127.0.0.1 or ::1") from None
+    if address.is_multicast or "%" in text or (address.version == 6 and address.is_link_local):
+        raise Invalid(f"no port can be published at {text}: choose a global or loopback address of the host")
+    return str(getattr(address, "ipv4_mapped", None) or address)
+
+
+def tunnel_ports(hosts: Iterable[LiveHost]) -> tuple[int, ...]:
+    """Return the UDP ports of these hosts' tunnels.
+
+    Endpoints may not connect to them, nor send GRE: with its host's address an endpoint could send packets
+    into any network.
+    """
+    return tuple(sorted({port for host in hosts for port in (*host.ports.values(), *host.sends_also_to)}))

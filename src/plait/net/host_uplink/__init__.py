@@ -1,0 +1,12 @@
+"""The kernel's side of the host uplink; `model/host_uplink.py` has the idea.
+
+link        the veth pair between the switch and the host, with its addresses and routes
+forwarding  IP forwarding, switched on without cutting the host off or making it a router for others
+ruleset     the table of nftables that translates and guards, as text
+nftables    that table in the kernel, and notices of changes
+firewalls   the rules by which other programs' firewalls let the link's packets pass
+relay       the process that holds published ports, and relays clients that NAT can't serve
+sockets     the process that has a port, by name
+
+Calls block: use a thread.
+"""

@@ -1,0 +1,68 @@
+"""The ports that a host holds for published ports, with the real process that holds them."""
+
+import socket
+from pathlib import Path
+
+import pytest
+
+from plait.agent.host_uplink.desired import HostPort
+from plait.agent.host_uplink.ports import FREE_FOR_S, PID_FILE, HeldPorts
+from plait.model.host_uplink import Listener
+from plait.model.policy import Protocol
+from plait.net.host_uplink import relay
+from plait.net.process_id import ProcessId
+
+
+def at(number: int, publication: str = "p1", protocol: Protocol = Protocol.TCP) -> HostPort:
+    listener = Listener(protocol, "127.0.0.1", number)
+    return HostPort(publication, listener, relay.Port(*listener, "127.0.0.1", 9, "127.0.0.1", ""), True)
+
+
+@pytest.fixture
+def folder(tmp_path: Path):
+    yield tmp_path
+    agent(tmp_path).hold((), 0)
+    if (tmp_path / PID_FILE).exists():
+        assert ProcessId(*map(int, (tmp_path / PID_FILE).read_text().split())).wait_gone(20)
+
+
+def agent(folder: Path, **own_ports: str) -> HeldPorts:
+    return HeldPorts(folder / "s", folder, {int(number): remedy for number, remedy in own_ports.items()})
+
+
+def test_a_port_that_a_program_had_is_taken_only_after_it_was_free_for_long(folder: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as program:
+        port = at(program.getsockname()[1])
+        agent(folder).hold([port], 1)
+    ports = agent(folder)  # As after a reboot, where the agent starts before the program.
+    ports.hold([port], 100)
+    with socket.create_server(port.listener[1:]):
+        ports.hold([port], 101)
+    for now in (102, 101 + FREE_FOR_S):
+        ports.hold([port], now)
+        assert (ports.held, list(ports.refused)) == ([], ["p1"])
+    ports.hold([port], 102 + FREE_FOR_S)
+    assert (ports.held, ports.refused) == ([port], {})
+    with pytest.raises(OSError, match="in use"):
+        socket.create_server(port.listener[1:])
+
+
+def test_the_second_publication_of_a_port_is_refused(folder: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        number = free.getsockname()[1]
+    ports = agent(folder)
+    ports.hold([at(number), at(number, "p2")], 1)
+    assert (ports.held, list(ports.refused)) == ([at(number)], ["p2"])
+
+
+def test_a_refusal_names_the_option_of_a_port_that_plait_has(folder: Path) -> None:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as mesh:
+        mesh.bind(("127.0.0.1", 0))
+        number = mesh.getsockname()[1]
+        refusal = agent(folder, **{str(number): "set mesh_port"}).refusal(
+            [at(number, "p", Protocol.UDP).listener]
+        )
+    assert refusal[1] == "set mesh_port"
+    assert (
+        "does not have that address" in agent(folder).refusal([Listener(Protocol.TCP, "192.0.2.99", 80)])[0]
+    )
