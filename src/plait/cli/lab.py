@@ -33,6 +33,9 @@ _which = click.option(
     show_envvar=True,
     help="The lab; not needed when there is only one.",
 )
+_new_name = click.option(
+    "--name", metavar="LAB", help="The lab's name; the first free of lab, lab2 ... if left out."
+)
 
 
 def _one_line_errors(command: Callable[P, R]) -> Callable[P, R]:
@@ -89,7 +92,7 @@ def lab(ctx: click.Context) -> None:
 @lab.command(epilog=examples("plait lab up --hosts 2 --outside"))
 @output_options
 @click.option("--hosts", default=3, show_default=True, help="How many hosts.")
-@click.option("--name", metavar="LAB", help="Its name; the first free of lab, lab2 ... if left out.")
+@_new_name
 @click.option(
     "--store", type=click.Choice(STORES), default="sqlite", show_default=True, help="The store of the lab."
 )
@@ -192,13 +195,19 @@ def down(name: str | None, everything: bool) -> None:
 
 
 @lab.command(epilog=examples("plait lab demo"))
+@_new_name
+@click.option(
+    "--controllers",
+    type=click.IntRange(2, 9),
+    help="Give the hosts no agents, but a pool of so many controllers.",
+)
 @_one_line_errors
-def demo() -> None:
+def demo(name: str | None, controllers: int | None) -> None:
     """Show the main job on three hosts, in a lab that is gone afterwards; checks all that it claims."""
     from plait.lab.demo.__main__ import main as play
 
     require()
-    sys.exit(play())
+    click.get_current_context().exit(play(name, controllers))
 
 
 @lab.command("list", epilog=examples("plait lab list"))

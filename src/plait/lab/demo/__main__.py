@@ -1,8 +1,8 @@
 """The main job in a minute: containers on three hosts reach each other where they may, and only there.
 
 Everything in it is real: three Open vSwitches, three agents, tunnels between them. It checks all its claims.
-Run it by `make demo`; it ends with status 1 when a claim does not hold. With `--controllers N`
-the hosts have no agents.
+Run it by `make demo` or `plait lab demo`; it ends with status 1 when a claim does not hold. With
+`--controllers N` the hosts have no agents.
 """
 
 import argparse
@@ -110,14 +110,12 @@ def _kill_controller(stage: Stage, red: list[Endpoint]) -> None:
     stage.claim(str(report), holds=report.lost == 0)
 
 
-def main() -> int:
-    """The demo in a lab of its own, which is gone afterwards."""
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--controllers", type=int, choices=range(2, 10), help="instead of agents")
-    controllers, began = parser.parse_args().controllers, monotonic()
+def main(name: str | None = None, controllers: int | None = None) -> int:
+    """Play the demo in a lab of its own, which is gone afterwards; return the exit code. Raises LabError."""
+    began = monotonic()
     driven = f", and {controllers} controllers" if controllers else " and agent"
     print(f"Three hosts, each with its own Open vSwitch{driven}: ", end="", flush=True)
-    with Lab.up(hosts=len(HOSTS), outside=True) as lab:
+    with Lab.up(name, hosts=len(HOSTS), outside=True) as lab:
         if controllers:
             lab.pool.start(controllers=controllers)
         else:
@@ -134,4 +132,7 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--name", help="of the lab")
+    parser.add_argument("--controllers", type=int, choices=range(2, 10), help="instead of agents")
+    sys.exit(main(**vars(parser.parse_args())))

@@ -1,0 +1,17 @@
+"""`plait lab demo`, which `make demo` runs, works to its end and fits two screens."""
+
+from tests.lab.conftest import lab_name
+from tests.lab.installed.conftest import Machine
+
+
+def test_every_claim_of_the_demo_holds(machine: Machine) -> None:
+    done = machine.run("plait", "lab", "demo", "--name", lab_name())
+    assert done.returncode == 0, f"{done.stdout}{done.stderr}"
+    assert "All of it held: " in done.stdout
+    assert done.stdout.count("\n") <= 48, done.stdout
+
+
+def test_the_demo_gives_its_lab_the_name(machine: Machine) -> None:
+    done = machine.run("plait", "lab", "demo", "--name", "no name")
+    assert (done.returncode, done.stderr.count("\n")) == (1, 1), done.stderr
+    assert "'no name'" in done.stderr
