@@ -2,10 +2,9 @@
 
 import time
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Any
 
-from plait.cluster import certificates, etcd, options, services
+from plait.cluster import certificates, docker, etcd, options, services
 from plait.cluster.files import Files
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
@@ -14,7 +13,6 @@ OFF, MIGRATE, WIREGUARD = "off", "migrate", "wireguard"
 """The values of the agent's option `encryption`."""
 REACH = ("watch", "gossip")
 """The members' reach planes: by gossip, endpoints come and go while all managers are away."""
-_DOCKER = Path("/run/docker.sock")
 
 
 def before_etcd(files: Files) -> list[Step]:
@@ -82,7 +80,7 @@ def as_member(
         "reach": list(REACH),
         **({} if address is None else {"underlay_address": address}),
     }
-    if _DOCKER.exists():
+    if docker.is_installed():
         wanted["docker"] = True
 
     async def configure() -> None:

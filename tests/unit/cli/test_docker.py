@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from plait.model.host_address import RESOLVERS
+
 
 def test_setup_puts_plait_s_resolver_first_and_keeps_the_rest(plait, tmp_path: Path) -> None:
     file = tmp_path / "docker" / "daemon.json"
@@ -38,3 +40,67 @@ def test_docker_setup_leaves_an_unreadable_file_as_it_is(plait, tmp_path: Path, 
     assert answer.code == 1
     assert "mend it first" in answer.err
     assert file.read_text() == content
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        None,
+        "",
+        "{}",
+        '{"debug":true}',
+        '{"dns": []}',
+        '{"dns": ["127.0.0.53"]}',
+        '{"dns": ["169.254.169.253"]}\r\n',
+    ],
+)
+def test_undo_restores_the_file_exactly(plait, tmp_path: Path, monkeypatch, content: str | None) -> None:
+    monkeypatch.setattr("plait.net.host_dns.of_containers", lambda: ("192.0.2.53",))
+    file = tmp_path / "docker" / "daemon.json"
+    file.parent.mkdir()
+    if content is not None:
+        file.write_bytes(content.encode())
+    for _ in range(2):
+        plait.ok("docker", "setup", "--file", str(file))
+    assert json.loads(file.read_text())["dns"] == [*RESOLVERS, "192.0.2.53"]
+    for _ in range(2):
+        plait.ok("docker", "setup", "--undo", "--file", str(file))
+        assert [each.read_bytes().decode() for each in file.parent.iterdir()] == (
+            [] if content is None else [content]
+        )
+
+
+@pytest.mark.parametrize(
+    ("edit", "left"),
+    [
+        ({"debug": True}, {"debug": True}),
+        ({"dns": ["169.254.169.253", "192.0.2.7"]}, {"dns": ["192.0.2.7"]}),
+        ({"dns": ["192.0.2.7"]}, {"dns": ["192.0.2.7"]}),
+    ],
+)
+def test_undo_keeps_later_changes_of_the_operator(plait, tmp_path: Path, edit: dict, left: dict) -> None:
+    file = tmp_path / "daemon.json"
+    plait.ok("docker", "setup", "--file", str(file))
+    file.write_text(json.dumps({**json.loads(file.read_text()), **edit}))
+    plait.ok("docker", "setup", "--undo", "--file", str(file))
+    assert json.loads(file.read_text()) == left
+
+
+@pytest.mark.parametrize("setups", [0, 1])
+def test_undo_removes_the_resolver_that_an_earlier_version_added(plait, tmp_path: Path, setups: int) -> None:
+    file = tmp_path / "daemon.json"
+    file.write_text('{"dns": ["169.254.169.253", "192.0.2.53"]}')
+    for _ in range(setups):
+        plait.ok("docker", "setup", "--file", str(file))
+    plait.ok("docker", "setup", "--undo", "--file", str(file))
+    assert json.loads(file.read_text()) == {"dns": ["192.0.2.53"]}
+
+
+def test_setup_keeps_a_link_and_shows_no_secret_to_other_users(plait, tmp_path: Path) -> None:
+    file, target = tmp_path / "daemon.json", tmp_path / "managed.json"
+    target.write_text('{"dns": ["192.0.2.53"], "proxies": {"http-proxy": "http://me:secret@proxy"}}')
+    target.chmod(0o600)
+    file.symlink_to(target)
+    plait.ok("docker", "setup", "--file", str(file))
+    assert file.is_symlink()
+    assert {each.stat().st_mode & 0o777 for each in tmp_path.glob("*.json*")} == {0o600}

@@ -1,17 +1,13 @@
 """`plait docker`."""
 
-import json
 from pathlib import Path
-from typing import Any
 
 import click
 
 from plait.cli import interrupts
 from plait.cli.declare import examples
 from plait.cli.session import Session, output_options, shared_options
-from plait.model.checks import Invalid
-from plait.model.host_address import RESOLVERS
-from plait.net import host_dns
+from plait.input_file import read_text
 
 
 @click.group()
@@ -20,7 +16,7 @@ def docker() -> None:
     plait."""
 
 
-@docker.command(epilog=examples("plait docker setup"))
+@docker.command(epilog=examples("plait docker setup", "plait docker setup --undo"))
 @shared_options
 @click.option(
     "--file",
@@ -30,29 +26,32 @@ def docker() -> None:
     show_default=True,
     help="Docker's configuration.",
 )
+@click.option("--undo", is_flag=True, help="Restore Docker's configuration instead.")
 @click.pass_obj
-def setup(session: Session, file: Path) -> None:
-    """Have containers ask Plait for names, so that they find those of other hosts.
+def setup(session: Session, file: Path, undo: bool) -> None:
+    """Make Docker of this host ready for Plait; 'plait cluster init' and 'join' do so if Docker is there.
 
-    Docker resolves the names of this host's containers itself, and forwards all other queries. This command
-    puts Plait's resolver first, which answers in every network of Plait's, before the DNS servers that Docker
-    used so far, or else those of this host. Other settings stay. Docker reads the file when it starts.
+    The agent gets the option docker, by which it offers networks. Docker resolves the names of this host's
+    containers itself, and forwards all other queries: Plait's resolver, which knows the containers of other
+    hosts, is put before the DNS servers that Docker used so far, or else those of this host. Other settings
+    stay. Docker reads them only when it starts, so it is restarted, unless containers run.
+
+    With another --file, only that file is changed.
     """
-    configuration = _read(file)
-    before = [str(each) for each in configuration.get("dns", [])]
-    others = [each for each in before if each not in RESOLVERS and _answers_containers(each)]
-    others = others or [*host_dns.of_containers()]
-    configuration["dns"] = [*RESOLVERS, *others]
-    is_new = configuration["dns"] != before
-    if is_new:
-        _write(file, configuration)
-    left = "restart Docker, such as by 'systemctl restart docker'" if is_new else "-"
-    if not others:
-        left = (
-            f"add a DNS server to 'dns' in {file} for containers in networks that are not Plait's, because "
-            "this host's answer nobody else; then restart Docker"
-        )
-    session.printer.show({"file": str(file), "dns": configuration["dns"], "to do": left})
+    from plait.agent.options.option import ConfigError
+    from plait.cluster import docker as engine
+    from plait.cluster.services import MachineError
+
+    try:
+        if file == engine.FILE and not undo:
+            _offer_networks()
+        left = engine.undo(file) if undo else engine.set_up(file)
+        servers = engine.Configuration(file).servers()
+    except (ConfigError, MachineError) as error:
+        raise click.ClickException(str(error)) from None
+    except OSError as error:
+        raise click.ClickException(f"{error.filename}: {error.strerror}; run this as root") from None
+    session.printer.show({"file": str(file), "dns": servers, "to do": left or "-"})
 
 
 @docker.command(epilog=examples("plait docker plugin ./plait-plugin"))
@@ -115,35 +114,22 @@ def relay(ovsdb: str, plugins: Path, engine: Path) -> None:
         raise click.ClickException(str(error)) from None
 
 
-def _answers_containers(server: str) -> bool:
-    """Whether containers can reach a DNS server; True for a text that is no address: Docker refuses it."""
-    try:
-        return host_dns.answers_containers(server)
-    except ValueError:
-        return True
+def _offer_networks() -> None:
+    """Set the agent's option `docker`, and restart the agent if it runs. Raises all that `setup` catches."""
+    from plait.agent.options.config import DEFAULT_FILE, load, sources
+    from plait.cluster import options, services
+    from plait.cluster.files import Files, write
 
-
-def _read(file: Path) -> dict[str, Any]:
-    """Return the settings in the file. Raises Invalid for a file that Docker could not read either."""
-    try:
-        found = json.loads(file.read_bytes())
-    except FileNotFoundError:
-        return {}
-    except OSError as error:
-        raise Invalid(f"{file} can't be read: {error.strerror}") from None
-    except ValueError as error:
-        raise Invalid(f"{file} is no JSON ({error}): mend it first") from None
-    if not isinstance(found, dict) or not isinstance(found.get("dns", []), list):
-        raise Invalid(f"{file} is no configuration of Docker's: mend it first")
-    return found
-
-
-def _write(file: Path, configuration: dict[str, Any]) -> None:
-    """Write the file whole or not at all. Raises Invalid."""
-    written = file.with_name(file.name + ".new")
-    try:
-        file.parent.mkdir(parents=True, exist_ok=True)
-        written.write_text(json.dumps(configuration, indent=4) + "\n")
-        written.replace(file)
-    except OSError as error:
-        raise Invalid(f"{file} can't be written: {error.strerror}; run this as root") from None
+    files = Files()
+    if load().docker or not (files.is_member or DEFAULT_FILE.exists()):
+        return
+    if files.is_member:
+        options.change(files, {"docker": True})
+    elif source := sources().get("docker"):
+        raise click.ClickException(f"the agent's option docker is false in {source}: remove it there")
+    else:
+        # At the top, because a line at the end would belong to the file's last table.
+        text = f"docker = true\n{read_text(DEFAULT_FILE)}"
+        write(DEFAULT_FILE.resolve(), text.encode(), mode=DEFAULT_FILE.stat().st_mode & 0o777)
+    if not services.missing({"systemd": "systemctl"}) and services.is_active(services.AGENT):
+        services.restart(services.AGENT)

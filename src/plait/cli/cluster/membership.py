@@ -68,6 +68,9 @@ _address = click.option(
     "--address", metavar="IP", help="This host's address for the others [default: that of the default route]."
 )
 _dry_run = click.option("--dry-run", "is_dry", is_flag=True, help="Only say what would be done.")
+_no_docker = click.option(
+    "--no-docker", "leaves_docker", is_flag=True, help="Leave out 'plait docker setup' on a host with Docker."
+)
 
 
 @click.group()
@@ -91,17 +94,23 @@ cluster.add_command(encrypt)
     type=click.Choice(["wireguard", "off"]),
     help="Of all that passes between hosts [default: wireguard; off for a cluster that is taken over].",
 )
+@_no_docker
 @_dry_run
 @click.pass_obj
 def init(
-    session: Session, name: str | None, address: str | None, encryption: str | None, is_dry: bool
+    session: Session,
+    name: str | None,
+    address: str | None,
+    encryption: str | None,
+    leaves_docker: bool,
+    is_dry: bool,
 ) -> None:
     """Make this host the first of a cluster, and a manager: it has the store, and lets others join.
 
     A store in an etcd without TLS that this host's agent uses so far is taken over, with all networks. Its
     other hosts keep their traffic, and join as new ones do.
     """
-    from plait.cluster import options
+    from plait.cluster import docker, options
     from plait.cluster.files import Files
     from plait.cluster.founding import Founder, has_store
     from plait.cluster.starting import MIGRATE, OFF, WIREGUARD
@@ -123,6 +132,8 @@ def init(
         takes_over=takes_over,
     )
     _carry_out(founder.steps(), is_dry=is_dry)
+    if not leaves_docker:
+        _carry_out(docker.setup_steps(_say), is_dry=is_dry)
     if is_dry:
         _say_ports(founder.encryption)
     else:
@@ -134,11 +145,14 @@ def init(
 @click.argument("token")
 @_name
 @_address
+@_no_docker
 @_dry_run
 @click.pass_obj
-def join(session: Session, token: str, name: str | None, address: str | None, is_dry: bool) -> None:
+def join(
+    session: Session, token: str, name: str | None, address: str | None, leaves_docker: bool, is_dry: bool
+) -> None:
     """Make this host a member of the cluster that TOKEN is for ('plait cluster token' on a manager)."""
-    from plait.cluster import joining, options, starting, tokens
+    from plait.cluster import docker, joining, options, starting, tokens
     from plait.cluster.files import Files
     from plait.cluster.managing import NewManager, is_promotion_due
 
@@ -159,6 +173,8 @@ def join(session: Session, token: str, name: str | None, address: str | None, is
         admitted = _run(joining.join(files, read, host))
         may_manage = admitted.may_manage
         _carry_out(starting.as_member(files, host, admitted.managers, admitted.encryption, address))
+    if not leaves_docker:
+        _carry_out(docker.setup_steps(_say), is_dry=is_dry)
     _say_ports(options.read(files)["encryption"])
     if may_manage:
         own = _own_address(address, options.read(files)["store"])
@@ -271,36 +287,18 @@ def replace_authority(session: Session) -> None:
 @click.pass_obj
 def leave(session: Session, force: bool, is_dry: bool) -> None:
     """Take this host out of the cluster. Its former certificate opens nothing any more."""
-    from plait.agent.options.config import load
+    from plait.cli.cluster.removal import agent_options, leave_mesh
+    from plait.cluster import docker
     from plait.cluster.files import Files
     from plait.cluster.leaving import Leaver
-    from plait.model.mesh import Encryption
-    from plait.net import mesh_way
-    from plait.net.host_services import digest_of
-    from plait.net.namespaces import NamespaceUnusable, run
 
     files = Files()
     if not files.is_member:
         raise click.ClickException("this host is no member of a cluster")
     name = _member_name(files)
-    options = load()
-
-    def leave_mesh() -> None:
-        # The next cluster must not find this one's keys and peers.
-        for file in (*options.state_dir.glob("mesh*"), *options.state_dir.glob("gossip-*")):
-            file.unlink()
-        if options.encryption is Encryption.OFF:
-            return
-        digest = digest_of(ovsdb=options.ovsdb, bridge=options.bridge, host=options.host)
-        try:
-            mesh_way.remove(digest, options.mesh)
-            run("ovs-vsctl", "--if-exists", "del-br", mesh_way.BRIDGE)
-        except (NamespaceUnusable, OSError) as error:
-            raise click.ClickException(
-                f"this host has left, but not its way into the mesh: {error}"
-            ) from None
-
-    _carry_out(Leaver(files, name, is_forced=force, leave_mesh=leave_mesh).steps(), is_dry=is_dry)
+    options = agent_options()
+    leaver = Leaver(files, name, is_forced=force, leave_mesh=lambda: leave_mesh(options))
+    _carry_out([*leaver.steps(), *docker.undo_steps(_say)], is_dry=is_dry)
     session.printer.name({"name": name})
 
 
@@ -333,6 +331,18 @@ def renew(session: Session) -> None:
     from plait.cluster.renewing import renew as renew_files
 
     _run(renew_files(Files(), time.time()))
+
+
+@cluster.command(hidden=True)
+def uninstall() -> None:
+    """Undo all that Plait has done to this host, whose agent is stopped. The package's removal runs this."""
+    from plait.cli.cluster.removal import agent_options, clear_switch, leave_mesh
+    from plait.cluster import docker
+
+    _carry_out(docker.undo_steps(_say))
+    options = agent_options()
+    leave_mesh(options)
+    clear_switch(options)
 
 
 @cluster.command(hidden=True)

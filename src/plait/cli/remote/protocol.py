@@ -26,6 +26,7 @@ LOCAL = (
     "cluster replace-authority",
     "cluster serve",
     "cluster token",
+    "cluster uninstall",
     "cni *",
     "completion",
     "config *",

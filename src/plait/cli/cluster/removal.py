@@ -1,0 +1,76 @@
+"""Removing from a host what its agent has made there. The agent has to be stopped."""
+
+import subprocess
+from pathlib import Path
+
+import click
+
+from plait.agent.options.config import Config, load
+from plait.agent.options.option import ConfigError
+from plait.agent.resolver.options import socket_of
+from plait.agent.switch import wires
+from plait.frontends.host_networks import interface_of
+from plait.model.entities import DEFAULT_PROJECT
+from plait.model.mesh import Encryption
+from plait.net import links, mesh_way, namespaces
+from plait.net.fastpath import junction
+from plait.net.host_services import digest_of, place_of
+from plait.net.namespaces import NamespaceUnusable, run
+from plait.net.vswitch.index import OWNED
+
+
+def agent_options() -> Config:
+    """Return the options of this host's agent. Raises ClickException."""
+    try:
+        return load()
+    except ConfigError as error:
+        raise click.ClickException(str(error)) from None
+
+
+def leave_mesh(config: Config) -> None:
+    """Remove the mesh's keys and devices, and the namespace of the host's services. Raises ClickException.
+
+    Their names follow from the host's name, which a member loses with the cluster's options.
+    """
+    # The next cluster must not find this one's keys and peers.
+    for file in (*config.state_dir.glob("mesh*"), *config.state_dir.glob("gossip-*")):
+        file.unlink()
+    agent = {"ovsdb": config.ovsdb, "bridge": config.bridge, "host": config.host}
+    try:
+        # The resolver outlives its agent, but not its socket.
+        socket_of(config).unlink(missing_ok=True)
+        if namespaces.exists(of_services := place_of(**agent).namespace):
+            run("ip", "netns", "del", of_services)
+        if config.encryption is not Encryption.OFF:
+            mesh_way.remove(digest_of(**agent), config.mesh)
+            run(*_vsctl(config), "--if-exists", "del-br", mesh_way.BRIDGE)
+    except (NamespaceUnusable, OSError) as error:
+        raise click.ClickException(f"this host has left, but not its way into the mesh: {error}") from None
+
+
+def clear_switch(config: Config) -> None:
+    """Remove the bridges and devices that Plait has created, and its other ports. Raises ClickException."""
+    try:
+        wires.leave(Path(config.ovs_rundir))
+        junctions = list(filter(junction.is_end, _owned(config, "Interface")))
+        for table, command in (("Bridge", "del-br"), ("Interface", "del-port")):
+            for name in _owned(config, table):
+                run(*_vsctl(config), "--if-exists", command, name)
+        networks = (each if "/" in each else f"{DEFAULT_PROJECT}/{each}" for each in config.host_networks)
+        for device in (*junctions, *map(interface_of, networks)):
+            links.remove(device)
+    except (NamespaceUnusable, OSError, subprocess.CalledProcessError) as error:
+        raise click.ClickException(
+            f"Open vSwitch keeps Plait's bridge ({error}): run 'ovs-vsctl del-br {config.bridge}'"
+        ) from None
+
+
+def _owned(config: Config, table: str) -> list[str]:
+    """Return the names of Plait's rows in a table of the switch. Raises CalledProcessError, OSError."""
+    key, value = OWNED
+    find = (*_vsctl(config), "--bare", "--columns=name", "find", table, f"external_ids:{key}={value}")
+    return subprocess.run(find, capture_output=True, text=True, check=True).stdout.split()
+
+
+def _vsctl(config: Config) -> tuple[str, ...]:
+    return "ovs-vsctl", f"--db={config.ovsdb}", "--timeout=10"

@@ -1,0 +1,271 @@
+"""This host's Docker: Plait's resolver in its configuration, and the restart after which Docker uses it.
+
+Rule 1: dockerd reads `dns` only when it starts, and a restart stops its containers. So Docker is restarted
+only while no container runs and it is in no swarm; otherwise the restart is left to the operator.
+Rule 2: a record beside the configuration has its former text, so that `undo` restores the file exactly.
+Source: dockerd(8), "Configuration reload behavior".
+"""
+
+import json
+import socket
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from plait.cluster import services
+from plait.cluster.files import write
+from plait.cluster.services import MachineError
+from plait.cluster.steps import Say, Step
+from plait.intent.errors import counted
+from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
+from plait.net import host_dns
+
+FILE = Path("/etc/docker/daemon.json")
+_UNIT = "docker.service"
+_SOCKET = Path("/run/docker.sock")
+_PID_FILE = Path("/run/docker.pid")
+_TIMEOUT_S = 10
+_BY_HAND = "restart Docker, such as by 'systemctl restart docker'"
+
+
+class _Record(msgspec.Struct, frozen=True):
+    """The configuration's text before Plait changed it (None: no file), and the servers that Plait wrote."""
+
+    before: str | None
+    dns: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Configuration:
+    """A daemon.json. All methods raise MachineError, and leave a file alone that Docker could not read."""
+
+    file: Path = FILE
+
+    def servers(self) -> list[str]:
+        """Return the DNS servers of containers."""
+        return [str(each) for each in self._parsed(self._text()).get("dns", [])]
+
+    def add_resolver(self) -> bool:
+        """Put Plait's resolver before the former servers, or this host's; return whether the file changed."""
+        text, before = self._text(), self.servers()
+        others = [each for each in before if each not in RESOLVERS and _answers_containers(each)]
+        others = others or [each for each in host_dns.of_containers() if each not in RESOLVERS]
+        wanted = [*RESOLVERS, *others]
+        if wanted == before:
+            return False
+        if LINK_LOCAL_V4 not in before or not self._is_changed():
+            _replace(self._record_file, msgspec.json.encode(_Record(text, wanted)).decode(), mode=0o600)
+        _replace(self.file, _as_text({**self._parsed(text), "dns": wanted}))
+        return True
+
+    def may_have_resolver(self) -> bool:
+        """Whether `remove_resolver` may have work to do. Raises nothing."""
+        try:
+            return self._record_file.exists() or LINK_LOCAL_V4.encode() in self.file.read_bytes()
+        except OSError:
+            return False
+
+    def remove_resolver(self) -> bool:
+        """Undo `add_resolver`, and keep the operator's later changes; return whether the file changed."""
+        if not self._is_changed():
+            return False
+        text, record = self._text(), self._record()
+        settings, former = self._parsed(text), self._parsed(record.before)
+        if settings.get("dns") == record.dns:
+            servers = former.get("dns")
+        else:
+            servers = [each for each in self.servers() if each not in RESOLVERS] or None
+        wanted = {**settings, "dns": servers}
+        if servers is None:
+            del wanted["dns"]
+        if wanted != settings:
+            _replace(self.file, record.before if wanted == former else _as_text(wanted))
+        _replace(self._record_file, None)
+        return wanted != settings
+
+    def _is_changed(self) -> bool:
+        # Earlier versions wrote no record. Alone in the list, the address is that of Amazon's resolver.
+        return self._record_file.exists() or self.servers()[:-1][:1] == [LINK_LOCAL_V4]
+
+    @property
+    def _record_file(self) -> Path:
+        return self.file.with_name(f"{self.file.name}.before-plait")
+
+    def _record(self) -> _Record:
+        try:
+            return msgspec.json.decode(self._record_file.read_bytes(), type=_Record)
+        except (OSError, msgspec.DecodeError):
+            return _Record(None, [])
+
+    def _text(self) -> str | None:
+        try:
+            return self.file.read_bytes().decode()
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise MachineError(f"{self.file} can't be read: {error.strerror}") from None
+        except UnicodeDecodeError:
+            raise MachineError(f"{self.file} is no text in UTF-8: mend it first") from None
+
+    def _parsed(self, text: str | None) -> dict[str, Any]:
+        try:
+            # Docker takes an empty file, too.
+            found = json.loads((text or "").strip() or "{}")
+        except ValueError as error:
+            raise MachineError(f"{self.file} is no JSON ({error}): mend it first") from None
+        if not isinstance(found, dict) or not isinstance(found.get("dns", []), list):
+            raise MachineError(f"{self.file} is no configuration of Docker's: mend it first")
+        return found
+
+
+def is_installed() -> bool:
+    """Whether this host has Docker, running or not."""
+    return _SOCKET.exists() or not services.missing({"docker.io": "dockerd"})
+
+
+def set_up(file: Path = FILE) -> str | None:
+    """Have containers ask Plait's resolver first; return what the operator has to do, or None.
+
+    Docker is only restarted for its own `FILE`. Raises MachineError; then the file is as before.
+    """
+    configuration = Configuration(file)
+    if file == FILE and (flag := _conflicting_flag()):
+        raise MachineError(
+            f"dockerd runs with {flag}, so {FILE} can't name its DNS servers: move the option into that file"
+        )
+    is_new = configuration.add_resolver()
+    if configuration.servers() == [*RESOLVERS]:
+        return (
+            f"add a DNS server to 'dns' in {file} for containers in networks that are not Plait's, because "
+            "this host's answer nobody else; then restart Docker"
+        )
+    if file != FILE:
+        return _BY_HAND if is_new else None
+    try:
+        return _restart_if_idle() if is_new or _started_before(file) else None
+    except MachineError:
+        if is_new and configuration.remove_resolver():
+            services.restart(_UNIT)
+        raise
+
+
+def undo(file: Path = FILE) -> str | None:
+    """Undo `set_up`; return what the operator has to do, or None. Raises MachineError."""
+    if not Configuration(file).remove_resolver():
+        return None
+    return _restart_if_idle() if file == FILE else _BY_HAND
+
+
+def setup_steps(say: Say) -> list[Step]:
+    """The step of `init` and `join`, if there is a Docker. A failure is reported and ends neither of them."""
+
+    async def work() -> None:
+        try:
+            left = set_up()
+        except MachineError as error:
+            left = f"{error}, then run 'plait docker setup'"
+        if left:
+            say(f"to do: {left}")
+
+    step = Step("have Docker ask Plait for names, and restart it if no container runs", lambda: False, work)
+    return [step] if is_installed() else []
+
+
+def undo_steps(say: Say) -> list[Step]:
+    """The step of `leave`, if Docker asks Plait. A failure is reported and does not end the command."""
+
+    async def work() -> None:
+        try:
+            left = undo()
+        except MachineError as error:
+            left = f"{error}, then run 'plait docker setup --undo'"
+        if left:
+            say(f"to do: {left}")
+
+    step = Step(
+        "take Plait's resolver out of Docker, and restart it if no container runs", lambda: False, work
+    )
+    return [step] if Configuration().may_have_resolver() else []
+
+
+def _restart_if_idle() -> str | None:
+    """Restart a Docker that runs and has nothing to lose; otherwise return the operator's task."""
+    if _arguments() is None:
+        return None  # Docker reads the file when it starts.
+    info = _info()
+    if info is None or services.missing({"systemd": "systemctl"}) or not services.is_active(_UNIT):
+        return _BY_HAND
+    if count := info.get("ContainersRunning", 0) + info.get("ContainersPaused", 0):
+        effect = "keeps" if info.get("LiveRestoreEnabled") else "stops"
+        return (
+            f"restart Docker by 'systemctl restart docker', which {effect} its {counted(count, 'container')}"
+        )
+    if info.get("Swarm", {}).get("LocalNodeState", "inactive") != "inactive":
+        return "restart Docker by 'systemctl restart docker', when its swarm can spare this node"
+    services.restart(_UNIT)
+    return None
+
+
+def _arguments() -> list[str] | None:
+    """Return the command line of dockerd; None if it does not run."""
+    try:
+        found = Path(f"/proc/{int(_PID_FILE.read_text())}/cmdline").read_bytes()
+    except (OSError, ValueError):
+        return None
+    return found.decode(errors="replace").split("\0") if b"dockerd" in found else None
+
+
+def _conflicting_flag() -> str | None:
+    """Return the flag by which dockerd would not read `FILE`, or refuse to start with `dns` in it."""
+    arguments = _arguments() or []
+    flags = {each.partition("=")[0] for each in arguments}
+    if "--config-file" in flags and not any(each.endswith(str(FILE)) for each in arguments):
+        return "--config-file"
+    return "--dns" if "--dns" in flags else None
+
+
+def _started_before(file: Path) -> bool:
+    """Whether dockerd started before a file was written."""
+    try:
+        return _PID_FILE.stat().st_mtime_ns < file.stat().st_mtime_ns
+    except OSError:
+        return False
+
+
+def _info() -> dict[str, Any] | None:
+    """Return the answer to `GET /info` of the Engine API; None without one."""
+    try:
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(_TIMEOUT_S)
+            connection.connect(str(_SOCKET))
+            connection.sendall(b"GET /info HTTP/1.0\r\n\r\n")
+            with connection.makefile("rb") as answer:
+                info = json.loads(answer.read().partition(b"\r\n\r\n")[2])
+    except (OSError, ValueError):
+        return None
+    return info if isinstance(info, dict) and "ContainersRunning" in info else None
+
+
+def _answers_containers(server: str) -> bool:
+    """Whether containers can reach a DNS server; True for a text that is no address: Docker refuses it."""
+    try:
+        return host_dns.answers_containers(server)
+    except ValueError:
+        return True
+
+
+def _as_text(settings: dict[str, Any]) -> str:
+    return json.dumps(settings, indent=4) + "\n"
+
+
+def _replace(file: Path, text: str | None, *, mode: int = 0o644) -> None:
+    """Write a file whole, or remove it (None). An existing file keeps its mode, and a link stays one."""
+    try:
+        if text is None:
+            file.unlink(missing_ok=True)
+        else:
+            write(file.resolve(), text.encode(), mode=file.stat().st_mode & 0o777 if file.exists() else mode)
+    except OSError as error:
+        raise MachineError(f"{file} can't be written: {error.strerror}; run this as root") from None
