@@ -23,6 +23,8 @@ FILES = {
     "names.txt": "web-2\n",
     "prefixes.txt": "192.0.2.0/28\n",
     "new.toml": "",
+    "compose.yaml": "services: {web: {image: nginx}}\n",
+    "production.yaml": "services: {web: {dns: 192.0.2.53}}\n",
     ".ssh/id_ed25519.pub": "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA== me\n",
     "net.yaml": "networks: {shop: {}}\n",
     "networks/shop.yaml": "networks: {shop: {}}\n",

@@ -1,13 +1,19 @@
 """`plait docker`."""
 
+import os
+import shlex
 from pathlib import Path
 
 import click
 
 from plait.cli import interrupts
 from plait.cli.declare import examples
+from plait.cli.rendering.output import remark
+from plait.cli.rendering.table import printable
 from plait.cli.session import Session, output_options, shared_options
 from plait.input_file import read_text
+
+_OVERRIDE = "compose.plait.yaml"
 
 
 @click.group()
@@ -52,6 +58,55 @@ def setup(session: Session, file: Path, undo: bool) -> None:
     except OSError as error:
         raise click.ClickException(f"{error.filename}: {error.strerror}; run this as root") from None
     session.printer.show({"file": str(file), "dns": servers, "to do": left or "-"})
+
+
+@docker.command(
+    epilog=examples(
+        "plait docker override > compose.plait.yaml",
+        "plait docker override -f compose.yaml -f production.yaml --project-name shop",
+    )
+)
+@click.option(
+    "-f",
+    "--file",
+    "files",
+    type=click.Path(path_type=Path, allow_dash=True),
+    multiple=True,
+    help="A file of the project, - for standard input (repeatable) [default: as in Compose].",
+)
+@click.option(
+    "--project-name", metavar="NAME", help="The project's name in Compose [default: as in Compose]."
+)
+@click.option(
+    "--env-file",
+    "env_files",
+    type=click.Path(path_type=Path),
+    multiple=True,
+    help="A file with variables (repeatable) [default: .env].",
+)
+def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple[Path, ...]) -> None:
+    """Print an override file that moves a Compose project from Docker's bridges to Plait.
+
+    Hosts that run the project with this file share its networks. Its head has the command that uses it.
+    """
+    from plait.compose.files import STANDARD_INPUT, find
+    from plait.compose.override import override_of
+    from plait.compose.project import read
+
+    sources = find(files, env_files, os.environ)
+    project = read(sources, project_name)
+    moved = override_of(project)
+    for each in moved.remarks:
+        remark(each)
+    options = ["--project-name", project_name] if project_name else []
+    for file in env_files:
+        options += ["--env-file", str(file)]
+    for file in sources.files:
+        options += ["-f", "compose.yaml" if file == STANDARD_INPUT else str(file)]
+    command = shlex.join(("docker", "compose", *options, "-f", _OVERRIDE, "up", "-d"))
+    click.echo(f"# Moves the Compose project {project.name} to Plait. After 'docker compose down':")
+    click.echo(f"#   {printable(command)}")
+    click.echo("\n".join(moved.lines))
 
 
 @docker.command(epilog=examples("plait docker plugin ./plait-plugin"))

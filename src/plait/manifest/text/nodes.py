@@ -6,7 +6,7 @@ Rule 2: the work is bounded: by the depth, and by the size that the tree has wit
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any, NamedTuple
 
 import yaml
@@ -60,17 +60,19 @@ class Misstated(Invalid):
 
 
 class Node(NamedTuple):
-    """A value. None is `null`, or no value at all if it `is_blank`."""
+    """A value. None is `null`, or no value at all if it `is_blank`. `tag` is one of the parser's own."""
 
     value: "str | list[Node] | dict[str, Node] | None"
     line: int
     is_blank: bool = False
+    tag: str = ""
 
 
 class Parser:
-    """The parser of the files of one request."""
+    """The parser of the files of one request. `own_tags`: those that the format has besides YAML's."""
 
-    def __init__(self) -> None:
+    def __init__(self, own_tags: Collection[str] = ()) -> None:
+        self._own_tags = own_tags
         self._values = 0
         self._file = ""
         self._events: Iterator[Any] = iter(())
@@ -97,7 +99,7 @@ class Parser:
             node, size = self._anchors[event.anchor]
             self._count(size, place)
             return node
-        if event.tag not in _TAGS:
+        if event.tag not in _TAGS and event.tag not in self._own_tags:
             raise place.error(f"tag {event.tag!r} has no meaning here: write the value itself")
         if depth > MAX_DEPTH:
             raise place.error(f"values are nested more than {MAX_DEPTH} deep: close the brackets")
@@ -110,6 +112,8 @@ class Parser:
             node = Node(list(self._children(depth)), place.line)
         else:
             node = Node(self._mapping(depth), place.line)
+        if event.tag in self._own_tags:
+            node = node._replace(tag=event.tag)
         if event.anchor is not None:
             self._anchors[event.anchor] = node, self._values - before
         return node
@@ -128,7 +132,7 @@ class Parser:
             if key.value in found:
                 raise place.error(f"{key.value!r} is in line {found[key.value].line} already: write it once")
             value = next(children)
-            found[key.value] = Node(value.value, key.line, value.is_blank)
+            found[key.value] = Node(value.value, key.line, value.is_blank, value.tag)
         if (merged := found.pop(_MERGE, None)) is not None:
             for each in merged.value if isinstance(merged.value, list) else [merged]:
                 if not isinstance(each.value, dict):

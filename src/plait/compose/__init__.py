@@ -1,0 +1,1 @@
+"""Compose projects: reading their networks, and the override file that moves them to Plait."""
