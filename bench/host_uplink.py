@@ -1,0 +1,106 @@
+"""How much passes in and out by the host's own address, beside Docker's bridge.
+
+    scripts/kernel -- bench/run host-uplink [--runs 7] [--seconds 2]     the kernel's datapath
+    bench/run host-uplink                                                this machine's
+
+Claims, for the kernel's datapath and by CPU second of the whole machine: a TCP stream in and one out carry at
+least 0.9 times as much as by Docker's bridge, and at least 0.7 times as many connections open.
+
+Two hosts with one NIC each run Docker as it is installed. One has Plait as `plait cluster init` leaves it, and
+the other one has no agent. Each has a container with a published port, and a machine behind their gateway is
+the other end. The two take turns in alternating order, and a claim is judged by the median of the turns'
+ratios. A connection is opened, used once and closed, one after the other.
+"""
+
+import argparse
+import os
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+from frame.figures import at_least
+from frame.meters import processor_s
+from frame.pair import PORT, Pair, carries, converses, take_large_packets
+from frame.record import Record
+from plait.lab import fabric, netns
+from plait.lab.daemons.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.daemons.image import IMAGE
+from plait.lab.lab import Lab
+from plait.lab.outside import FAR_V4
+from plait.net.netlink import has_kernel_datapath
+from plait.net.offloads import checksum_offload_on
+
+IN, OUT = "in", "out"
+STREAM, CONNECTIONS = "one stream, Gbit a CPU second", "connections a CPU second"
+GOALS = {STREAM: 0.9, CONNECTIONS: 0.7}
+
+
+@contextmanager
+def contenders() -> Iterator[dict[str, dict[str, Pair]]]:
+    """Yield the pairs of Plait and of Docker's bridge, by direction."""
+    with Lab.up(f"b{os.getpid()}", hosts=2, provider=True, encryption=True) as lab:
+        lab.host("h1").start_agent(docker=True)
+        lab.wait_ready("h1")
+        lab.enable_host_uplink()
+        take_large_packets(lab)
+        for namespace, device in (
+            (lab.settings.fabric, fabric.BRIDGE),
+            (lab.settings.fabric, "far"),
+            (lab.provider.far, "eth0"),
+        ):
+            netns.inside(namespace, partial(checksum_offload_on, device))
+        ours, theirs = start_engines(lab.hosts.values(), AS_INSTALLED).values()
+        ours.docker("network", "create", "--driver", "plait", "--ipam-driver", "plait", "bench")
+        theirs.docker("network", "create", "bench")
+        version = theirs.docker("version", "--format", "{{.Server.Version}}").partition("+")[0]
+        yield {"Plait": pairs(lab, ours), f"Docker {version}'s bridge": pairs(lab, theirs)}
+
+
+def pairs(lab: Lab, engine: Engine) -> dict[str, Pair]:
+    """Start a container with a published port; return it as the server, and as the client."""
+    options = ("--detach", "--name", "one", "--network", "bench", "--publish", f"{PORT}:{PORT}")
+    engine.docker("run", *options, IMAGE, "sleep", "36000")
+    name, far = lab.settings.namespace(f"{engine.host.name}-one"), lab.provider.far
+    lab.journal.namespace(name)
+    netns.RUN_NETNS.joinpath(name).symlink_to(engine.namespaces()["one"])
+    return {IN: Pair(far, name, engine.host.address), OUT: Pair(name, far, FAR_V4)}
+
+
+def stream(pair: Pair, seconds: float) -> float:
+    return 8 / carries(pair, seconds)[1]
+
+
+def connections(pair: Pair, seconds: float) -> float:
+    """The work of starting the two programs is measured, too, and subtracted."""
+    used_s, counts = [], []
+    for lasting_s in (0, seconds):
+        before = processor_s()
+        counts.append(len(converses(pair, "connections", lasting_s)))
+        used_s.append(processor_s() - before)
+    return counts[1] / (used_s[1] - used_s[0])
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--runs", type=int, default=7)
+    parser.add_argument("--seconds", type=float, default=2)
+    arguments, is_kernel = parser.parse_args(), has_kernel_datapath()
+    record = Record("host-uplink", part="" if is_kernel else "userspace")
+    measures: dict[str, Callable[[Pair, float], float]] = {STREAM: stream, CONNECTIONS: connections}
+    with contenders() as sides:
+        for what, measure in measures.items():
+            for direction in (IN, OUT):
+                values: dict[str, list[float]] = defaultdict(list)
+                for run in range(arguments.runs):
+                    for who in list(sides)[:: -1 if run % 2 else 1]:
+                        values[who].append(measure(sides[who][direction], arguments.seconds))
+                for who in sides:
+                    record.add(what, values[who], who=who, at=direction, unit="")
+                ratios = [ours / theirs for ours, theirs in zip(*(values[who] for who in sides), strict=True)]
+                goal = at_least(GOALS[what]) if is_kernel else None
+                record.add(f"{what}, to Docker's bridge", ratios, at=direction, unit="x", goal=goal)
+
+
+if __name__ == "__main__":
+    main()
