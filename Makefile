@@ -4,7 +4,7 @@
 # for other users these targets call sudo.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test check lint api mirrors shares page deb engines speakers stores databases pythons switches kernel openstack bench soak parting removals outage worlds gossip mesh doctor ask chains connectivity direct controllers upgrade machines manifests monitoring docs lock wheel clean
+.PHONY: help setup demo test check lint api mirrors shares page deb engines uplink speakers stores databases pythons switches kernel openstack bench soak parting removals outage worlds gossip mesh doctor ask chains connectivity direct controllers upgrade machines manifests monitoring docs lock wheel clean
 
 BIN := .venv/bin
 # Tests start Python by the hundred: each start takes a quarter of the time if the compiled code is kept.
@@ -72,6 +72,12 @@ api: ## Send the API what its OpenAPI allows, and what it does not, by schemathe
 engines: ## Docker's and podman's tests with newer ones than this system's, fetched (SUITES=sid: one)
 	@scripts/setup $(LAB_TESTS) docker podman
 	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/engines $(PYTEST_ARGS)
+
+uplink: ## All tests of the host uplink: beside ufw and firewalld, and with more Compose projects (SEEDS=30)
+	@scripts/setup
+	$(AS_ROOT) env $(IN_MEMORY) PLAIT_COMPOSE_SEEDS=$(or $(SEEDS),10) \
+		FIREWALLS_ROOT="$$($(AS_ROOT) env WHOLE=yes scripts/unpack bookworm firewalld ufw dbus-daemon)" \
+		$(BIN)/python -m pytest -n 0 tests/lab/host_uplink $(PYTEST_ARGS)
 
 speakers: ## The reach plane evpn's tests with newer GoBGPs, 4 among them, which are fetched (SUITES=sid: one)
 	@scripts/setup $(LAB_TESTS) bgp

@@ -9,6 +9,7 @@ from plait.cluster.admission import check_name
 from plait.cluster.files import Files
 from plait.cluster.steps import Step
 from plait.cluster.users import set_shared_roles
+from plait.intent.egress import enable_host_uplink
 from plait.model.codec import encode
 from plait.model.membership import Admission, ClusterSettings
 from plait.store import keys
@@ -94,6 +95,8 @@ class Founder:
             encryption=self.encryption, authorities=(self.files.authorities.read_text(),)
         )
         async with etcd.store(self.files) as store:
+            if not self.takes_over:  # The networks of a cluster that exists keep their isolation.
+                await enable_host_uplink(store)
             await store.commit(
                 [], [Put(keys.SETTINGS, encode(settings)), Put(keys.admitted(self.host), encode(own))]
             )

@@ -23,8 +23,8 @@ from plait.agent.punts.punted import Punted
 from plait.agent.punts.router_advertisements import Send
 from plait.apps.floating import floating_here
 from plait.apps.fronts import external_of
-from plait.model.addresses import mac_of
 from plait.model import host_uplink
+from plait.model.addresses import mac_of
 from plait.model.entities import Network
 from plait.model.external import Exit, FloatingAddress
 from plait.model.routers import Router
@@ -178,7 +178,8 @@ class AddressConflicts:
         found = {
             Where(id, address): mac
             for id, address, mac in _OWNERS[owner.kind](lens, owner.id)
-            if (network := lens.network(id)) is not None and network.physical not in (None, host_uplink.PHYSICAL)
+            if (network := lens.network(id)) is not None
+            and network.physical not in (None, host_uplink.PHYSICAL)
             if network.enabled and lens.uplink(network) is not None
         }
         self._readers.remember(owner, lens.reads - {owner} if self._engine.view.is_owner(owner) else ())

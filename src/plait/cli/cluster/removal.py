@@ -5,6 +5,7 @@ from pathlib import Path
 
 import click
 
+from plait.agent.host_uplink import uplink
 from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError
 from plait.agent.resolver.options import socket_of
@@ -15,6 +16,7 @@ from plait.model.mesh import Encryption
 from plait.net import links, mesh_way, namespaces
 from plait.net.fastpath import junction
 from plait.net.host_services import digest_of, place_of
+from plait.net.host_uplink import link
 from plait.net.namespaces import NamespaceUnusable, run
 from plait.net.vswitch.index import OWNED
 
@@ -28,15 +30,19 @@ def agent_options() -> Config:
 
 
 def leave_mesh(config: Config) -> None:
-    """Remove the mesh's keys and devices, and the namespace of the host's services. Raises ClickException.
+    """Remove the mesh's keys and devices, the host uplink, and the namespace of the host's services.
 
-    Their names follow from the host's name, which a member loses with the cluster's options.
+    Their names follow from the host's name, which a member loses with the cluster's options. Raises
+    ClickException.
     """
     # The next cluster must not find this one's keys and peers.
     for file in (*config.state_dir.glob("mesh*"), *config.state_dir.glob("gossip-*")):
         file.unlink()
     agent = {"ovsdb": config.ovsdb, "bridge": config.bridge, "host": config.host}
     try:
+        if link.belongs_to(uplink.owner_of(config)):
+            run(*_vsctl(config), "--if-exists", "del-port", link.TO_SWITCH, may_fail=True)
+        uplink.leave(config)
         # The resolver outlives its agent, but not its socket.
         socket_of(config).unlink(missing_ok=True)
         if namespaces.exists(of_services := place_of(**agent).namespace):

@@ -115,7 +115,8 @@ def main(name: str | None = None, controllers: int | None = None) -> int:
     began = monotonic()
     driven = f", and {controllers} controllers" if controllers else " and agent"
     print(f"Three hosts, each with its own Open vSwitch{driven}: ", end="", flush=True)
-    with Lab.up(name, hosts=len(HOSTS), outside=True) as lab:
+    # Hosts without an agent have no host uplink: they get uplinks with a pool.
+    with Lab.up(name, hosts=len(HOSTS), outside=bool(controllers), provider=not controllers) as lab:
         if controllers:
             lab.pool.start(controllers=controllers)
         else:

@@ -21,7 +21,10 @@ ASKED = 16
 
 def play(stage: Stage, web: Endpoint, other: Endpoint, db: Endpoint) -> None:
     """All scenes; the endpoints are those of the second act."""
-    _lead_out(stage, web, other)
+    if stage.lab.settings.provider:
+        _lead_out_by_hosts(stage, web)
+    else:
+        _lead_out(stage, web, other)
     with ExitStack() as serving:
         for each in (web, other):
             serving.enter_context(Answering(each))
@@ -29,16 +32,27 @@ def play(stage: Stage, web: Endpoint, other: Endpoint, db: Endpoint) -> None:
         _serve(stage, db)
 
 
-def _lead_out(stage: Stage, web: Endpoint, other: Endpoint) -> None:
-    stage.scene("The way out: every host translates for its own containers")
-    subnets = ("--subnet", outside.SUBNET_V4, "--subnet", outside.SUBNET_V6)
-    stage.prepare("network", "create", "internet", "--external", PHYSICAL, *subnets)
-    stage.plait("router", "set-gateway", "edge", "internet", "--v6", "nat66")
+def _lead_out_by_hosts(stage: Stage, web: Endpoint) -> None:
+    stage.scene("Egress: each host has one NIC and one address, and translates to it")
+    stage.plait("host-uplink", "enable")
+    stage.plait("router", "set-gateway", "edge", "host")
+    _gets_out(stage, web)
+
+
+def _gets_out(stage: Stage, web: Endpoint) -> None:
     reached = (
         (f"{web.name} reaches {address}", soon(partial(web.reaches, address)))
         for address in (outside.FAR_V4, outside.FAR_V6)
     )
     stage.claims(f"{web.name} reaches {outside.FAR_V4}, beyond the gateway outside; by IPv6, too", reached)
+
+
+def _lead_out(stage: Stage, web: Endpoint, other: Endpoint) -> None:
+    stage.scene("The way out: every host translates for its own containers")
+    subnets = ("--subnet", outside.SUBNET_V4, "--subnet", outside.SUBNET_V6)
+    stage.prepare("network", "create", "internet", "--external", PHYSICAL, *subnets)
+    stage.plait("router", "set-gateway", "edge", "internet", "--v6", "nat66")
+    _gets_out(stage, web)
     address = stage.plait("floating", "create", "--network", "internet", "--port", other.name).strip()
     stage.claim(
         f"{other.name} is reached from outside at {address}, which is its own",
@@ -50,7 +64,9 @@ def _publish(stage: Stage) -> None:
     stage.scene("A published port: the same at every host, wherever the container is")
     # It has been in a group since the second act, so nothing may connect to it.
     stage.prepare("rule", "add", "app", "--name", "http", "--protocol", "tcp", "--port", str(TCP_PORT))
-    stage.plait("publish", "web-1", f"8000:{TCP_PORT}/tcp", "--network", "internet")
+    external = () if stage.lab.settings.provider else ("--network", "internet")
+    stage.plait("publish", "web-1", f"8000:{TCP_PORT}/tcp", *external)
+    stage.prepare("status", "--wait", "30")
     hosts = json.loads(stage.prepare("host", "list", "-o", "json"))
     addresses = {host["name"]: next((each for each in host["outside"] if "." in each), "") for host in hosts}
     answered = (
@@ -81,7 +97,9 @@ def _serve(stage: Stage, db: Endpoint) -> None:
 
 def _answers_outside(stage: Stage, address: str) -> bool:
     try:
-        with inside(stage.lab.outside.far, lambda: socket.create_connection((address, 8000), 1)) as asking:
+        with inside(
+            stage.lab.namespace_of(outside.FAR)[0], lambda: socket.create_connection((address, 8000), 1)
+        ) as asking:
             return asking.recv(64) == b"web-1\n"
     except OSError:
         return False
