@@ -6,7 +6,7 @@
 Claims, for the kernel's datapath and by CPU second of the whole machine: a TCP stream in and one out carry at
 least 0.9 times as much as by Docker's bridge, and at least 0.7 times as many connections open.
 
-Two hosts with one NIC each run Docker as it is installed. One has Plait as `plait cluster init` leaves it, and
+Two hosts with one NIC each run Docker as it is installed. One has Plait as `plait cluster init` leaves it;
 the other one has no agent. Each has a container with a published port, and a machine behind their gateway is
 the other end. The two take turns in alternating order, and a claim is judged by the median of the turns'
 ratios. A connection is opened, used once and closed, one after the other.
