@@ -152,5 +152,6 @@ def test_the_package_stays_on_a_member_and_leaves_nothing_on_another_host(host: 
     assert "disable" not in host.path("/run/systemctl.log").read_text()
 
     host.path("/etc/plait/cluster.toml").unlink()
-    host.shell(" ".join(prerm))
+    said = host.shell(" ".join(prerm))
+    assert said == "take Plait's resolver out of Docker, and restart it if no container runs\n"
     assert host.shell(look) == before

@@ -232,7 +232,9 @@ def detach(ifindex: int, direction: Direction, priority: int = PRIORITY) -> bool
     """Take our program away from a device, whichever it is; return whether it had one. Raises OSError."""
     hook = _Hook(ctypes.sizeof(_Hook), ifindex, direction, 0)
     options = _Filter(ctypes.sizeof(_Filter), 0, 0, 0, _HANDLE, priority)
-    result = ctypes.CDLL(LIBRARY).bpf_tc_detach(ctypes.byref(hook), ctypes.byref(options))
+    library = ctypes.CDLL(LIBRARY)
+    library.libbpf_set_print(None)  # A device without the program is no error.
+    result = library.bpf_tc_detach(ctypes.byref(hook), ctypes.byref(options))
     if result in (-errno.ENOENT, -errno.EINVAL):
         return False
     _checked(result)
