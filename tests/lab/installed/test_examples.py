@@ -60,6 +60,9 @@ port create b-in --network web
 port create b-out --network web
 port create ids-in --network web
 port create ids-out --network web
+host-uplink enable web
+
+host-uplink disable web
 router interface add main --network web
 router set-gateway main wan --via-host h1
 router peer add main shared/edge
