@@ -161,8 +161,13 @@ def test_published_ports_see_the_client_s_address(
     host = wait_until(lambda: exit_of(lab, "h2", internet), "h2 is outside").address(4)
     wait_until(lambda: page(lab.outside.far, f"{host}:8080"), "the port leads to the server")
     assert f"[::ffff:{FAR_V4}]" in logs(engines["h2"], "server")
-    with pytest.raises(CommandError, match="is published at host 'h2' already"):
+    with pytest.raises(CommandError, match=r"failed to create endpoint.* published at this host already"):
         start(engines["h2"], web, "second", "--publish", "8080:80")
+    engines["h2"].docker("rm", "--force", "server")
+    engines["h2"].docker("start", "second")
+    assert "eth0" in engines["h2"].docker("exec", "second", "ip", "link"), (
+        "the refusal has cost it no network"
+    )
 
 
 def test_hundreds_of_published_ports_keep_no_container_from_starting(

@@ -31,7 +31,7 @@ from plait.frontends.docker.protocol import (
     PoolRequest,
     decode,
 )
-from plait.frontends.docker.published import publish, unpublish
+from plait.frontends.docker.published import publish, refuse_taken, unpublish
 from plait.frontends.docker.replies import FIXED, NOTHING, Reply, encoded, refusal
 from plait.frontends.docker.restarts import PROMISE, Restarts
 from plait.frontends.docker.service_labels import ServiceLabels
@@ -190,6 +190,8 @@ class Plugin:
         groups = labels.read_groups(request.asked)
         if unfit := set(request.asked) - set(labels.GROUPS):
             raise Invalid(f"option {min(unfit)!r} is a label: say '--label {min(unfit)}=...'")
+        # Docker 29 removes the network from a container that is refused in a later call.
+        await refuse_taken(self._site, await self.networks.get(request.network_id), request.published)
         chosen = await self.endpoints.create(request.network_id, request.endpoint_id, wanted, groups)
         return {"Interface": {name: value for name, value in msgspec.to_builtins(chosen).items() if value}}
 
