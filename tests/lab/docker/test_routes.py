@@ -5,11 +5,12 @@ from collections.abc import Iterator
 import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
 from tests.lab.docker.containers import SERVE, address, page, problems, says, start, taking
-from tests.lab.outside.ways import exit_of
+from tests.lab.outside.ways import exit_of, lead_network_out
 
 from plait.lab.daemons.engine import Engine
 from plait.lab.daemons.image import IMAGE, PAGE
 from plait.lab.errors import CommandError
+from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
@@ -42,6 +43,21 @@ def test_a_container_that_is_not_started_changes_no_route_of_another(
     assert "default via 10.21.0.1" in h1.docker("exec", "alone", "ip", "route")
     with pytest.raises(CommandError, match="no port can be published"):
         h1.docker("run", "--rm", "--network", inner, "--publish", "8080:80", IMAGE)
+
+
+def test_status_names_a_container_without_a_default_route_once_its_network_leads_out(
+    lab: Lab, engines: Engines, network: MakeNetwork, internet: Network, inner: str
+) -> None:
+    h1, out = engines["h1"], network("--opt", f"plait.external={internet.name}", hosts=("h1",))
+    start(h1, out, "mover")
+    h1.docker("network", "connect", inner, "mover")
+    h1.docker("network", "disconnect", out, "mover")
+    wait_until(lambda: "mover" in lab.host("h1").run(plait_command(), "port", "list"), "it is inspected")
+    assert problems(lab, "h1") == "ok"
+    router = lead_network_out(lab, lab.frontend.run(lambda intent: intent.networks.get(inner)), internet)
+    wait_until(lambda: "'mover' has no default route" in problems(lab, "h1"), "the status says so")
+    lab.frontend.run(lambda intent: intent.gateways.unset(router.id))
+    lab.frontend.run(lambda intent: intent.routers.delete(router.id, cascade=True))
 
 
 def test_a_container_leaves_by_the_gateway_of_its_physical_network(

@@ -19,7 +19,6 @@ from plait.frontends.docker.dns_servers import DnsServers
 from plait.frontends.docker.endpoints import Endpoints
 from plait.frontends.docker.engine import Container, Engine, Joined
 from plait.frontends.docker.networks import Networks
-from plait.frontends.endpoint_config import interface_config
 from plait.frontends.engines import labels, serving
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.publishing import is_routed_out
@@ -31,7 +30,6 @@ from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Port
 from plait.model.services import Readiness, Service
-from plait.model.view.lens import Lens
 
 _PAUSES_S = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
 """Pauses between requests for a virtual address: Docker knows it a moment after a task's start, and sends no
@@ -55,6 +53,7 @@ class Applied:
 
     problems: list[str] = field(default_factory=list)
     backends: dict[str, list[tuple[Service, str]]] = field(default_factory=dict)
+    lacks_route: bool = False
 
     @contextmanager
     def refusal_noted(self, container: Container) -> Iterator[None]:
@@ -155,10 +154,10 @@ class Applying:
         """Note what the plugin could not know or refuse at the start of a container in Plait's networks."""
         if container.publishes and not routed:
             applied.note(container, "has no published port: none of its networks leads out")
-        lens = Lens(self.site.engine.view)
-        configs = [interface_config(lens, each.port) for each in places if not each.docker.is_internal]
-        has_route = any(each.joined.gateway or each.joined.gateway_v6 for each in places)
-        if not has_route and any(each is not None and each.gateways for each in configs):
+        # If the plugin could not tell which container was starting, it has left the default route to another
+        # network. That matters once this network leads out.
+        applied.lacks_route = not any(each.joined.gateway or each.joined.gateway_v6 for each in places)
+        if applied.lacks_route and routed:
             applied.note(container, "has no default route: restart it")
 
     async def _filter(self, place: _Place, sharing: Sequence[Labelled], applied: Applied) -> bool:

@@ -68,6 +68,7 @@ class Containers:
         """What was last applied for each running container: itself and its guests."""
         self._services: dict[str, set[str]] = {}
         """The ids of the services that each container's ports are backends of."""
+        self._without_route: set[str] = set()
         self._problems: dict[str, str] = {}
         self._has_problems = asyncio.Event()
         site.engine.on_dirty(self._view_changed, endpoints=False)
@@ -112,13 +113,15 @@ class Containers:
         self._inspect_later(container)
 
     def _view_changed(self, dirty: set[Key]) -> None:
-        """Inspect the containers of services that have changed: their labels may not be in force any more."""
+        """Inspect the containers for which a changed service or router may be a problem."""
         view = self._site.engine.view
         changed = {key.id for key in dirty if key.kind == "service" and view.get(Service, key.id)}
-        for id, services in self._services.items() if changed else ():
-            if services & changed:
-                self._applied.pop(id, None)
-                self._inspect_later(id)
+        ids = {id for id, services in self._services.items() if services & changed} if changed else set()
+        if any(key.kind == "router" for key in dirty):
+            ids |= self._without_route
+        for id in ids:
+            self._applied.pop(id, None)
+            self._inspect_later(id)
 
     async def _follow_services(self) -> None:
         """For ever: inspect all tasks again when labels of services have changed."""
@@ -195,6 +198,7 @@ class Containers:
         if container is None or not container.state.running:
             self._applied.pop(id, None)
             self._services.pop(id, None)
+            self._without_route.discard(id)
             self._stops.watch(id, None)
             self._note(id, None)
             return
@@ -215,6 +219,9 @@ class Containers:
         except BaseException:
             self._applied.pop(id, None)
             raise
+        self._without_route.discard(id)
+        if applied.lacks_route:
+            self._without_route.add(id)
         self._services[id] = {service.id for each in applied.backends.values() for service, _ in each}
         for each in (container, *(guest.container for guest in guests if guest.container.id in self._guests)):
             self._stops.watch(each.id, each, applied.backends.get(each.id, ()))
