@@ -1,6 +1,7 @@
 """The ports that a host holds for published ports, with the real process that holds them."""
 
 import socket
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,7 @@ from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.ports import FREE_FOR_S, PID_FILE, HeldPorts
 from plait.model.host_uplink import Listener
 from plait.model.policy import Protocol
-from plait.net.host_uplink import relay
+from plait.net.host_uplink import docker_dns, relay
 from plait.net.process_id import ProcessId
 
 
@@ -45,6 +46,32 @@ def test_a_port_that_a_program_had_is_taken_only_after_it_was_free_for_long(fold
     assert (ports.held, ports.refused) == ([port], {})
     with pytest.raises(OSError, match="in use"):
         socket.create_server(port.listener[1:])
+
+
+def test_a_port_that_the_engine_binds_counts_as_held_and_stays_free(folder: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as engine:
+        port = replace(at(engine.getsockname()[1]), is_bound=True)
+        assert agent(folder).refusal([port.listener], Path("/proc/self/comm").read_text().strip()) is None
+        assert "has it" in agent(folder).refusal([port.listener], "podman")[0]
+    ports = agent(folder)
+    ports.hold([port], 1)
+    assert (ports.held, ports.is_alive()) == ([port], True)
+    socket.create_server(port.listener[1:]).close()
+
+
+@pytest.mark.parametrize(
+    ("text", "server"),
+    [
+        ('{"dns": ["169.254.169.253", "fd70:6c61:6974:53::53", "192.0.2.53", "192.0.2.54"]}', "192.0.2.53"),
+        ('{"dns": ["169.254.169.253"]}', None),
+        ('{"dns": ["192.0.2.53", "192.0.2.54"]}', None),
+        ('{"dns": ["169.254.169.253", "1.2.3.4; flush ruleset", 5]}', None),
+        *((text, None) for text in ("", "[]", "{}", '{"dns": []}', '{"dns": null}')),
+    ],
+)
+def test_docker_s_next_server_is_the_first_of_ipv4_behind_the_resolver(tmp_path: Path, text, server) -> None:
+    (tmp_path / "daemon.json").write_text(text)
+    assert docker_dns.next_server(tmp_path / "daemon.json") == server
 
 
 def test_the_second_publication_of_a_port_is_refused(folder: Path) -> None:

@@ -59,8 +59,11 @@ class PortStates(Protocol):
 class HostPorts(Protocol):
     """The ports that this host publishes at its own addresses, by the host uplink."""
 
-    async def refuse_taken(self, listeners: Iterable[Listener]) -> None:
-        """Raises Taken if a program of the host has one of these ports, or the host lacks its address."""
+    async def refuse_taken(self, listeners: Iterable[Listener], *, engine: str | None = None) -> None:
+        """Raises Taken if a program of the host has one of these ports, or the host lacks its address.
+
+        `engine`: the name of a process that may have bound them for the container.
+        """
         ...
 
     async def in_force(self, publications: Collection[str]) -> None:

@@ -21,8 +21,9 @@ from plait.cluster.steps import Say, Step
 from plait.intent.errors import counted
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
 from plait.net import host_dns
+from plait.net.host_uplink.docker_dns import DAEMON_JSON
 
-FILE = Path("/etc/docker/daemon.json")
+FILE = DAEMON_JSON
 _UNIT = "docker.service"
 _SOCKET = Path("/run/docker.sock")
 _PID_FILE = Path("/run/docker.pid")

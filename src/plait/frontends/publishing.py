@@ -44,7 +44,8 @@ async def publish_here(site: Site, port: Port, numbers: Sequence[PortNumber], ex
     network = (await load_external(site.store, port.project, external)).network
     uplink = site.host_uplink if is_host_uplink(network) else None
     if uplink is not None:
-        await uplink.refuse_taken([at for each in wanted for at in each.listeners])
+        listeners = [at for each in wanted for at in each.listeners]
+        await uplink.refuse_taken(listeners, engine="podman" if wanted[0].is_bound else None)
     elif is_host_uplink(network):
         raise IntentError(
             f"port {wanted[0].number} can't be published, because a host without an agent has no host uplink",

@@ -144,7 +144,7 @@ class Publication(Entity, frozen=True, kw_only=True, gc=False):
 
     On the host uplink, clients connect to the host's own addresses: to those in `listen`, or to all. If they
     use another port than the private link does, that is `host_number`: two endpoints then have one number,
-    each at other addresses.
+    each at other addresses. `is_bound`: the container's engine binds the host's port itself, as podman does.
     """
 
     kind: ClassVar[str] = "published port"
@@ -164,6 +164,7 @@ class Publication(Entity, frozen=True, kw_only=True, gc=False):
     floating: str | None = None
     listen: tuple[str, ...] = ()
     host_number: int | None = None
+    is_bound: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.id, "published port id")

@@ -22,10 +22,10 @@ PROJECT, NAME = "plait", "host"
 ABILITY = "host uplink"
 """The ability of an agent to set up its host's end."""
 
-SUBNETS = {4: "198.19.64.0/20", 6: "fd70:6c61:6974::/64"}
+SUBNETS = {4: "198.19.64.0/20", 6: "fd70:6c61:6974:2::/64"}
 """No network routes 198.18.0.0/15 (RFC 2544). Routers drop link-local addresses, and Tailscale drops
 100.64.0.0/10."""
-GATEWAY = {4: "198.19.64.1", 6: "fd70:6c61:6974::1"}
+GATEWAY = {4: "198.19.64.1", 6: "fd70:6c61:6974:2::1"}
 """The host on the private link. Endpoints see it as the source of the host's loopback clients."""
 PROXY = {4: "198.19.80.1", 6: "fd70:6c61:6974:1::1"}
 """The source of other clients whose address can't be kept: the host's own endpoints, and clients of the other

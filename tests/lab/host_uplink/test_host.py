@@ -6,6 +6,7 @@ import signal
 import socket
 import struct
 from functools import partial
+from pathlib import Path
 
 import pytest
 from tests.lab.conftest import lab_name
@@ -22,6 +23,8 @@ from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.traffic.streams import TcpStream
 from plait.lab.waiting import wait_until
+from plait.model.host_address import LINK_LOCAL_V4
+from plait.net.host_uplink.ruleset import TABLE, Ruleset
 
 
 def works(servers: Servers) -> None:
@@ -132,6 +135,27 @@ def test_a_runtime_publishes_by_cni_without_naming_an_external_network(servers: 
         assert ask(path, FAR_V4, 7000) == ("far", h1.address)
     assert not cni(h1.agent_socket, "DEL", path, **config)[0]
     wait_until(lambda: is_free(h1.namespace, 8090), "the port is free again")
+
+
+def test_queries_that_can_t_reach_the_resolver_go_to_docker_s_next_server(
+    servers: Servers, container
+) -> None:
+    """As from a container on Docker's bridge, and from one in the host's network."""
+    h1, bridged = servers.h1, container()
+    rules = Ruleset(exits={}, docker_dns=FAR_V4).text().replace(TABLE, "inet dns-test")
+    h1.run("ip", "link", "add", "bridged", "type", "veth", "peer", "name", "eth0", "netns", bridged)
+    try:
+        netns.ip_batch(["addr add 172.31.9.1/24 dev bridged", "link set bridged up"], namespace=h1.namespace)
+        inside = ["addr add 172.31.9.2/24 dev eth0", "link set eth0 up", "route add default via 172.31.9.1"]
+        netns.ip_batch(inside, namespace=Path(bridged).name)
+        h1.run("nft", f"{rules}add rule inet dns-test postrouting ip saddr 172.31.9.2 masquerade")
+        with serving(servers.far, "far", 53):
+            for client in (bridged, h1.namespace):
+                assert ask(client, LINK_LOCAL_V4, 53, udp=b"?").server == "far"
+                assert ask(client, LINK_LOCAL_V4, 53).server == "far"
+    finally:
+        h1.run("ip", "link", "del", "bridged")
+        h1.run("nft", "add table inet dns-test; delete table inet dns-test")
 
 
 def advertise(lab: Lab) -> None:

@@ -3,17 +3,21 @@
 import errno
 import os
 import socket
+from contextlib import ExitStack
 from functools import partial
 
 import pytest
 from tests.lab.host_uplink.conftest import OPTIONS, Servers, plait, soon, state
 from tests.lab.host_uplink.servers import Seen, ask, is_free, is_silent, serving
+from tests.lab.observe.conftest import Observer
+from tests.lab.rates import OFFERED_KBIT_S, assert_bounded
 
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.lab import netns
 from plait.lab.answering import client_socket, family_of
 from plait.lab.outside import FAR_V4, FAR_V6
+from plait.lab.traffic.load import Load
 from plait.lab.traffic.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.host_uplink import GATEWAY, PROXY
@@ -208,6 +212,26 @@ def test_security_groups_decide_on_clients_and_on_the_way_to_the_host(servers: S
         assert ask(h1.namespace, "127.0.0.1", 8080).server == "one"
         assert is_silent(one.namespace, h1.address, 7000)
         assert "does not pass" in plait(h1, *why, status=1)
+
+
+def test_observe_shows_connections_in_and_out_with_their_real_ends(servers: Servers) -> None:
+    one, h1 = servers.one, servers.h1
+    servers.publish(PortNumber(8080, 80), one, host="h1")
+    with serving(one.namespace, "one", 80), serving(servers.far, "far", 7000), ExitStack() as stack:
+        assert soon(servers.far, h1.address, 8080)
+        observer = Observer(servers.lab, "", stack)
+        assert ask(servers.far, h1.address, 8080)
+        assert ask(one.namespace, FAR_V4, 7000)
+        for ends in (f" {FAR_V4} {one.name} 80:", f" {one.name} {FAR_V4} 7000:"):
+            wait_until(lambda ends=ends: any(ends in each for each in observer.flows), f"it shows{ends}")
+
+
+def test_the_rate_limit_of_a_port_holds_towards_the_internet(servers: Servers) -> None:
+    plait(servers.h1, "qos", "set", "port", servers.one.name, "--egress", "20mbit")
+    wait_until(lambda: "rate=20000" in servers.h1.switch.ofctl("dump-meters", "br-int"), "it is in force")
+    servers.lab.wait_ready("h1")
+    with Load(servers.one.namespace, servers.far, FAR_V4, udp_kbit_s=OFFERED_KBIT_S) as load:
+        assert_bounded(load, 20_000)
 
 
 def test_endpoints_reach_neither_tunnels_nor_the_mesh(servers: Servers) -> None:

@@ -21,12 +21,16 @@ from plait.net.host_uplink.relay import Port
 
 @dataclass(frozen=True, slots=True)
 class HostPort:
-    """A port of the host for a published port (an id). `is_translated`: NAT serves it, not only the relay."""
+    """A port of the host for a published port (an id). `is_translated`: NAT serves it, not only the relay.
+
+    `is_bound`: the container's engine holds it, instead of the relay.
+    """
 
     publication: str
     listener: Listener
     relayed: Port
     is_translated: bool
+    is_bound: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,4 +92,4 @@ def _ports(
         relayed = Port(
             *listener, exits[to], publication.number, GATEWAY[to], "" if is_translated else PROXY[to]
         )
-        yield HostPort(publication.id, listener, relayed, is_translated)
+        yield HostPort(publication.id, listener, relayed, is_translated, publication.is_bound)

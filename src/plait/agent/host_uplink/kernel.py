@@ -11,8 +11,8 @@ from functools import partial
 from plait.agent.host_uplink.desired import Desired, HostPort
 from plait.model.policy import Protocol
 from plait.net import conntrack, links
-from plait.net.host_uplink import firewalls, forwarding, link, nftables
-from plait.net.host_uplink.ruleset import Ruleset
+from plait.net.host_uplink import docker_dns, firewalls, forwarding, link, nftables
+from plait.net.host_uplink.ruleset import HOST_NETWORKS, Ruleset
 from plait.net.links import LinkUnusable
 from plait.net.namespaces import NamespaceUnusable
 
@@ -20,8 +20,6 @@ UNUSABLE = (LinkUnusable, NamespaceUnusable, OSError)
 """All that is raised if the host refuses a part."""
 
 _ENGINES_BRIDGE = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman[0-9]+")
-_HOST_NETWORKS = "to-*"
-"""The host's own interfaces in networks (option host_networks). They would lead into other projects."""
 
 
 class Kernel:
@@ -51,8 +49,9 @@ class Kernel:
             published={each.listener: each.relayed.target_number for each in held if each.is_translated},
             tunnel_ports=desired.tunnel_ports,
             mesh=self._mesh,
-            closed_devices=(_HOST_NETWORKS, *_engines_bridges()),
+            closed_devices=(HOST_NETWORKS, *_engines_bridges()),
             guarded=forwarding.guard(desired.forwarded),
+            docker_dns=docker_dns.next_server(),
         )
         before, self._ruleset = self._ruleset, None
         is_intact = before is not None and (not is_suspect or self._table.is_intact())

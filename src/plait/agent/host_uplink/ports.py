@@ -3,6 +3,7 @@
 Rule 1: NAT leads only held ports to endpoints, so a published port never takes a program's clients.
 Rule 2: a port that a program had is taken only after it was free for `FREE_FOR_S`, also after a reboot.
 Otherwise a published port 22 would lock the operator out when sshd restarts.
+Rule 3: podman holds its containers' ports itself, and fails if it can't: before Plait's turn, or after it.
 """
 
 import errno
@@ -50,14 +51,14 @@ class HeldPorts:
         refused: dict[str, Refusal] = {}
         asked: dict[Listener, HostPort] = {}
         contested: dict[str, float | None] = {}
-        for port in wanted:
+        for port in (each for each in wanted if not each.is_bound):
             if port.listener in asked:
                 refused[port.publication] = _refusal(port.listener, "a container has it", "choose another")
             elif (waiting := self._waits(port, now, contested)) is not None:
                 refused[port.publication] = waiting
             else:
                 asked[port.listener] = port
-        held = []
+        held = [each for each in wanted if each.is_bound]
         for port, code in zip(
             asked.values(), self._ask([each.relayed for each in asked.values()]), strict=True
         ):
@@ -71,21 +72,25 @@ class HeldPorts:
             (self._state_dir / _CONTESTED).write_text("".join(f"{each}\n" for each in sorted(contested)))
         self.held, self.refused, self._free_since = held, refused, contested
 
-    def refusal(self, listeners: Iterable[Listener]) -> Refusal | None:
-        """Return why one of these ports can't be published; None if no other program has one."""
+    def refusal(self, listeners: Iterable[Listener], engine: str | None = None) -> Refusal | None:
+        """Return why one of these ports can't be published; None if no program but `engine` has one."""
         ours = {(each.listener.protocol, each.listener.number) for each in self.held}
         for each in listeners:
             code = 0 if (each.protocol, each.number) in ours else _try(each)
+            if code == errno.EADDRINUSE and set(sockets.users(each.protocol, each.number).values()) == {
+                engine
+            }:
+                continue
             if code and (code != errno.EAFNOSUPPORT or each.address != "::"):
                 return self._why(each, code)
         return None
 
     def is_alive(self) -> bool:
         """Return whether the process runs, or need not."""
+        if all(each.is_bound for each in self.held):
+            return True
         with suppress(OSError, ValueError):
-            return (
-                not self.held or ProcessId(*map(int, (self._state_dir / PID_FILE).read_text().split())).alive
-            )
+            return ProcessId(*map(int, (self._state_dir / PID_FILE).read_text().split())).alive
         return False
 
     def _waits(self, port: HostPort, now: float, contested: dict[str, float | None]) -> Refusal | None:

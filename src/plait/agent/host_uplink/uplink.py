@@ -96,9 +96,9 @@ class HostUplink:
 
     # -- frontends ask
 
-    async def refuse_taken(self, listeners: Iterable[Listener]) -> None:
-        """Raises Taken if a program of the host has one of these ports, or the host lacks its address."""
-        if (refusal := await to_its_end(partial(self._ports.refusal, listeners))) is not None:
+    async def refuse_taken(self, listeners: Iterable[Listener], *, engine: str | None = None) -> None:
+        """As `HostPorts.refuse_taken`."""
+        if (refusal := await to_its_end(partial(self._ports.refusal, listeners, engine))) is not None:
             raise Taken(*refusal)
 
     async def in_force(self, publications: Collection[str]) -> None:

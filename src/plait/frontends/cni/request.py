@@ -189,7 +189,7 @@ def spec_of(request: Request) -> AttachmentSpec:
         port=port,
         project=config.project,
         link=Veth(interface=request.interface, namespace=request.namespace),
-        published=tuple(map(_published, runtime.port_mappings)),
+        published=tuple(_published(each, is_bound=request.is_podmans) for each in runtime.port_mappings),
         external=config.external,
     )
 
@@ -273,11 +273,11 @@ def _args(text: str) -> dict[str, str]:
     return args
 
 
-def _published(wanted: PortMapping) -> PortNumber:
+def _published(wanted: PortMapping, *, is_bound: bool) -> PortNumber:
     if wanted.protocol.lower() not in ("tcp", "udp"):
         raise CniError(Code.WRONG_CONFIG, f"port {wanted.host_port} is of {wanted.protocol}: use tcp or udp")
     protocol, listen = Protocol(wanted.protocol.lower()), listen_addresses([wanted.host_ip])
-    return PortNumber(wanted.host_port, wanted.container_port, protocol, listen=listen)
+    return PortNumber(wanted.host_port, wanted.container_port, protocol, listen=listen, is_bound=is_bound)
 
 
 def port_name(called: str, key: str) -> str:

@@ -83,7 +83,9 @@ async def _publish_again(intent: Intent, moved: Sequence[Publication], external:
     """Publish running containers' ports on their new external network."""
     for each in moved if external is not None else ():
         name = None if each.name == each.id else each.name
-        number = PortNumber(each.public_number, each.target_port, each.protocol, listen=each.listen)
+        number = PortNumber(
+            each.public_number, each.target_port, each.protocol, listen=each.listen, is_bound=each.is_bound
+        )
         await intent.published.publish(
             number, name=name, network=external, port=each.port, service=each.service, host=each.host
         )

@@ -152,6 +152,8 @@ def _numbers(mapping: PortMapping) -> list[PortNumber]:
         raise Invalid(f"port {mapping.host_port} is of {mapping.protocol}: use tcp or udp")
     protocol, listen = Protocol(mapping.protocol), listen_addresses([mapping.host_ip])
     return [
-        PortNumber(mapping.host_port + each, mapping.container_port + each, protocol, listen=listen)
+        PortNumber(
+            mapping.host_port + each, mapping.container_port + each, protocol, listen=listen, is_bound=True
+        )
         for each in range(mapping.range)
     ]

@@ -58,7 +58,7 @@ class PortNumber:
     """A port number to publish: `number` outside, `target` inside (None: the same).
 
     `name` is for people (None: the published port's id). `listen`: the addresses of the host that have the
-    port, on the host uplink; empty: all.
+    port, on the host uplink; empty: all. `is_bound`: as in `Publication`.
     """
 
     number: int
@@ -66,6 +66,7 @@ class PortNumber:
     protocol: Protocol = Protocol.TCP
     name: str | None = None
     listen: tuple[str, ...] = ()
+    is_bound: bool = False
 
     @property
     def inside(self) -> int:
@@ -226,6 +227,7 @@ class PublishedPorts:
                     floating=None if at is None else at.floating.id,
                     listen=each.listen,
                     host_number=None if each.number == asked.number else asked.number,
+                    is_bound=each.is_bound,
                 )
                 absent, records_of_it = born(records.of_publication(publication))
                 made.append(publication)
@@ -479,4 +481,4 @@ def _at_every_address(wanted: PortNumber) -> PortNumber:
                 "with a pool, where all clients would reach it: use a network with the host uplink, or let "
                 "the host join this one by option host_networks"
             )
-    return replace(wanted, listen=())
+    return replace(wanted, listen=(), is_bound=False)

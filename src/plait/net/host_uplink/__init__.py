@@ -5,6 +5,7 @@ forwarding  IP forwarding, switched on without cutting the host off or making it
 ruleset     the table of nftables that translates and guards, as text
 nftables    that table in the kernel, and notices of changes
 firewalls   the rules by which other programs' firewalls let the link's packets pass
+docker_dns  the DNS server for Docker's containers that can't reach Plait's resolver
 relay       the process that holds published ports, and relays clients that NAT can't serve
 sockets     the process that has a port, by name
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 
+from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.host_uplink import (
     EVERY_ADDRESS,
     GATEWAY,
@@ -26,6 +27,8 @@ from plait.net.host_uplink.link import DEVICE
 from plait.wire.internet import PROTO_TCP, PROTO_UDP
 
 TABLE = "inet plait-host"
+HOST_NETWORKS = "to-*"
+"""The host's own interfaces in networks (option host_networks)."""
 _IP = {4: "ip", 6: "ip6"}
 _PROTOCOLS = {PROTO_TCP: Protocol.TCP, PROTO_UDP: Protocol.UDP}
 _IN, _OUT = f'iifname "{DEVICE}"', f'oifname "{DEVICE}"'
@@ -36,7 +39,7 @@ class Ruleset:
     """`exits`: the switch's addresses, by IP version. `published`: the switch's port for each of the host's.
 
     Endpoints open no connections to `tunnel_ports`, into the prefix `mesh`, or out of `closed_devices`.
-    `guarded`: see `forwarding.py`.
+    `guarded`: see `forwarding.py`. `docker_dns`: see `docker_dns.py`.
     """
 
     exits: Mapping[int, str]
@@ -45,15 +48,16 @@ class Ruleset:
     mesh: str | None = None
     closed_devices: tuple[str, ...] = ()
     guarded: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
+    docker_dns: str | None = None
 
     def text(self) -> str:
         """Return a script that replaces the table's rules in one transaction."""
-        to_published = "fib daddr type local jump published"
+        dnat = "fib daddr type local jump published", *self._docker_dns()
         chains = {
             "published": self._published(),
             # A neighbour can send packets to 127.0.0.1, and must not reach ports that are published there.
-            "prerouting": [_hook("nat", "prerouting", -105), "ip daddr 127.0.0.0/8 return", to_published],
-            "output": [_hook("nat", "output", -105), "ip6 daddr ::1 return", to_published],
+            "prerouting": [_hook("nat", "prerouting", -105), "ip daddr 127.0.0.0/8 return", *dnat],
+            "output": [_hook("nat", "output", -105), "ip6 daddr ::1 return", *dnat],
             "postrouting": [_hook("nat", "postrouting", 95), *self._sources()],
             "egress": [_hook("filter", "prerouting", -150), *self._egress()],
             "forward": [_hook("filter", "forward", -5), *self._forward()],
@@ -96,6 +100,13 @@ class Ruleset:
             )
             target = exit if other is None else f"{exit}:{other}" if version == 4 else f"[{exit}]:{other}"
             yield f"{to} {protocol} dport {_set(numbers)} dnat {ip} to {target}"
+
+    def _docker_dns(self) -> Iterator[str]:
+        if self.docker_dns is not None:
+            query = f"ip daddr {LINK_LOCAL_V4} meta l4proto {{ tcp, udp }} th dport 53"
+            for device in self.guarded.get(4, ()):
+                yield f'iifname "{device}" return'
+            yield f'{query} oifname != "{HOST_NETWORKS}" dnat ip to {self.docker_dns}'
 
     def _sources(self) -> Iterator[str]:
         yield f"{_OUT} ip saddr 127.0.0.0/8 snat ip to {GATEWAY[4]}"

@@ -31,21 +31,22 @@ def bound(protocol: str, address: str, number: int) -> socket.socket:
 def refusal(protocol: str, number: int, code: int) -> tuple[str, str]:
     """Return the reason and the remedy for a port that can't be bound, by the error's number."""
     if code == errno.EADDRINUSE:
-        return f"{user_of(protocol, number)} has it", "stop that, or choose another port"
+        named = (f"process {name!r} (pid {pid})" for pid, name in users(protocol, number).items())
+        return f"{next(named, 'another program, or the kernel,')} has it", "stop that, or choose another port"
     if code == errno.EADDRNOTAVAIL:
         return "the host does not have that address", "choose one that 'ip address' shows"
     return os.strerror(code), "choose another port"
 
 
-def user_of(protocol: str, number: int) -> str:
-    """Return the process that listens at a port, as text."""
+def users(protocol: str, number: int) -> dict[int, str]:
+    """Return the names of the processes that listen at a port, by pid."""
+    found = {}
     sockets = {f"socket:[{inode}]" for inode in _inodes(protocol, number)}
     for folder in Path("/proc").glob("[0-9]*") if sockets else ():
         with suppress(OSError):
             if not sockets.isdisjoint(_targets(folder / "fd")):
-                name = (folder / "comm").read_text().strip()
-                return f"process {name!r} (pid {folder.name})"
-    return "another program, or the kernel,"
+                found[int(folder.name)] = (folder / "comm").read_text().strip()
+    return found
 
 
 def _inodes(protocol: str, number: int) -> set[str]:
