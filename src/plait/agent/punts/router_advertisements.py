@@ -174,7 +174,12 @@ def _started_schedule() -> Schedule:
 
 
 def _own(port: Port) -> Own:
-    """The subnets of a port's IPv6 addresses."""
+    """Return the subnets of a port's IPv6 addresses; none for a container, whose engine sets its routes.
+
+    Docker fails to start a container that has taken a default route from an advertisement before.
+    """
+    if port.namespace is not None:
+        return frozenset()
     return frozenset(fixed.subnet for fixed in port.addresses if ":" in fixed.address)
 
 

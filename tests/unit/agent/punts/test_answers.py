@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable
 
+import msgspec
 import pytest
 
 from plait.agent.engine import Engine
@@ -262,6 +263,17 @@ async def test_advertisement_goes_only_to_the_port_that_asked_or_is_new(
     assert (await switch.next())[1] == output(2)
     engine.change([Change(Port, "p3", port(3)), Change(Attachment, "p3", Attachment("p3", 3))])
     assert (await switch.next())[1] == output(3)
+
+
+async def test_a_container_whose_engine_sets_its_routes_gets_no_advertisement(
+    engine: Engine, advertised: tuple[Switch, RouterAdvertisements]
+) -> None:
+    switch, _ = advertised
+    await switch.next()
+    container = msgspec.structs.replace(port(3), namespace="/run/docker/netns/3")
+    engine.change([Change(Port, "p3", container), Change(Attachment, "p3", Attachment("p3", 3))])
+    engine.change([Change(Subnet, "s6", None)])
+    assert (await switch.next())[1] == output(1) + output(2)
 
 
 async def test_own_endpoints_hear_where_an_address_is_now(engine: Engine) -> None:
