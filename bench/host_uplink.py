@@ -1,7 +1,7 @@
 """How much passes in and out by the host's own address, beside Docker's bridge.
 
-    scripts/kernel -- bench/run host-uplink [--runs 7] [--seconds 2]     the kernel's datapath
-    bench/run host-uplink                                                this machine's
+    scripts/kernel -- bench/run host-uplink --gigabytes 0.5 --seconds 0.2     the kernel's datapath
+    bench/run host-uplink [--runs 7] [--gigabytes 2] [--seconds 2]              this machine's
 
 Claims, for the kernel's datapath and by CPU second of the whole machine: a TCP stream in and one out carry at
 least 0.9 times as much as by Docker's bridge, and at least 0.7 times as many connections open.
@@ -21,7 +21,7 @@ from functools import partial
 
 from frame.figures import at_least
 from frame.meters import processor_s
-from frame.pair import PORT, Pair, carries, converses, take_large_packets
+from frame.pair import PORT, Pair, converses, gbit_a_cpu_second, take_large_packets
 from frame.record import Record
 from plait.lab import fabric, netns
 from plait.lab.daemons.engine import AS_INSTALLED, Engine, start_engines
@@ -67,10 +67,6 @@ def pairs(lab: Lab, engine: Engine) -> dict[str, Pair]:
     return {IN: Pair(far, name, engine.host.address), OUT: Pair(name, far, FAR_V4)}
 
 
-def stream(pair: Pair, seconds: float) -> float:
-    return 8 / carries(pair, seconds)[1]
-
-
 def connections(pair: Pair, seconds: float) -> float:
     """The work of starting the two programs is measured, too, and subtracted."""
     used_s, counts = [], []
@@ -84,17 +80,21 @@ def connections(pair: Pair, seconds: float) -> float:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--runs", type=int, default=7)
-    parser.add_argument("--seconds", type=float, default=2)
+    parser.add_argument("--gigabytes", type=float, default=2, help="of one stream")
+    parser.add_argument("--seconds", type=float, default=2, help="of one series of connections")
     arguments, is_kernel = parser.parse_args(), has_kernel_datapath()
     record = Record("host-uplink", part="" if is_kernel else "userspace")
-    measures: dict[str, Callable[[Pair, float], float]] = {STREAM: stream, CONNECTIONS: connections}
+    measures: dict[str, Callable[[Pair], float]] = {
+        STREAM: partial(gbit_a_cpu_second, gigabytes=arguments.gigabytes),
+        CONNECTIONS: partial(connections, seconds=arguments.seconds),
+    }
     with contenders() as sides:
         for what, measure in measures.items():
             for direction in (IN, OUT):
                 values: dict[str, list[float]] = defaultdict(list)
                 for run in range(arguments.runs):
                     for who in list(sides)[:: -1 if run % 2 else 1]:
-                        values[who].append(measure(sides[who][direction], arguments.seconds))
+                        values[who].append(measure(sides[who][direction]))
                 for who in sides:
                     record.add(what, values[who], who=who, at=direction, unit="")
                 ratios = [ours / theirs for ours, theirs in zip(*(values[who] for who in sides), strict=True)]

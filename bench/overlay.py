@@ -15,13 +15,11 @@ machine. In one that `scripts/kernel` boots, most of it is copying, and eBPF is 
 
 import argparse
 import os
-import subprocess
 import sys
 from collections import defaultdict
 
 from frame.figures import at_least
-from frame.meters import processor_s, wait_calm
-from frame.pair import PORT, Pair, receiving, take_large_packets
+from frame.pair import PORT, Pair, gbit_a_cpu_second, take_large_packets
 from frame.record import Record
 from peers.kernel_paths import wired
 from peers.overlay import overlay
@@ -83,16 +81,6 @@ def start(lab: Lab) -> None:
     lab.start_agents()
     lab.network(NETWORK, "10.1.0.0/16")
     lab.frontend.run(make_group)
-
-
-def gbit_a_cpu_second(pair: Pair, gigabytes: float, labs: list[Lab]) -> float:
-    """Send so many from client to server."""
-    sending = [*pair.at_client, "iperf3", "-c", pair.v4, "-p", str(PORT), "-n", f"{gigabytes * 1e9:.0f}"]
-    with receiving(pair):
-        wait_calm(labs)
-        before = processor_s()
-        subprocess.run(sending, capture_output=True, check=True, timeout=600)
-        return 8 * gigabytes / (processor_s() - before)
 
 
 def main() -> None:

@@ -3,13 +3,13 @@
 import json
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from frame.meters import processor_s
+from frame.meters import processor_s, wait_calm
 from plait.lab import netns
 from plait.lab.host import UNDERLAY_LINK
 from plait.lab.lab import Lab
@@ -81,6 +81,17 @@ def carries(
         used_s = processor_s() - before
     received = json.loads(output)["end"]["sum_received"]
     return received["bits_per_second"] / 1e9, used_s / (received["bytes"] / 1e9)
+
+
+def gbit_a_cpu_second(pair: Pair, gigabytes: float, labs: Sequence[Lab] = ()) -> float:
+    """Send so many from client to server, once the agents of `labs` are calm."""
+    sending = [*pair.at_client, "iperf3", "-c", pair.v4, "-p", str(PORT), "-n", f"{gigabytes * 1e9:.0f}"]
+    with receiving(pair):
+        if labs:
+            wait_calm(labs)
+        before = processor_s()
+        subprocess.run(sending, capture_output=True, check=True, timeout=600)
+        return 8 * gigabytes / (processor_s() - before)
 
 
 def converses(pair: Pair, kind: str, seconds: float, *, v6: bool = False) -> list[float]:
