@@ -28,6 +28,7 @@ from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.entities import DhcpOption
 from plait.net import links, namespaces
+from plait.net.host_uplink import link
 
 
 def plug(host: LabHost, name: str, **options: Any) -> Any:
@@ -41,7 +42,7 @@ def unplug(host: LabHost, name: str) -> bool:
 def devices(host: LabHost) -> set[str]:
     """The host's ends of links that are somebody's."""
     found = namespaces.inside(host.namespace, lambda: links.aliases("p"))
-    return {device for device, alias in found.items() if alias}
+    return {device for device, alias in found.items() if alias} - {link.DEVICE, link.TO_SWITCH}
 
 
 def nothing_is_left(lab: Lab, network: str) -> bool:

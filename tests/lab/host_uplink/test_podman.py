@@ -14,6 +14,7 @@ from tests.lab.podman.conftest import Podmans, podmans
 from tests.lab.podman.machine import ROOT
 from tests.lab.podman.test_podman import remove
 
+from plait.lab.daemons.image import PAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
@@ -26,6 +27,7 @@ def test_podman_4_binds_the_port_after_cni_has_published_it(
 ) -> None:
     h1 = servers.h1
     plugin = {"type": "plait-cni", "network": servers.network, "capabilities": {"portMappings": True}}
+    (root / "index.html").write_bytes(PAGE)
     with Podman(h1, folder / "h1", root, {"web": [plugin]}) as podman:
         options = ("--detach", "--network=web", "--publish=8080:80")
         with serving(h1.namespace, "host", 8080):
