@@ -10,7 +10,7 @@ from plait.compose.merging import OVERRIDE
 from plait.compose.project import Network, Project
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.host_address import LINK_LOCAL_V4
+from plait.model.host_address import RESOLVERS, any_resolver
 
 _DRIVER = "plait"
 _NAME_OPTION = "plait.network"
@@ -84,10 +84,12 @@ def _network_lines(key: str, network: Network) -> Iterator[str]:
 def _service_lines(project: Project, moved: Mapping[str, Network]) -> Iterator[str]:
     """A service's own DNS servers replace Docker's, and know no container of another host."""
     for key, service in project.services.items():
-        if any(service.dns.values()) and not moved.keys().isdisjoint(service.networks):
-            own = (written for written, address in service.dns.items() if address != LINK_LOCAL_V4)
+        networks = [moved[each] for each in service.networks if each in moved]
+        if any(service.dns.values()) and networks:
+            ours = any_resolver(version=4 if any(each.has_ipv4 for each in networks) else 6)
+            own = (written for written, address in service.dns.items() if address not in RESOLVERS)
             yield f"  {_scalar(key)}:"
-            yield f"    dns: {OVERRIDE} [{', '.join(map(_scalar, (LINK_LOCAL_V4, *own)))}]"
+            yield f"    dns: {OVERRIDE} [{', '.join(map(_scalar, (ours, *own)))}]"
 
 
 def _scalar(text: str) -> str:

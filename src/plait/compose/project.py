@@ -41,6 +41,7 @@ class Network:
     driver: str
     ipam_driver: str
     options: Mapping[str, str]
+    has_ipv4: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +165,7 @@ class _Reader:
             ipam, options, external = (
                 _fields(network).get(each, _NOTHING) for each in ("ipam", "driver_opts", "external")
             )
-            for each in ("name", "driver"):
+            for each in ("name", "driver", "enable_ipv4"):
                 self._field(network, each, at)
             _mapping(ipam, at.below("ipam", ipam))
             self._field(ipam, "driver", at.below("ipam", ipam))
@@ -229,6 +230,7 @@ class _Reader:
             driver=self._value(driver),
             ipam_driver=self._value(_fields(ipam).get("driver", _NOTHING)),
             options={key: _written(node) for key, node in _fields(options).items()},
+            has_ipv4=_TRUTHS.get(self._value(_fields(network).get("enable_ipv4", _NOTHING)).lower(), True),
         )
 
 

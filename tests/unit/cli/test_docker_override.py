@@ -73,6 +73,11 @@ services:
     assert [line.split("'")[1] for line in done.err.splitlines()] == ["proxy", "lan", "back"]
 
 
+def test_a_service_in_networks_of_ipv6_alone_gets_the_resolver_of_ipv6(plait, write: Write) -> None:
+    write("{services: {web: {dns: '2001:db8::53'}}, networks: {default: {enable_ipv4: false}}}")
+    assert '["fd70:6c61:6974:53::53", "2001:db8::53"]' in plait("docker", "override").out
+
+
 def test_its_own_output_among_the_files_changes_nothing(plait, write: Write) -> None:
     write(SHOP.replace("com.docker.network.bridge.name: br-back, ", ""))
     first = plait("docker", "override").out
