@@ -71,6 +71,15 @@ def test_every_resource_of_a_project_answers_as_openapi_describes(served):
     assert member.project not in [each["name"] for each in admin.ok("GET", "/projects")["items"]]
 
 
+def test_only_admins_switch_the_host_uplink(served, member):
+    admin = served.client("admin")
+    assert member("PUT", "/host-uplink", {}).status_code == 403
+    assert admin.ok("PUT", "/host-uplink", {})["enabled"]
+    assert member("DELETE", "/host-uplink").status_code == 403
+    assert member.ok("GET", "host-uplink")["enabled"]
+    assert not admin.ok("DELETE", "/host-uplink")["enabled"]
+
+
 def test_patch_clears_by_null_and_keeps_what_it_does_not_name(member):
     member.ok(
         "POST", "ports", {"name": "p", "network": "web", "hostname": "h", "aliases": ["a"], "title": "T"}

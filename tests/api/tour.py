@@ -125,6 +125,7 @@ USE = (
     Step("observe", "", {"endpoint": "web", "for": "10ms"}, "silent"),
     Step("who", "web", {}, '"port":"web"'),
     Step("events", "", {}, '"web"'),
+    Step("host-uplink show", "", {}, '"enabled"'),
     Step("export", "", {}, "10.0.0.0/24"),
     Step("diff", "", {"files": [FILE]}, "filed"),
     Step("apply", "", {"files": [FILE]}, "filed"),

@@ -128,6 +128,8 @@ RESOURCES = (
     Resource("GET", P + "/events", "events"),
     *_collection("/hosts/{host}", "host"),
     Resource("GET", P + "/host-uplink", "host-uplink show"),
+    Resource("PUT", "/host-uplink", "host-uplink enable"),
+    Resource("DELETE", "/host-uplink", "host-uplink disable"),
     Resource("GET", "/controllers", "controller list"),
     Resource("GET", "/status", "status"),
     Resource("GET", "/flows", "flows"),
