@@ -144,6 +144,8 @@ def test_queries_that_can_t_reach_the_resolver_go_to_docker_s_next_server(
     h1, bridged = servers.h1, container()
     rules = Ruleset(exits={}, docker_dns=FAR_V4).text().replace(TABLE, "inet dns-test")
     h1.run("ip", "link", "add", "bridged", "type", "veth", "peer", "name", "eth0", "netns", bridged)
+    for direction in ("-i", "-o"):
+        h1.run("iptables", "--wait", "-I", "FORWARD", direction, "bridged", "-j", "ACCEPT")
     try:
         netns.ip_batch(["addr add 172.31.9.1/24 dev bridged", "link set bridged up"], namespace=h1.namespace)
         inside = ["addr add 172.31.9.2/24 dev eth0", "link set eth0 up", "route add default via 172.31.9.1"]
@@ -154,6 +156,8 @@ def test_queries_that_can_t_reach_the_resolver_go_to_docker_s_next_server(
                 assert ask(client, LINK_LOCAL_V4, 53, udp=b"?").server == "far"
                 assert ask(client, LINK_LOCAL_V4, 53).server == "far"
     finally:
+        for direction in ("-i", "-o"):
+            h1.run("iptables", "--wait", "-D", "FORWARD", direction, "bridged", "-j", "ACCEPT")
         h1.run("ip", "link", "del", "bridged")
         h1.run("nft", "add table inet dns-test; delete table inet dns-test")
 

@@ -21,7 +21,6 @@ from plait.net.host_uplink.link import DEVICE
 from plait.net.host_uplink.ruleset import TABLE
 from plait.net.namespaces import output, run
 
-_COMMENT = "Plait's host uplink"
 _DIRECTIONS = {"iifname": "-i", "oifname": "-o"}
 _LEGACY = {"iptables-legacy": "ip_tables_names", "ip6tables-legacy": "ip6_tables_names"}
 _FIREWALLD = "firewalld"
@@ -89,7 +88,7 @@ def _missing(chain: Json) -> Iterator[Json]:
     behind = [each["handle"] for each in rules if _is_dockers(_jump(each))]
     place = {"family": chain["family"], "table": chain["table"], "chain": chain["name"]}
     for key in _DIRECTIONS.keys() - set(map(_direction, rules)):
-        rule = place | {"expr": [_of_device(key), {"accept": None}], "comment": _COMMENT}
+        rule = place | {"expr": [_of_device(key), {"accept": None}]}
         yield {"add": {"rule": rule | {"handle": behind[-1]}}} if behind else {"insert": {"rule": rule}}
 
 
