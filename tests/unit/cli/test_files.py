@@ -22,6 +22,7 @@ WEB = "networks:\n  web:\n    title: Süd\n    mtu: 1400\n"
 BESIDE = """
 host create h1
 router create theirs -p blue --vni 99
+host-uplink enable
 """
 EVERYTHING = """
 network create web --transport geneve --mtu 1400 --title "no: #1"
@@ -77,6 +78,12 @@ floating create --network out --name door --port a --inside 10.0.0.200
 floating create --network out --name shared
 publish a 2222:22 --network out --host h1 --name ssh
 publish --service shop 80 --address shared
+network create rented --subnet 10.77.0.0/24
+router create exit
+router interface add exit --network rented
+router set-gateway exit host
+port create served --network rented
+publish served 5432 --listen 127.0.0.1
 network create untunnelled --transport direct
 qos set port a --ingress 10mbit/1mbit --dscp ef
 qos set network web --egress 1gbit
@@ -130,8 +137,9 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
         for field in kind.__struct_fields__
         if kind.kind != "host" and not any(field in each for each in things)
     }
-    of_plait = {"extra", "project", "sequence", "namespace", "barrier", "awaited"}
-    assert unset <= of_plait, "a new field needs its place in files"
+    of_plait = {"extra", "project", "sequence", "namespace", "barrier", "awaited", "host_number"}
+    of_engines = {"other_names", "is_bound", "declared"}
+    assert unset <= of_plait | of_engines, "a new field needs its place in files"
 
 
 def test_a_service_in_a_subnet_of_slaac_is_exported_without_that_address(plait: Cli, tmp_path: Path) -> None:
