@@ -16,7 +16,7 @@ import argparse
 import os
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 
 from frame.figures import at_least
@@ -39,7 +39,7 @@ GOALS = {STREAM: 0.9, CONNECTIONS: 0.7}
 @contextmanager
 def contenders() -> Iterator[dict[str, dict[str, Pair]]]:
     """Yield the pairs of Plait and of Docker's bridge, by direction."""
-    with Lab.up(f"b{os.getpid()}", hosts=2, provider=True, encryption=True) as lab:
+    with Lab.up(f"b{os.getpid()}", hosts=2, provider=True, encryption=True) as lab, ExitStack() as stack:
         lab.host("h1").start_agent(docker=True)
         lab.wait_ready("h1")
         lab.enable_host_uplink()
@@ -54,16 +54,16 @@ def contenders() -> Iterator[dict[str, dict[str, Pair]]]:
         ours.docker("network", "create", "--driver", "plait", "--ipam-driver", "plait", "bench")
         theirs.docker("network", "create", "bench")
         version = theirs.docker("version", "--format", "{{.Server.Version}}").partition("+")[0]
-        yield {"Plait": pairs(lab, ours), f"Docker {version}'s bridge": pairs(lab, theirs)}
+        yield {"Plait": pairs(lab, ours, stack), f"Docker {version}'s bridge": pairs(lab, theirs, stack)}
 
 
-def pairs(lab: Lab, engine: Engine) -> dict[str, Pair]:
+def pairs(lab: Lab, engine: Engine, stack: ExitStack) -> dict[str, Pair]:
     """Start a container with a published port; return it as the server, and as the client."""
     options = ("--detach", "--name", "one", "--network", "bench", "--publish", f"{PORT}:{PORT}")
     engine.docker("run", *options, IMAGE, "sleep", "36000")
     name, far = lab.settings.namespace(f"{engine.host.name}-one"), lab.provider.far
-    lab.journal.namespace(name)
     netns.RUN_NETNS.joinpath(name).symlink_to(engine.namespaces()["one"])
+    stack.callback(netns.RUN_NETNS.joinpath(name).unlink)
     return {IN: Pair(far, name, engine.host.address), OUT: Pair(name, far, FAR_V4)}
 
 

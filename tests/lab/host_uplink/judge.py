@@ -17,12 +17,12 @@ from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
 
-from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.servers import ask, serving
 
 from plait.lab.answering import family_of
 from plait.lab.daemons.engine import Engine
 from plait.lab.daemons.image import PAGE
+from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.net.namespaces import inside
@@ -76,7 +76,7 @@ def running(
     engines = list(dict.fromkeys(places.values()))
     if is_overridden:
         override = folder / "override.yaml"
-        override.write_text(plait(engines[0].host, "docker", "override", "-f", str(file)))
+        override.write_text(engines[0].host.run(plait_command(), "docker", "override", "-f", str(file)))
         files += "--file", str(override)
     try:
         for engine in engines:
