@@ -108,16 +108,16 @@ class Configuration:
         except OSError as error:
             raise MachineError(f"{self.file} can't be read: {error.strerror}") from None
         except UnicodeDecodeError:
-            raise MachineError(f"{self.file} is no text in UTF-8: mend it first") from None
+            raise MachineError(f"{self.file} is no text in UTF-8: fix it first") from None
 
     def _parsed(self, text: str | None) -> dict[str, Any]:
         try:
             # Docker takes an empty file, too.
             found = json.loads((text or "").strip() or "{}")
         except ValueError as error:
-            raise MachineError(f"{self.file} is no JSON ({error}): mend it first") from None
+            raise MachineError(f"{self.file} is no JSON ({error}): fix it first") from None
         if not isinstance(found, dict) or not isinstance(found.get("dns", []), list):
-            raise MachineError(f"{self.file} is no configuration of Docker's: mend it first")
+            raise MachineError(f"{self.file} is no configuration of Docker's: fix it first")
         return found
 
 

@@ -359,7 +359,7 @@ class AddressPair(msgspec.Struct, frozen=True, gc=False):
 
 
 class OtherNames(StrEnum):
-    """What the host's resolver does with an endpoint's queries for names that are not Plait's."""
+    """The resolver's handling of an endpoint's queries for names that are not Plait's."""
 
     FORWARD = "forward"
     REFUSE = "refuse"

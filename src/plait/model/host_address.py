@@ -12,7 +12,7 @@ gateway, and for subnets in which the host has no other."""
 RESOLVERS = (LINK_LOCAL_V4, "fd70:6c61:6974:53::53")
 """The addresses of the host's resolver in every network, by way of the gateway: Docker's first DNS servers.
 
-That of IPv6 is not link-local, because Docker's configuration can't name an interface."""
+The IPv6 address is not link-local, because Docker's configuration can't name an interface."""
 
 
 def link_local(*, version: int) -> str:

@@ -103,7 +103,7 @@ class DeclaredPublication(msgspec.Struct, frozen=True, gc=False):
 
 
 class Declaration(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
-    """What a container's labels ask of its service, and the container's state.
+    """The service that a container's labels declare, and the container's state.
 
     `sequence` is higher for a backend that was added later. `is_drained`: the declarations have drained the
     backend, and not a user.

@@ -38,7 +38,7 @@ def test_docker_setup_leaves_an_unreadable_file_as_it_is(plait, tmp_path: Path, 
     file.write_text(content)
     answer = plait("docker", "setup", "--file", str(file))
     assert answer.code == 1
-    assert "mend it first" in answer.err
+    assert "fix it first" in answer.err
     assert file.read_text() == content
 
 

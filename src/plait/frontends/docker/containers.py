@@ -65,7 +65,7 @@ class Containers:
         self._guests: dict[str, tuple[str, Container]] = {}
         """Labelled containers in the network namespaces of others, each with the id of that owner."""
         self._applied: dict[str, tuple[Labelled, ...]] = {}
-        """What was last applied for each running container: itself and its guests."""
+        """The state last applied for each running container: itself and its guests."""
         self._services: dict[str, set[str]] = {}
         """The ids of the services that each container's ports are backends of."""
         self._without_route: set[str] = set()
