@@ -620,6 +620,23 @@ class Contact(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     relay: str = ""
 
 
+class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """A declared thing that is not in force, or that was seen to fail.
+
+    `kind` and `name` identify the object; `project` is None for the cluster's own objects. `text` has the
+    fault, and behind its last colon the remedy. `is_warning`: the object still works, at least in part.
+    `peer`: the other host, for a path between two. `check`: the check of `plait doctor` that has found it.
+    """
+
+    kind: str
+    name: str
+    text: str
+    project: str | None = None
+    is_warning: bool = False
+    peer: str = ""
+    check: str = ""
+
+
 Barriers = tuple[tuple[str, int], ...]
 """Ids of groups, each with the last `Group.barrier` that a host has confirmed."""
 
@@ -628,6 +645,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     """The health of an agent, as it reports it: `components` are (name, "ok" or the problem).
 
     `contacts`: with hosts to which there was something to send, if this host encrypts.
+    `problems`: all others that the agent has found; they don't keep it from being `ready`.
     """
 
     kind: ClassVar[str] = "health"
@@ -636,6 +654,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     components: tuple[tuple[str, str], ...] = ()
     contacts: tuple[Contact, ...] = ()
     barriers: Barriers = ()
+    problems: tuple[Problem, ...] = ()
 
     @property
     def ready(self) -> bool:

@@ -40,6 +40,7 @@ Ports are not below their network: an agent follows whole networks, but only the
     pool/controller/<name>, claim/<host>       controllers; the one that drives a host; under their leases
     cluster/settings, permit/<digest>          what hosts that join need to know; the tokens that admit them
     host/<host>, health/<host>                 live records and health of hosts, under their agents' leases
+    problems/<reporter>                        problems that programs without a host report, under leases
     mesh/<host>                                hosts' parts in the mesh: public keys, endpoints, addresses
     rekey/<host>/request                       requests that hosts replace their keys of the mesh
     status/<host>/<p>                          statuses of ports, written by their hosts
@@ -86,6 +87,14 @@ def inventory(host: str) -> str:
 def health(host: str) -> str:
     """The health that the host's agent reports, under its lease."""
     return HEALTH + host
+
+
+PROBLEMS = ROOT + "problems/"
+
+
+def problems(reporter: str) -> str:
+    """The problems that a program without a host reports, under its lease."""
+    return PROBLEMS + reporter
 
 
 MESH = ROOT + "mesh/"

@@ -18,14 +18,14 @@ _KINDS = frozenset(
     """
     addresses admitted alloc announced asked bound called chain cursor docked docker elected exit external
     floating function gateway gateway-host group health host inventory leftover listed member mesh metadata
-    mirror name net pair pool port publication reach referred rekey router service status store swarm titled
-    used
+    mirror name net pair pool port problems publication reach referred rekey router service status store swarm
+    titled used
     """.split()  # noqa: SIM905
 )
 """The first words of the keys that a bundle has. It lacks tokens, keys of gossip, and observed packets."""
 _EMPTIED: Mapping[str, object] = {"user_data": "", "ssh_keys": [], "dhcp_options": [], "permit": ""}
 """Fields that may hold secrets, and that no flow depends on."""
-_WITH_ERRORS = (keys.HEALTH, keys.STATUSES, keys.HELD)
+_WITH_ERRORS = (keys.HEALTH, keys.STATUSES, keys.HELD, keys.PROBLEMS)
 """Records that quote other programs."""
 _FORMS = re.compile(
     r"""

@@ -11,6 +11,7 @@ _LEASED = (
     keys.HOSTS,
     keys.HEALTH,
     keys.ELECTED,
+    keys.PROBLEMS,
     keys.OBSERVATIONS,
     keys.OBSERVED,
     keys.CONTROLLERS,
