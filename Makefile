@@ -179,11 +179,13 @@ monitoring: ## Prometheus scrapes a lab with faults: do the alerts fire, has eac
 	@scripts/setup $(LAB_TESTS) promtool:prometheus
 	$(AS_ROOT) env $(IN_MEMORY) PLAIT_PROMETHEUS=yes $(BIN)/python -m pytest -n 0 tests/lab/test_prometheus.py
 
-docs: ## Regenerate the pages that come out of the code: docs/cli.md, configuration.md, resources.md
+docs: ## Regenerate the pages that come out of the code: commands, options, API resources, metrics, flow tables
 	@scripts/setup plait
 	$(BIN)/python -m plait.cli.document
-	$(BIN)/python -m plait.agent.document > docs/configuration.md
-	$(BIN)/python -m plait.api.document > docs/resources.md
+	$(BIN)/python -m plait.agent.document > docs/reference/configuration.md
+	$(BIN)/python -m plait.api.document > docs/reference/api-resources.md
+	$(BIN)/python -m plait.agent.metrics.document > docs/reference/metrics.md
+	$(BIN)/python -m plait.flows.document > docs/design/pipeline.md
 
 lock: ## Lock dependencies again after a change in pyproject.toml (LOCK=--upgrade: take the newest)
 	@scripts/setup plait

@@ -1,4 +1,4 @@
-# Alert rules for Plait's metrics; docs/metrics.md says how to load them.
+# Alert rules for Plait's metrics; docs/how-to/monitoring.md says how to load them.
 groups:
   - name: plait
     rules:

@@ -43,7 +43,8 @@ def test_every_command_has_a_resource_unless_it_works_with_its_own_machine():
 
 
 def test_the_page_of_resources_is_current():
-    assert (Path(__file__).parents[2] / "docs/resources.md").read_text() == document(), "run 'make docs'"
+    page = Path(__file__).parents[2] / "docs/reference/api-resources.md"
+    assert page.read_text() == document(), "run 'make docs'"
 
 
 def test_no_resource_opens_a_file_of_the_server():

@@ -46,8 +46,9 @@ async def fill(store: Store) -> None:
 
 
 def make_room(server: EtcdServer) -> None:
-    """Run the commands of docs/operations.md that make room."""
-    text = (Path(__file__).parents[2] / "docs/operations.md").read_text().partition("The quota is used up")[2]
+    """Run the commands of docs/how-to/etcd.md that make room."""
+    page = (Path(__file__).parents[2] / "docs/how-to/etcd.md").read_text()
+    text = page.partition("The quota is used up")[2]
     commands = text.partition("```sh\n")[2].partition("```")[0]
     assert commands.count("etcdctl") == 4
     environment = {**os.environ, "ETCDCTL_ENDPOINTS": server.endpoint, "ETCDCTL_API": "3"}

@@ -1,4 +1,4 @@
-"""Neutron, configured by the files that docs/openstack.md shows."""
+"""Neutron, configured by the files that docs/how-to/openstack.md shows."""
 
 import re
 from pathlib import Path
@@ -10,7 +10,7 @@ from plait.lab.journal import Journal
 from plait.lab.switch import run
 from tests.cloud.api_server import BIN, ApiServer, Options
 
-DOCUMENTATION = Path(__file__).parents[3] / "docs" / "openstack.md"
+DOCUMENTATION = Path(__file__).parents[3] / "docs/how-to/openstack.md"
 _OVERRIDES = "test.conf"
 _FIRST = "first.conf"
 

@@ -1,4 +1,4 @@
-"""A running cloud moves from ML2/OVN to Plait, by the steps of docs/openstack.md, word for word."""
+"""A running cloud moves from ML2/OVN to Plait, by the steps of docs/how-to/openstack.md, word for word."""
 
 import os
 import re

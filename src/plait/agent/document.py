@@ -1,4 +1,4 @@
-"""`python -m plait.agent.document` prints docs/configuration.md: every option, as it is declared."""
+"""`python -m plait.agent.document` prints docs/reference/configuration.md: every option, as declared."""
 
 from plait.agent.options.config import DEFAULT_FILE, FILE_VARIABLE, Config
 from plait.agent.options.option import ENVIRONMENT_PREFIX, Declared, declared

@@ -1,4 +1,4 @@
-"""Prints docs/resources.md. A test compares the two, so a renamed field of the API does not go unnoticed."""
+"""Prints docs/reference/api-resources.md. A test compares the two, and so notices a renamed field."""
 
 from plait.api.resources import RESOURCES, ROOT, P
 from plait.api.rest.operations import Operation

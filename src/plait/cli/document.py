@@ -1,4 +1,4 @@
-"""`python -m plait.cli.document` writes docs/cli.md: every command in a line with its options."""
+"""`python -m plait.cli.document` writes docs/reference/cli.md: every command in a line with its options."""
 
 import sys
 from collections.abc import Iterator
@@ -9,12 +9,12 @@ import click
 from plait.cli.lazy import LazyGroup, load
 from plait.cli.main import cli
 
-PAGE = Path("docs/cli.md")
+PAGE = Path("docs/reference/cli.md")
 SHARED = ("store_option", "project_option", "output_option", "quiet", "socket_option", "help")
 LONGEST = 200
 """Characters of a command's first sentence."""
 
-HEAD = """# The command `plait`
+HEAD = """# Command reference
 
 Generated from the commands themselves by `python -m plait.cli.document`: change their help, not this page.
 

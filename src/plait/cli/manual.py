@@ -1,6 +1,6 @@
 """`python -m plait.cli.manual FOLDER` writes the manual pages plait(1) and plait.toml(5).
 
-They come out of the same declarations as docs/cli.md and docs/configuration.md, in man(7)'s language.
+They come from the same declarations as cli.md and configuration.md in docs/reference, in man(7)'s language.
 """
 
 import re

@@ -55,7 +55,7 @@ class Plug(_Named, kw_only=True):
 
 
 class Plugging:
-    """The calls; see docs/plugging.md."""
+    """The calls; see docs/how-to/virtual-machines.md."""
 
     def __init__(self, attachments: Attachments) -> None:
         self._attachments = attachments

@@ -1,4 +1,4 @@
-"""Questions about endpoints, for networks whose hosts know only those that they ask for (docs/reach.md)."""
+"""Questions about endpoints, for networks with on-demand lookup (docs/how-to/reach-planes.md)."""
 
 from enum import StrEnum
 

@@ -10,5 +10,5 @@ remote/                     the contract over one connection at a time: `redis/`
 ordered/                    such a connection over an ordered list: `ovsdb/`, `zookeeper/`, `nats/`
 
 Drivers in other packages may import `api`, `url`, `limits`, `interest`, `remote` and `ordered`
-(docs/store-drivers.md).
+(docs/how-to/store-drivers.md).
 """

@@ -44,7 +44,7 @@ def open_store(url: str) -> Driver:
     sqlite:///path[?synchronous=normal]        a file that the processes of one machine share
     etcd://[user[:password]@]h1:2379,h2:2379   a cluster without TLS
     etcds://…?ca=file&cert=file&key=file       a cluster with TLS, and with a client certificate
-    redis://, postgresql://, …                 see the driver's package, and docs/stores.md
+    redis://, postgresql://, …                 see the driver's package, and docs/reference/stores.md
 
     etcd also takes ?password-file=file; a password that is in neither comes from PLAIT_STORE_PASSWORD. Raises
     StoreError, without the password, if `url` is none of these or names a file that can't be read.

@@ -54,7 +54,7 @@ class Container:
 
 
 def with_stanza(project: dict) -> dict:
-    """Return the project with the stanza of docs/docker.md in each network, and no other change."""
+    """Return the project with the stanza of docs/how-to/docker.md in each network, and no other change."""
     changed = deepcopy(project)
     for key, network in changed["networks"].items():
         network["driver"] = "plait"

@@ -213,7 +213,7 @@ def test_no_output_has_an_escape_sequence(plait: Cli, tmp_path: Path) -> None:
 
 
 def test_the_manual_has_every_field_and_its_example_fits_the_schema(plait: Cli, tmp_path: Path) -> None:
-    page, schema = (ROOT / "docs" / "files.md").read_text(), plait.ok("schema").json
+    page, schema = (ROOT / "docs/reference/manifests.md").read_text(), plait.ok("schema").json
     for kind in KINDS:
         row = next(line for line in page.splitlines() if re.match(rf"\| (\w+: )?`{kind.section}` ", line))
         assert set(fields_of(kind)) <= set(re.findall(r"`([\w-]+)`", row))

@@ -44,5 +44,5 @@ def test_unknown_names_are_refused_in_one_line(doctor, capsys, words: list[str],
 
 
 def test_the_page_lists_all_checks() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "doctor.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/doctor.md").read_text()
     assert [name for name in CHECKS if f"`{name}`" not in page] == []

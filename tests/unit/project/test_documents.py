@@ -2,20 +2,26 @@
 
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import takewhile
 from pathlib import Path
 
 import click
 import pytest
 
+from plait.agent.metrics import document as metrics
 from plait.cli.main import cli
+from plait.flows import document as flows
+from plait.flows.pipeline import Table
 
 ROOT = Path(__file__).parents[3]
-DOCUMENTS = sorted([*ROOT.glob("*.md"), *ROOT.glob("bench/*.md"), *ROOT.glob("docs/**/*.md")])
+INDEX = ROOT / "docs/README.md"
+PAGES = sorted(ROOT.glob("docs/**/*.md"))
+DOCUMENTS = sorted([*ROOT.glob("*.md"), *ROOT.glob("bench/*.md"), *PAGES])
 HAND_WRITTEN = [document for document in DOCUMENTS if document.name not in ("cli.md", "configuration.md")]
 
 _LINK = re.compile(r"\]\(([^)\s]+)\)")
+_PAGE = re.compile(r"(?<![\w/])docs/[\w/-]+\.md")
 _CODE = re.compile(r"^```\w*\n(.*?)^```", re.MULTILINE | re.DOTALL)
 _INLINE = re.compile(r"`(plait [^`]+)`")
 _BREAKS = {"|", "||", "&&", ";", ">", "<"}
@@ -56,10 +62,46 @@ def test_make_targets_that_are_named_exist() -> None:
         assert set(named) <= targets, document.name
 
 
-def test_the_readme_links_every_page() -> None:
-    linked = _LINK.findall((ROOT / "README.md").read_text())
-    pages = {str(path.relative_to(ROOT)) for path in ROOT.glob("docs/**/*.md")}
-    assert pages <= set(linked), f"README.md has no link to {pages - set(linked)}"
+def test_the_index_links_every_page() -> None:
+    pages = {str(path.relative_to(INDEX.parent)) for path in PAGES if path != INDEX}
+    assert pages - set(_LINK.findall(INDEX.read_text())) == set()
+
+
+@pytest.mark.parametrize(
+    ("page", "generate"), [("reference/metrics.md", metrics.document), ("design/pipeline.md", flows.document)]
+)
+def test_generated_pages_are_up_to_date(page: str, generate: Callable[[], str]) -> None:
+    assert (ROOT / "docs" / page).read_text() == generate(), "run 'make docs'"
+
+
+def test_the_page_of_flow_tables_has_every_table() -> None:
+    rows = re.findall(r"^\| (\d+) \| `(\w+)`", flows.document(), re.MULTILINE)
+    assert rows == [(f"{table:d}", table.name.lower()) for table in Table]
+
+
+def test_pages_that_the_source_names_exist() -> None:
+    folders = ("src", "tests", "scripts", "packaging", "bench", "examples", "openstack/tests")
+    files = [ROOT / "Makefile", *(path for folder in folders for path in (ROOT / folder).rglob("*"))]
+    named = {
+        (str(path.relative_to(ROOT)), page)
+        for path in files
+        if path.is_file() and path.suffix != ".pyc"
+        for page in _PAGE.findall(path.read_text(errors="replace"))
+    }
+    assert len(named) > 50
+    assert {(file, page) for file, page in named if not (ROOT / page).exists()} == set()
+
+
+def test_each_section_that_the_machines_follow_has_commands() -> None:
+    """`scripts/machines` finds its commands by headings, and would skip a renamed section in silence."""
+    calls = re.findall(r"^follow (\S+) '([^']+)'", (ROOT / "scripts/machines").read_text(), re.MULTILINE)
+    assert calls
+    for page, patterns in calls:
+        sections = re.split(r"^(?=##)", (ROOT / page).read_text(), flags=re.MULTILINE)
+        for pattern in patterns.split("|"):
+            found = [section for section in sections if re.match(pattern, section)]
+            assert found, f"{page} has no heading {pattern}"
+            assert all("\n```sh h" in section for section in found), f"{page} has no commands in {pattern}"
 
 
 def _headings(document: Path) -> set[str]:

@@ -1,4 +1,4 @@
-"""docs/limits.md has the numbers that the code has."""
+"""docs/reference/limits.md has the numbers that the code has."""
 
 import re
 from importlib import import_module
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from plait.model.numbers import Space
 
-PAGE = Path(__file__).parents[3] / "docs" / "limits.md"
+PAGE = Path(__file__).parents[3] / "docs/reference/limits.md"
 _ROW = re.compile(
     r"^\| (?P<what>[^|]+) \| (?P<limit>[\d,]+) \|.*`(?P<module>[\w.]+):(?P<name>\w+)` \|$", re.M
 )

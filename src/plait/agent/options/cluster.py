@@ -41,7 +41,8 @@ class ClusterOptions:
     reach: Annotated[
         tuple[Plane, ...],
         Option(
-            "The planes by which hosts announce their endpoints, one or several (see docs/reach.md): "
+            "The planes by which hosts announce their endpoints, one or several "
+            "(see docs/how-to/reach-planes.md): "
             "`watch`, by the store; `gossip`, between hosts, also while the store is away; `evpn`, by BGP "
             "(see `gobgp`).",
         ),

@@ -1,4 +1,4 @@
-"""Every option of the agent, declared once: docs/configuration.md and the flags of `plait agent` follow.
+"""Every option of the agent, declared once for its flags and for docs/reference/configuration.md.
 
 Most are declared in the other files of `options/`, by subject.
 """

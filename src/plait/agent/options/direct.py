@@ -19,7 +19,7 @@ class DirectOptions:
             "For networks with the transport `direct`: a prefix of each family that is part of the link's "
             "subnet, and that nothing else uses. Each endpoint gets one of its addresses. With a single "
             "address, each connection gets a number instead. Ignored with "
-            "`encryption`. See docs/direct.md.",
+            "`encryption`. See docs/how-to/direct.md.",
             automatic="none: tunnels only",
         ),
     ] = ()

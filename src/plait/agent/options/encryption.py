@@ -20,7 +20,8 @@ class EncryptionOptions:
         Option(
             "Encrypt everything between hosts (`wireguard`), or trust the network between them (`off`). The "
             "same on all hosts: those with another value don't reach each other. `migrate` takes a running "
-            "cluster from `off` to encryption, host by host, and keeps its MTU. See docs/encryption.md.",
+            "cluster from `off` to encryption, host by host, and keeps its MTU. "
+            "See docs/how-to/encryption.md.",
         ),
     ] = Encryption.OFF
     mesh_port: Annotated[

@@ -18,7 +18,7 @@ class MetricsOptions:
     metrics_listen: Annotated[
         str | None,
         Option(
-            "The address at which Prometheus scrapes [metrics](metrics.md) by HTTP, like "
+            "The address at which Prometheus scrapes [metrics](../how-to/monitoring.md) by HTTP, like "
             f"`127.0.0.1:{METRICS_PORT}`. Any but a loopback address needs `metrics_token`.",
             automatic="none, no port is open",
         ),

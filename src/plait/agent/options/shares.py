@@ -14,7 +14,8 @@ class ShareOptions:
         int,
         Option(
             "A port may begin so many flows through the switch, and send as many DNS queries; ten times as "
-            "many in the kernel's datapath. [Other frames](shares.md#frames) have budgets that follow it. "
+            "many in the kernel's datapath. [Other frames](port-limits.md#frames) "
+            "have budgets that follow it. "
             "More lets a flood delay other ports more. 0: no frame has a budget, and no eBPF program is "
             "attached for it.",
             unit="frames a second",

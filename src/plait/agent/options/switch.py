@@ -105,7 +105,8 @@ class SwitchOptions:
         Option(
             "In the userspace datapath, Open vSwitch reads the devices that the agent plugs in by packet "
             "sockets (`packet`) or by AF_XDP (`afxdp`): more TCP throughput, for 74 MB of memory a port "
-            "and an MTU of at most 3,498 bytes (see docs/operations.md). A change reopens existing ports "
+            "and an MTU of at most 3,498 bytes (see docs/how-to/datapath.md). "
+            "A change reopens existing ports "
             "when the agent starts; they keep their connections.",
         ),
     ] = PortIo.PACKET

@@ -1,4 +1,4 @@
-"""No port or project takes all of its host's connections or of the agent's work; see docs/design/shares.md.
+"""Limits of each port's and project's connections and requests; see docs/design/port-limits.md.
 
 budgets      keeps the budgets of frames as the view has the ports; the programs are in net/fastpath
 guards       attaches these programs where a port has no fast path

@@ -2,7 +2,7 @@
 
     each second: how full is the tracker? --full enough--> how many has each zone? --> the crowded ports
 
-Rule 1: the datapaths' own limits of zones refuse nothing; flows do (docs/design/shares.md has the reasons).
+Rule 1: the datapaths' own limits of zones refuse nothing; flows do (see docs/design/port-limits.md).
 Rule 2: while the tracker can't be read, restraints stay as they are.
 """
 

@@ -448,7 +448,8 @@ def _check_machine() -> None:
         raise click.ClickException("only root may do that: use sudo")
     if not Path("/run/systemd/system").exists():
         raise click.ClickException(
-            "this machine has no systemd to start the cluster's services: docs/cluster.md has them by hand"
+            "this machine has no systemd to start the cluster's services: "
+            "docs/how-to/cluster.md has them by hand"
         )
 
 

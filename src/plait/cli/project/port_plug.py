@@ -11,7 +11,7 @@ from plait.cli.session import Session, shared_options, socket_option
 
 
 class Plugged(NamedRow):
-    """A port that is plugged in. The settings of its interface follow: see docs/plugging.md."""
+    """A port that is plugged in, and the settings of its interface: see docs/how-to/virtual-machines.md."""
 
     device: str
 

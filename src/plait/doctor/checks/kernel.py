@@ -13,7 +13,8 @@ from plait.net.netlink import has_kernel_datapath, takes_missed_packets
 _TUN = Path("/dev/net/tun")
 _NEIGHBOURS = "/proc/sys/net/ipv{}/neigh/default/gc_thresh3"
 _FOR_BUDGETS = (
-    "see what they need in docs/shares.md and restart the agent, or set option port_first_packets_per_s = 0"
+    "see what they need in docs/reference/port-limits.md and restart the agent, "
+    "or set option port_first_packets_per_s = 0"
 )
 
 

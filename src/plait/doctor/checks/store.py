@@ -25,7 +25,7 @@ async def store(facts: Facts) -> Results:
         return
     yield f"{url} answers"
     for problem in facts.cluster.overview.problems:
-        yield error(problem, "see 'The store: history, quota, members' in docs/operations.md")
+        yield error(problem, "see docs/how-to/etcd.md")
 
 
 async def records(facts: Facts) -> Results:

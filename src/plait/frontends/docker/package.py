@@ -56,7 +56,7 @@ def _configuration(socket: Path) -> dict[str, object]:
     kinds = {OF_NETWORKS: "docker.networkdriver/1.0", OF_ADDRESSES: "docker.ipamdriver/1.0"}
     return {
         "description": "Networks of Plait, by its agent on this host",
-        "documentation": "docs/docker.md",
+        "documentation": "docs/how-to/docker.md",
         "entrypoint": ["/bin/sh", "-c", _LEAD],
         "workdir": "/",
         "interface": {"types": list(kinds.values()), "socket": "plait.sock"},

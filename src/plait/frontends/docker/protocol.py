@@ -1,7 +1,7 @@
 """The protocol between Docker and a plugin for networks and their addresses, version 1.
 
 Each call is a POST of JSON to the path of its name. An empty value arrives as "", null or not at all.
-Source: libnetwork, docs/remote.md and docs/ipam.md; drivers/remote/api, ipams/remote/api.
+Source: libnetwork/docs/remote.md and ipam.md; drivers/remote/api, ipams/remote/api.
 """
 
 from typing import Any, TypeVar

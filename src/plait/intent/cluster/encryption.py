@@ -46,7 +46,7 @@ def _refuse_gap(states: list[HostState], wanted: Encryption) -> None:
         problem = (
             f"the tunnels of {some('host', by_v6)} have IPv6, and can't move into the mesh without a gap"
         )
-        raise InUse(problem, "see docs/encryption.md")
+        raise InUse(problem, "see docs/how-to/encryption.md")
     if wanted is Encryption.WIREGUARD and (plain := [each.host.name for each in states if obstacle(each)]):
         problem = f"{some('host', plain)} may still need unencrypted tunnels"
         raise InUse(problem, "'plait cluster encrypt' comes first, and shows why")

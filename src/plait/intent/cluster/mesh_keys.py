@@ -41,7 +41,7 @@ async def request_keys(store: Store, hosts: Collection[str] | None, *, force: bo
     """
     known = await host_keys(store)
     if not known:
-        raise NotFound("no host encrypts, so none has a key", "see docs/encryption.md")
+        raise NotFound("no host encrypts, so none has a key", "see docs/how-to/encryption.md")
     older = {name for name, key in known.items() if not key.record.has_detours}
     chosen = sorted(known.keys() - older if hosts is None else set(hosts))
     for name in chosen:

@@ -1,4 +1,4 @@
-"""The files and the command of each kind of database server, with the settings of docs/stores.md.
+"""The files and the command of each kind of database server, with the settings of docs/reference/stores.md.
 
 A recipe creates the server's data if there is none, and returns the command that runs it in the foreground.
 """

@@ -128,7 +128,7 @@ def main(name: str | None = None, controllers: int | None = None) -> int:
         print(f"\n{stage.failed} of {stage.checked} checks FAILED: see above.")
         return 1
     print(f"All of it held: {stage.checked} checks in {monotonic() - began:.0f} s.")
-    print("To play with such hosts yourself, go on with docs/quickstart.md.")
+    print("To play with such hosts yourself, go on with docs/tutorial/lab.md.")
     return 0
 
 

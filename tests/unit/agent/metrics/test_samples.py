@@ -66,14 +66,6 @@ async def test_the_fullest_subnet_is_measured_by_its_pool(tmp_path: Path) -> Non
     assert {"plait_cluster_addresses_used_ratio 0.4", "plait_cluster_vnis 2"} <= set(lines)
 
 
-def test_the_page_lists_the_catalogue() -> None:
-    lines = (ROOT / "docs" / "metrics.md").read_text().splitlines()
-    assert [line for line in lines if line.startswith("| `plait_")] == [
-        f"| `{each.name}` | {each.kind} | {', '.join(each.labels)} | {each.meaning} |"
-        for each in catalogue.METRICS
-    ]
-
-
 @pytest.mark.parametrize("file", ["alerts.yml", "dashboard.json"])
 def test_rules_and_panels_name_metrics_that_exist(file: str) -> None:
     written = (ROOT / "packaging" / "monitoring" / file).read_text()

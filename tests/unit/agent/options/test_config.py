@@ -217,8 +217,8 @@ def test_udp_ports_that_can_not_be_are_refused(tmp_path: Path, text: str, why: s
 
 
 def test_the_page_of_the_documentation_is_up_to_date() -> None:
-    written = (REPOSITORY / "docs" / "configuration.md").read_text()
-    assert written == document(), "run: python -m plait.agent.document > docs/configuration.md"
+    written = (REPOSITORY / "docs/reference/configuration.md").read_text()
+    assert written == document(), "run: python -m plait.agent.document > docs/reference/configuration.md"
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,23 @@
+"""`python -m plait.agent.metrics.document` prints docs/reference/metrics.md: every metric, as declared."""
+
+from plait.agent.metrics.catalogue import METRICS
+
+HEAD = """\
+# Metrics
+
+Generated from `src/plait/agent/metrics/catalogue.py` by `make docs`: change that file, not this page.
+[Monitoring](../how-to/monitoring.md) explains how to scrape these metrics with Prometheus.
+
+| metric | type | labels | meaning |
+|---|---|---|---|
+"""
+
+
+def document() -> str:
+    """Return the page as Markdown."""
+    rows = (f"| `{one.name}` | {one.kind} | {', '.join(one.labels)} | {one.meaning} |\n" for one in METRICS)
+    return HEAD + "".join(rows)
+
+
+if __name__ == "__main__":
+    print(document(), end="")
