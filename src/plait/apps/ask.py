@@ -11,6 +11,10 @@
 
 Rule 1: a packet asks once in a table. If nobody has the subject, it then meets the flows of any network.
 Rule 2: rules judge no packet whose other side may be an unknown endpoint, because a rule may deny its group.
+
+A service is asked for whole, because a packet that asked for its backend alone would already be translated to
+a dead one. Until then its unknown backends count as alive, so forgetting them flushes no connection. Open
+vSwitch 3.1 ignores the meter of a pausing action, so the flow has a meter of its own.
 """
 
 from collections.abc import Iterable, Iterator

@@ -10,6 +10,10 @@ requests and answers meet in one member.
 Rule 2: a packet is chosen by the MAC that it is for, after routing, so no other address of the receiver
 avoids the chain.
 Rule 3: later fragments have no ports, so all fragments between the two ends take the chain.
+
+Between hosts the packet is an ordinary frame of the member's network. A fixed source MAC marks it, and the
+member's port takes no other frames, so a sender can't address a later function. Ports in chains stay off the
+fast path, which would learn a way past an application's bridge.
 """
 
 from collections.abc import Iterator

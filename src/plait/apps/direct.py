@@ -13,6 +13,10 @@ their endpoints (`model/segments.py`).
 Rule 1: the network keeps its tunnel, for all packets that the other host could not restore.
 Rule 2: rules, routers and services see the endpoints' own addresses only, on both hosts.
 Rule 3: where one of two hosts has a single address, DIRECT and DIRECT_FROM go by `direct_connections.py`.
+
+Routed packets arrive with the MAC of the first router on the receiver's network, whichever router they
+passed. The fast path leaves direct packets to the switch, because it learns only from packets of which one
+end is unchanged. In the store the network is one of VXLAN with a flag, which older agents ignore.
 """
 
 from collections.abc import Iterator

@@ -4,6 +4,10 @@ SNAT, NAT66   twice: as the port's alias in its own zone, so that tenants with t
               then as the host's address in the zone of all that leave with it; back the same way
 routed IPv6   as it is: this host answers for the endpoint's address on the external network. But it is
               translated towards Plait's own addresses there, whose endpoints would answer by routers inside
+
+LEAVE drops a packet whose source is not the sender's address outside, because Open vSwitch sends a packet on
+untranslated when no port is free. Limit: endpoints with routed IPv6 can't reach a floating address outside of
+the external subnet's pool.
 """
 
 from collections.abc import Iterator, Mapping

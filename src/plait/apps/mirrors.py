@@ -11,6 +11,9 @@ past its own rules and the sender's port security.
 Rule 3: in the userspace datapath, copies are cut to the size of their way. A frame that is too large for a
 device takes the rest of its batch with it, which are packets of others.
 Rule 4: a host's tunnel to a collector is not copied, in case the collector's address leads back to a source.
+
+Mirrors are flows, because the table Mirror of Open vSwitch allows only 32 on a bridge and reserves the
+target's port. A mirror has a VNI, so its copies can't enter a network.
 """
 
 from collections.abc import Iterator

@@ -6,6 +6,8 @@ PEERS       from that host --> its session
 
 The flows of PEERS are the last that a switch gets (`reconcile/switch.py`). Until then the host is dead to the
 others, even if other programs answer there already.
+
+A gateway host whose uplinks have no carrier counts as dead, too.
 """
 
 from collections.abc import Iterator

@@ -11,6 +11,9 @@ This zone is not that of packets that leave with this host's address. A client t
 published service has the same addresses and ports in both directions, and one zone could not separate them.
 
 Between hosts the source MAC identifies the service's port and the backend.
+
+A connection is marked with its slot, because hashing alone would move connections whenever slots change.
+Answers pass the same zone, because a tracker that sees only one side gives up after 64 KiB or 30 s.
 """
 
 from collections.abc import Iterator

@@ -5,6 +5,10 @@ ROUTE     a prefix learned by BGP --> to the far router's MAC, in the router's V
 CLASSIFY  from a tunnel, in the router's VNI --> ROUTE, and from there to an endpoint of this host
 LOCAL     a ping of a gateway's address --> back to the far router, which CLASSIFY has noted
 
+All routers of a host share one MAC, because Linux bridges expect one MAC for each VTEP. Limits: a far router
+that dies silently keeps its part of the connections until BGP's hold time ends, and packets from far routers
+reach endpoints only, not external networks.
+
 Source: RFC 9135, 5 (symmetric IRB), and RFC 9136, 4.4.1 (without an interface between).
 """
 

@@ -3,6 +3,9 @@
 request for a station's address --> put its MAC into eth_dst --> ANSWER turns the packet around
 request for an unknown address  --> the agent asks again for the endpoint, once one of `answers` is there
 its owner asking for itself (a probe, RFC 5227; DAD, RFC 4862, 5.4) --> drop: no other station has it
+
+All addresses share the large flows of ANSWER, so an address takes 32 bytes of instructions instead of 208.
+Addresses are half of a host's flows.
 """
 
 from collections.abc import Callable, Iterator

@@ -7,6 +7,9 @@ several next hops --> a LINK by a hash of the connection; NEXT_HOP sends it on b
 anything else     --> EXIT, if the router has a way out (`way_out.py`)
 
 Only next hops that an endpoint has are used; when a route has none left, senders receive an ICMP error.
+
+`multipath` chooses the link, because a group of type `select` would need an id on every host and is no
+faster. A next hop that fails leaves its links to the others, so no other connection moves.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -4,6 +4,9 @@ CLASSIFY    from the parent's device, with the subport's tag --> without it, int
             out of the trunk end --> with the tag, to the parent's device
 
 Packets that enter by the trunk end come out of the subport, and go on as from others (`flows/trunk.py`).
+
+Flows that set `in_port` would need no patch ports, but `output:in_port` and the agent's own packets would
+then need a second way out. A helper bridge would need a second set of flows.
 """
 
 from collections.abc import Iterator

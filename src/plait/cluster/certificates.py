@@ -9,6 +9,10 @@
 etcd takes a client's common name for its user: no host may be called like another kind, hence the prefixes.
 Only managers' certificates are good for servers, so that no host can pose as a manager. No clock: `now` is in
 seconds since 1970.
+
+A certificate and its key change by one symbolic link, so a crash leaves a pair that fits: a host with a
+broken pair could never ask for another one. etcd reads the two files without checking that they belong
+together, so its key changes only with the authority, when it restarts anyway.
 """
 
 import base64

@@ -6,6 +6,9 @@
 
 Open vSwitch compares no names, but only controllers' certificates are good for servers: no host can pose as
 one. Nothing renews a host's certificate, so it lasts as long as an authority; the store revokes it.
+
+Datapath ids and `system-id` don't identify a host, because it chooses them. `plait host add` makes the host's
+key, because Open vSwitch can't request a certificate.
 """
 
 import ssl

@@ -5,6 +5,9 @@
 
 Rule 1: if the switch grants them, the store is not asked, so a switch may restart while the store is away.
 Rule 2: if it refuses, they are taken by force only after the store has confirmed the claim.
+
+A store that was restored or moved has lower revisions than the switch has seen. So a controller whose claim
+holds asks again with the switch's generation plus one.
 """
 
 import asyncio

@@ -2,6 +2,9 @@
 
 Rule 1: a host goes to a controller that it calls; by both protocols, if it calls any by both.
 Rule 2: a host stays where it is, unless a controller that it calls has at least two hosts fewer.
+
+Rendezvous hashing would need no lists of callers, but it knows nothing of partitions, and is even only on
+average.
 """
 
 from collections import Counter

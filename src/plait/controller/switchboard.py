@@ -4,6 +4,9 @@ Rule 1: a connection belongs to the host that its certificate names, and only wh
 certificate for the host. Nothing that a caller sends is read before that is checked.
 Rule 2: a host's new connection replaces its former one, which a reboot may have left half open.
 Rule 3: OpenFlow connections wait as secondaries, so that the switch sends them no packets.
+
+TCP keepalive watches idle connections, because probes by both sides cost 1.5 % of a core for 50 idle
+switches.
 """
 
 import asyncio

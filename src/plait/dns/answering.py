@@ -3,6 +3,9 @@
 Encoded answers are cached in the scope, keyed by the question without its id and the case of its letters. The
 answer repeats the client's id and case, by which some clients detect forgeries. Equal questions get the
 addresses in turn.
+
+An answer that does not fit UDP has as many addresses as fit, because musl before 1.2.4 can't ask by TCP. The
+own zone is not signed.
 """
 
 from collections.abc import Callable

@@ -15,6 +15,9 @@ another tenant calls its network or its domain must not stand before `example.co
 Rule 3: below our zone nobody else knows anything, nor of the addresses of these networks: what is not found
 there does not exist. A subnet's domain may have other names elsewhere, and a physical network other machines;
 they are asked for there.
+
+A container's networks are known by its network namespace, because Docker's container ids come too late, and
+merging the networks would show their names to all endpoints in them.
 """
 
 import re

@@ -2,6 +2,8 @@
 
 Each server is asked for a name that nobody else asks for. If that question arrives at this host's own
 resolver, the server is left out until a later round shows that it leads elsewhere.
+
+Comparing addresses would miss loops through a second resolver.
 """
 
 from plait.dns.output import Outbox

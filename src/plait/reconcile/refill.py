@@ -8,6 +8,9 @@ scaffold tells the agent which of them packets miss.
 Rule 1: meanwhile a packet takes its final way or is dropped. No postponed flow forbids anything, and the
 scaffold hides the flows that would take an endpoint for unknown.
 Rule 2: the scaffold is not desired, so it is removed like any other such flow: after all have been added.
+
+Counters could name the flows in use, too, but would have to be read all the time. New ports, and ARP for the
+host's services or for a physical network, wait for the last flow.
 """
 
 from plait.apps import WAYS_TO_STATIONS

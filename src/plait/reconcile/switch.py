@@ -8,6 +8,10 @@ coalesced or spurious event costs at most a message and never a wrong state.
     dump after connecting   --+--> out of step --take--> in flight --committed--> in step
     changed by somebody     --+        ^                     |
                                        +------ failed -------+
+
+Meters are not part of bundles. They are sent before the flows that name them and removed after these, because
+the switch removes a flow with its meter. After a refused bundle its other flows are sent again; until then,
+flows may stand without one that belongs to them.
 """
 
 from collections.abc import Callable, Iterable, Mapping

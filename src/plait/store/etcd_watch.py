@@ -14,6 +14,9 @@ Rule 5: a server behind the revision of a watch either lags or came back from a 
 which shows the revision of the whole cluster, decides.
 Rule 6: a backlog stays in etcd, because the stream's window is small. etcd sends a message for each commit
 and watch while the client keeps up, and else one for all commits that a watch has missed (`syncWatchers`).
+
+In return a far host receives about 64 KB of small messages for each round trip. One watch over all networks
+would need fewer messages, but would send each host the endpoints of foreign networks.
 """
 
 import asyncio

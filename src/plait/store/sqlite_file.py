@@ -6,6 +6,9 @@ Rule 3: leases that are due end before anything else is read or written, so no r
 
 A lease counts in CLOCK_MONOTONIC, which all processes of a machine share and which stands still while it
 sleeps; with it goes the boot id, so that a lease from before a reboot counts as expired.
+
+Commits wait for the disk (`synchronous=FULL`), because with NORMAL a power cut takes back acknowledged claims
+and repeats revisions. `sqlite:///path?synchronous=normal` is for labs.
 """
 
 import os

@@ -5,6 +5,9 @@
 
 A hint is a frame to a MAC that nobody has (`apps/ask.py`), with a port's id. Only the port's record in
 `reach/` decides, so a hint that is lost costs time, and a forged one a watch.
+
+A hint with the whole record would save a read. But tunnels are not authenticated, so anybody on the underlay
+could then place an endpoint.
 """
 
 import asyncio

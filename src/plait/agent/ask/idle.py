@@ -1,6 +1,9 @@
 """Forget the endpoints, services and open questions whose flows have counted no packet for a while.
 
 Nothing is forgotten while the store is away, because it could not be asked for again.
+
+Use is read from counters, because idle timeouts would let the switch remove flows that the agent wants.
+Connections on the fast path pass the switch again within 20 s, which is often enough.
 """
 
 import asyncio

@@ -4,6 +4,9 @@
                                           --nobody has it--> the question stays open: its keys are watched
 
 An open question enters the view only when it is repeated, so a scan changes few flows.
+
+Each change of flows would empty the switch's cache. The address of a removed endpoint is asked for at once,
+so that guests learn the MAC of its next holder.
 """
 
 import asyncio

@@ -1,4 +1,8 @@
-"""Answer the resolver's questions for names and addresses (`dns/asking.py`)."""
+"""Answer the resolver's questions for names and addresses (`dns/asking.py`).
+
+Names are not watched, because any name may be an alias, `example.org` too. Each is looked up at most once a
+second, so a new endpoint with a name that was just looked up is found a second later.
+"""
 
 import asyncio
 from ipaddress import ip_address

@@ -4,6 +4,10 @@
 
 Rule 1: packets of one question go on in the order in which they came.
 Rule 2: a packet without an answer is dropped, because rules would judge it by groups that are not known.
+
+A packet is resumed only after the barrier: directly behind a bundle that the switch refuses, it would meet
+rules without its groups. Packets that arrive after the flows may overtake those that wait. The kernel's
+tracker joins fragments and forgets their size at a pause, so the agent splits the datagram again.
 """
 
 import asyncio

@@ -4,6 +4,8 @@
 
 Other hosts take the MAC from this host's record and never ask for it. So it is announced now and then: a
 switch that has forgotten it would send endpoints' packets to all its ports.
+
+The ranges have a MAC of their own, because the host's MAC leads to its kernel.
 """
 
 import asyncio

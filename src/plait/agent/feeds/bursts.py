@@ -2,6 +2,10 @@
 
 Each change costs a bundle, a write to disk and a call of every watcher. etcd sends a message for each
 network that a commit touches, so a burst may arrive one endpoint at a time.
+
+A burst begins when other hosts' announcements are 40 ahead of 200 a second. Fewer announcements, and the
+host's own ports, enter at once. Limit: an agent with too little CPU to read 200 announcements a second
+notices no burst.
 """
 
 import math

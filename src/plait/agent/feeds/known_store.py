@@ -13,6 +13,10 @@ and by its epoch (`late_writes.py`).
 Rule 4: a store that was found to be unknown stays closed to this process, since revisions of two histories
 can't be compared. `store_acceptance.py` looks whether it is known again, or accepted; then the agent begins
 anew.
+
+The checks cost no request of their own, except that a removal waits for one read of two keys. Marks left by
+each removal would be missing from older frontends, and would have to be removed in turn. A store without an
+identity is recognised by one of its networks or ports, whose ids are random.
 """
 
 import asyncio

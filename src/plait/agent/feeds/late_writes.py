@@ -5,6 +5,10 @@ It would then undo what the agent has written, or found right, meanwhile.
     no answer --> write the host's epoch, which all its commits compare --> read its records again
 
 Writers go on meanwhile, because a full store would refuse the epoch and still take removals.
+
+Comparing the record itself would not help, because an announcement that finds it unchanged writes nothing.
+Limits: a commit stays unfenced if the agent is killed before it writes the epoch, if it is over an hour late,
+or if it is a controller's with 120 compares, which has no room for the epoch.
 """
 
 import asyncio

@@ -4,6 +4,10 @@ Rule 1: the host writes one record of its own, under a lease, which no agent rea
 nothing was ever written: only a command makes a store for a host that knows another one.
 Rule 2: a store that lost writes of this host gets a new identity. Hosts that can't detect the loss themselves
 would go on with that store, and remove the ways to this host.
+
+The record of `plait store accept` holds the store's identity, so it is an order for that store alone. An
+agent creates a store only if its last view has no network, so the agent and the first command may start in
+any order.
 """
 
 import asyncio

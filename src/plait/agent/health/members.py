@@ -5,6 +5,9 @@
 
 A probe tests the forwarding itself, so it needs no address and no server in the function. One that is lost
 counts only if the switch had the flows for it all the time.
+
+Each function has its own meter for probes. With a shared one, another tenant's flood could make a function
+seem dead, and so have it bypassed.
 """
 
 import asyncio

@@ -2,6 +2,9 @@
 
 The socket is opened in the namespace of the host's services, bound to the address that the endpoint knows,
 and connects to the endpoint's alias. The answer may be endless or malformed: reading it is bounded.
+
+A kernel refuses datagrams only once a second, so 1.5 s of silence after a refusal by UDP mean nothing. The
+agent needs CAP_SYS_ADMIN, and under systemd also CAP_SYS_CHROOT and CAP_SYS_PTRACE.
 """
 
 import asyncio

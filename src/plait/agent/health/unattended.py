@@ -10,6 +10,9 @@ Rule 1: a host that was stopped, shut down, shut out or deleted is not kept. The
 an agent that was away learns it, too.
 Rule 2: this agent's option bounds the time, because the other host's flows grow outdated.
 Rule 3: a host that does not answer at first is not probed again.
+
+Limits: an agent that restarts begins the time anew. Dead backends of such a host go unnoticed, because its
+agent made the health checks. While the store is away, gossip gives a killed agent only the time of a lease.
 """
 
 import asyncio

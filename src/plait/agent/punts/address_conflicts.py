@@ -9,6 +9,10 @@ Rule 1: a new address is withheld in the turn in which it enters the view, befor
 Rule 2: addresses that the agent finds at its start are probed while in use, so a restart changes no flow.
 Rule 3: all gateway hosts probe a router's addresses, so a failover waits for no probe.
 Rule 4: probes have this host's MAC, because switches would learn a shared one at the wrong host.
+
+Three probes take 0.12 s instead of the 4 to 7 s of RFC 5227, because a floating address that moves is silent
+meanwhile; a later answer still counts. Addresses of pairs and routed IPv6 prefixes are not probed, because
+they pass from one MAC to another on purpose.
 """
 
 import asyncio

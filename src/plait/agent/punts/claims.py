@@ -5,6 +5,9 @@ addresses.
 Rule 2: between hosts the order is the reach plane's: a port that was announced with an address gives it up
 when another port is announced with it. A claim that is not announced yet will be later than all announced
 ones, so it stays.
+
+keepalived and Pacemaker announce an address anyway. An address that is configured but never announced can
+send, but can't be found.
 """
 
 from collections.abc import Iterator

@@ -8,6 +8,11 @@
 Rule 1: an address that another object in the network has is never learned.
 Rule 2: if two ports on two hosts learn an address at the same time, all hosts give it to the same port.
 Rule 3: a machine behind an endpoint, known by its MAC, belongs to the port that it sent from last.
+
+An address that follows from another port's MAC belongs to that port, so its probe is answered and the guest
+chooses another one. Learning is rate-limited, so that no guest keeps the store busy. A guest whose link-local
+address does not follow from its MAC is named by the first address that it made in each subnet; temporary
+addresses have no name. After a move, the new host takes the addresses from the former host's reach record.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator

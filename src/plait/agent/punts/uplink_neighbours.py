@@ -4,6 +4,10 @@
                                                    \\-> none   --> ICMP error to its sender
 
 `protocols/neighbours.py` has the state machine.
+
+Flows that learn can neither ask nor hold packets, and the kernel would need an address and a route in each
+external network. Limit: these packets share one meter, so an endpoint that scans outside delays the first
+packets of others.
 """
 
 import asyncio

@@ -4,6 +4,10 @@
 
 Rule 1: the datapaths' own limits of zones refuse nothing; flows do (see docs/design/port-limits.md).
 Rule 2: while the tracker can't be read, restraints stay as they are.
+
+While the tracker has room, only its total is read. From 7.5 % on, the zones of the userspace tracker get
+limits that are never reached, because only limited zones are counted; that replaces an operator's default
+limit. From 67.5 % on, the kernel's table is read, for at most a tenth of the time.
 """
 
 import asyncio

@@ -3,6 +3,9 @@
     a meter has passed nearly a second's packets within a second --> its busiest senders are slowed down
 
 A meter also has a second's packets as its burst, so other ports lose little until then.
+
+Logged packets and answers to health checks have meters from the start: a meter in SHARE would drop a logged
+packet with its copy, and the agent does not see a flood of such answers.
 """
 
 import asyncio

@@ -2,6 +2,10 @@
 
 The flows that led to them are gone by then. But cached flows forward for another moment, and the next packet
 brings a deleted connection back; Open vSwitch also skips some. So connections are deleted in several passes.
+
+Open vSwitch 3.1 needs eight passes (300 entries become 127, 63, 29, 11, 3), and each walks all connections.
+It crashes when a flush meets an ICMPv6 connection, so IPv6 is flushed only for TCP, UDP and SCTP; pings
+expire in half a minute.
 """
 
 import asyncio

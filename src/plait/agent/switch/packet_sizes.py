@@ -6,6 +6,8 @@
 Rule 1: an endpoint has one limit for all its connections. A larger packet that leaves this host is cut in
 software: it arrives, but such a stream carries less than half.
 Rule 2: the limit follows from what the programs saw last, whatever an agent did before.
+
+Joining packets at the receiver instead costs more than it saves.
 """
 
 import asyncio

@@ -7,6 +7,10 @@
 A port has two zones: for connections that its policy allows, and for translated ones (`flows/zones.py`).
 The port of each number is kept on disk with the last view (`Number`, space "zone"). So a restarted agent
 flushes the zones of numbers that have another port now, and leaves the others.
+
+The flush is the OpenFlow message NXT_CT_FLUSH_ZONE, because `dpctl/flush-conntrack` of 3.1 can't name a
+datapath beside a zone. An agent without its state directory flushes all zones; a connection whose next packet
+comes from the server then counts as the server's.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -6,6 +6,9 @@
 The store records the given addresses for the manager that leads next. A new leader requests again all that
 its swarm has, and gets it. A service's virtual address is stored with the service that answers there
 (virtual.py), and removed with it.
+
+Limit: these addresses are not compared with ports that others create. After a clash the task is refused, and
+the swarm tries again.
 """
 
 import random

@@ -2,6 +2,8 @@
 
 For its own driver Docker has IPVS do that, in every container. Managers choose the address, and don't say
 whose it will be (swarm.py); dockerd on a task's host knows, once the task is up.
+
+Docker reports a task's service only after the start, and without an event, so the agent asks several times.
 """
 
 from msgspec.structs import replace

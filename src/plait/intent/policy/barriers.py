@@ -3,6 +3,9 @@
 The caller raises `Group.barrier`. An agent reads a group and its rules by one watch, so it has all earlier
 changes of rules when it reads the new number. It repeats the number in `Health.barriers` once packets obey.
 Members reach an agent by other ways, so a caller that waits for them lists them in `Group.awaited`.
+
+Announcements have no order with the records of the store, so a host confirms only when it knows those
+members.
 """
 
 import asyncio

@@ -6,6 +6,10 @@ Rule 2: a check compares the record of every router that it followed.
 
 So if two changes are valid alone, but would overlap or loop together, one of them has read a record that the
 other writes, and fails.
+
+A commit has room for 120 keys, so comparing all routers that can be reached would exclude hubs of 100 spokes.
+A removal may open a shorter route that leads in a circle. It is refused for a router's own routes, but not
+for those of its peers, because no router can be kept joined by another's routes.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

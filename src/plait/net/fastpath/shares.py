@@ -1,6 +1,19 @@
 """Endpoints' and projects' shares of the frames that the switch gets.
 
 See shares.bpf.h, whose structures are packed here. Calls raise OSError.
+
+Budgets are fixed rates. Refunds for answers would let a loop of connections to a willing server keep a whole
+burst in the common queues. TCP segments other than SYN are never dropped, because a server may wake 100,000
+idle connections at once. A port's debt bars it from up to half of its project's burst, so calm ports pass
+beside several that flood.
+
+The kernel's datapath gets ten times the first packets: 20,000 a second is more than a client opens over a
+bare veth pair, and less than a third of the entries that one port has to leave in the tracker.
+
+Limits: flows of protocols other than TCP, UDP and ICMP, or behind an IPv6 extension header, are one flow for
+each pair of addresses. Complete datagrams in fragments are no first packets. A host remembers the latest
+262,144 flows other than TCP, or 32,768 in userspace; the next packet of a forgotten flow counts as a first
+one.
 """
 
 import time

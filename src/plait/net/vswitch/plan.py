@@ -2,6 +2,9 @@
 
 Rule 1: interfaces without `external_ids:plait=owned` are never changed or removed.
 Rule 2: a batch is one transaction, for ovs-vswitchd goes through all its ports for every change it sees.
+
+A port is removed and added again when its device has another `ifindex`, because `ovs-vswitchd` 3.1 goes on
+reading a deleted veth of the same name without an error. One transaction for both would change nothing.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -8,6 +8,9 @@ after its own, and further ones after each that is late, because its holder may 
 Rule 3: a client ends a lease after it has read the same pulse for the lease's time, by its own clock.
 Rule 4: a pulse counts only if it is stored within the lease's time, so before any client can apply rule 3.
 A later renewal goes into the list, whose order decides between it and the end.
+
+As entries of the list, the renewals of 200 hosts would make 12,000 deliveries a second; as pulses they make
+100 reads.
 """
 
 from bisect import bisect

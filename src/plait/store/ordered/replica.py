@@ -7,6 +7,9 @@ list trimmed reads on to that checkpoint, and begins there.
 Rule 4: the writer of the entry that makes a checkpoint due writes it.
 Rule 5: each entry has a digest of the list as its writer has read it. So readers notice if the servers of a
 cluster have different entries at one position.
+
+Replicas can differ: NATS 2.9.10 kept different entries at one position. No client knows which copy is right,
+so the difference is reported and not repaired. It is seen only once a client of the other copy writes.
 """
 
 import zlib

@@ -6,6 +6,8 @@ call raises `CommitsLost` from then on, because revisions of two histories can't
 Rule 3: watches report a silence of `PATIENCE_S` before any later change. Leases run on during an outage, and
 agents must not take their end for the death of hosts (`reach/liveness.py`).
 Rule 4: clients end the leases that are due, by the request that also shows that the server lives.
+
+Jumping to a higher revision after each failover instead would make agents obey the older state.
 """
 
 import asyncio
