@@ -168,7 +168,7 @@ ask: ## All tests of networks whose endpoints are asked for, with restarts and a
 	@scripts/setup $(LAB_TESTS)
 	$(AS_ROOT) env $(IN_MEMORY) PLAIT_LONG_ASK=1 $(BIN)/python -m pytest tests/lab/ask $(PYTEST_ARGS)
 
-machines: deb ## Follow the quickstart on fresh Debian machines with systemd, and have managers fail (KEEP=yes)
+machines: deb ## Follow the tutorials on fresh Debian machines with systemd, and have managers fail (KEEP=yes)
 	$(AS_ROOT) env KEEP=$(KEEP) scripts/machines
 
 manifests: ## Apply, export and damage a hundred random files

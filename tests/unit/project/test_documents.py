@@ -19,10 +19,13 @@ INDEX = ROOT / "docs/README.md"
 PAGES = sorted(ROOT.glob("docs/**/*.md"))
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *ROOT.glob("bench/*.md"), *PAGES])
 HAND_WRITTEN = [document for document in DOCUMENTS if document.name not in ("cli.md", "configuration.md")]
+WORD_BUDGET = 36_000
+"""Hand-written words of the manual, commands included. Generated pages come on top."""
 
 _LINK = re.compile(r"\]\(([^)\s]+)\)")
 _PAGE = re.compile(r"(?<![\w/])docs/[\w/-]+\.md")
-_CODE = re.compile(r"^```\w*\n(.*?)^```", re.MULTILINE | re.DOTALL)
+_CODE = re.compile(r"^ *```[^\n]*\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
+_PROMPT = re.compile(r"^(\$|\w+#) +")
 _INLINE = re.compile(r"`(plait [^`]+)`")
 _BREAKS = {"|", "||", "&&", ";", ">", "<"}
 """Where one command of a shell line ends."""
@@ -74,6 +77,35 @@ def test_generated_pages_are_up_to_date(page: str, generate: Callable[[], str]) 
     assert (ROOT / "docs" / page).read_text() == generate(), "run 'make docs'"
 
 
+def test_the_manual_stays_within_its_word_budget() -> None:
+    texts = [page.read_text() for page in (*PAGES, ROOT / "CONTRIBUTING.md")]
+    written = " ".join(text for text in texts if "\nGenerated from " not in text)
+    words = sum(any(map(str.isalnum, word)) for word in written.split())
+    assert words <= WORD_BUDGET, "shorten a page, or move a module's reasons into its docstring"
+
+
+@pytest.mark.parametrize(
+    ("term", "page"),
+    [
+        ("load balancer", "how-to/load-balancer.md"),
+        ("floating IP", "how-to/external-networks.md"),
+        ("security group", "how-to/security-groups.md"),
+        ("NAT", "how-to/host-uplink.md"),
+        ("firewall", "reference/firewall.md"),
+        ("backup", "how-to/backup.md"),
+        ("MTU", "how-to/mtu.md"),
+        ("troubleshooting", "how-to/troubleshooting.md"),
+    ],
+)
+def test_a_search_for_a_common_term_finds_its_page_first(term: str, page: str) -> None:
+    """The term is in that page's title alone, and in the first link of the index that has it."""
+    wanted = re.compile(rf"\b{term}s?\b", re.IGNORECASE)
+    titled = [path for path in PAGES if wanted.search(path.read_text().partition("\n")[0])]
+    assert titled == [INDEX.parent / page]
+    links = re.findall(r"\[([^]]+)\]\(([^)]+)\)", INDEX.read_text())
+    assert next(target for text, target in links if wanted.search(text)) == page
+
+
 def test_the_page_of_flow_tables_has_every_table() -> None:
     rows = re.findall(r"^\| (\d+) \| `(\w+)`", flows.document(), re.MULTILINE)
     assert rows == [(f"{table:d}", table.name.lower()) for table in Table]
@@ -105,7 +137,7 @@ def test_each_section_that_the_machines_follow_has_commands() -> None:
 
 
 def _headings(document: Path) -> set[str]:
-    titles = re.findall(r"^#+ (.+)$", document.read_text(), re.MULTILINE)
+    titles = re.findall(r"^#+ (.+)$", _CODE.sub("", document.read_text()), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
@@ -114,7 +146,7 @@ def _commands(text: str) -> Iterator[list[str]]:
     lines = [line for block in _CODE.findall(text) for line in block.splitlines()]
     for line in (*lines, *_INLINE.findall(_CODE.sub("", text).replace("\n", " "))):
         # `$(…)` of a shell: what is inside is a line of its own.
-        for part in re.split(r"\$\(|\)", line):
+        for part in re.split(r"\$\(|\)", _PROMPT.sub("", line)):
             yield from _commands_of(part)
 
 
