@@ -14,6 +14,8 @@
 // Rule 2: a way counts only for the generation in which that packet came. The agent begins another generation
 //         after each change of flows, so no decision outlives the flows that it followed from.
 // Rule 3: fragments, ICMP, multicast, VLAN tags and packets larger than an MTU on their way are Open vSwitch's, always.
+//         So are flows that the kernel refuses to encapsulate, because it has marked their packets as encapsulated: those
+//         of an endpoint's own tunnels, and those that an endpoint forwards from one of ours.
 // Rule 4: its connection tracker knows every connection that lasts. What opens or closes one, and what asks whether a
 //         way still holds, goes twice: past the switch, and as a copy through it, which comes out nowhere.
 //
@@ -60,6 +62,8 @@
 #define BACK 0x4241434b /* the mark of packets that come back for Open vSwitch */
 #define BULK 60000 /* a packet of so many bytes would be larger if its sender's device allowed it */
 #define TUNNELLED_MAX (65535 - OUTER + ETH_HLEN) /* what fits into VXLAN, with its Ethernet header */
+#define INTO_VXLAN (BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP \
+    | BPF_F_ADJ_ROOM_ENCAP_L2(ETH_HLEN) | BPF_F_ADJ_ROOM_ENCAP_L2_ETH)
 #define TCP_SYN 0x02
 #define TCP_ACK 0x10
 
@@ -81,7 +85,8 @@ struct way {
     __u32 mtu;    /* the smallest of the networks that it leads through */
     __u32 kind;   /* the number of the kind by which packets are counted for good */
     __u8 is_remote, is_near, is_translated, hops;
-    __u8 tries, rest[3];
+    __u8 tries;
+    __u8 is_refused, rest[2]; /* the kernel has refused to put a packet of it into the tunnel */
     __u8 headers[OUTER + ETH_HLEN]; /* remote: all that is before the inner IP header; here: the last 14 bytes */
 };
 
@@ -288,7 +293,7 @@ static __always_inline struct total *total_of(__u32 number) {
 }
 
 static __always_inline int suits(struct way *way, struct packet *p, __u64 now) {
-    return way && way->device && now <= way->until_ns && way->mac == p->mac
+    return way && way->device && !way->is_refused && now <= way->until_ns && way->mac == p->mac
         && p->size <= way->mtu && p->ttl > way->hops;
 }
 
@@ -347,7 +352,8 @@ static __always_inline struct way *way_like_last(struct __sk_buff *skb, struct p
     __u32 one = 1;
     struct flow answers = answers_to(way, vni); /* to port 0 */
     struct way *back = bpf_map_lookup_elem(&ways, &answers), *copy = bpf_map_lookup_elem(&held, &one);
-    if (!back || !copy || !back->device || back->generation != s->generation || now > back->until_ns) return 0;
+    if (!back || !copy || !back->device || back->is_refused) return 0;
+    if (back->generation != s->generation || now > back->until_ns) return 0;
     __builtin_memcpy(copy, back, sizeof *copy);
     way->as.source_port = copy->as.destination_port = answers.destination_port = p->flow.source_port;
     way->packets = way->bytes = copy->packets = copy->bytes = 0;
@@ -389,46 +395,46 @@ static __always_inline int deliver(struct __sk_buff *skb, __u32 device, int is_n
     return bpf_redirect_peer(device, 0);
 }
 
-/* Sets the DSCP that the packets of an endpoint get. */
-static __always_inline void mark_dscp(struct __sk_buff *skb, struct packet *p, __u8 dscp) {
+/* Sets the DSCP that the packets of an endpoint get. `ip`: the offset of the IP header. */
+static __always_inline void mark_dscp(struct __sk_buff *skb, __u32 ip, struct packet *p, __u8 dscp) {
     __u8 tos = dscp << 2 | (p->tos & 3);
     if (p->is_v6) {
         __u32 first = (p->id & bpf_htonl(0xf00fffff)) | bpf_htonl((__u32)tos << 20);
-        bpf_skb_store_bytes(skb, ETH_HLEN, &first, 4, BPF_F_RECOMPUTE_CSUM);
+        bpf_skb_store_bytes(skb, ip, &first, 4, BPF_F_RECOMPUTE_CSUM);
         return;
     }
-    bpf_l3_csum_replace(skb, ETH_HLEN + offsetof(struct iphdr, check), bpf_htons(p->tos), bpf_htons(tos), 2);
-    bpf_skb_store_bytes(skb, ETH_HLEN + 1, &tos, 1, 0);
+    bpf_l3_csum_replace(skb, ip + offsetof(struct iphdr, check), bpf_htons(p->tos), bpf_htons(tos), 2);
+    bpf_skb_store_bytes(skb, ip + 1, &tos, 1, 0);
 }
 
-/* What Open vSwitch did to the IP packet behind the Ethernet header at 0: hops, translation. */
-static __always_inline void rewrite(struct __sk_buff *skb, struct packet *p, struct way *way) {
+/* What Open vSwitch did to the IP packet at offset `ip`: hops, translation. */
+static __always_inline void rewrite(struct __sk_buff *skb, __u32 ip, struct packet *p, struct way *way) {
     __u32 header = p->is_v6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr);
-    __u32 check = ETH_HLEN + offsetof(struct iphdr, check);
+    __u32 check = ip + offsetof(struct iphdr, check);
     if (way->hops) {
         __u8 ttl = p->ttl - way->hops;
         if (!p->is_v6) bpf_l3_csum_replace(skb, check, p->ttl, ttl, 2);
-        bpf_skb_store_bytes(skb, ETH_HLEN + (p->is_v6 ? 7 : 8), &ttl, 1, p->is_v6 ? BPF_F_RECOMPUTE_CSUM : 0);
+        bpf_skb_store_bytes(skb, ip + (p->is_v6 ? 7 : 8), &ttl, 1, p->is_v6 ? BPF_F_RECOMPUTE_CSUM : 0);
     }
     if (!way->is_translated) return;
     __u32 from[9], to[9]; /* two addresses, two ports */
     __builtin_memcpy(from, p->flow.source, sizeof from);
     __builtin_memcpy(to, way->as.source, sizeof to);
-    __u32 sum = ETH_HLEN + header + (p->flow.protocol == IPPROTO_TCP ? 16 : 6);
+    __u32 sum = ip + header + (p->flow.protocol == IPPROTO_TCP ? 16 : 6);
     __u64 or_none = p->flow.protocol == IPPROTO_TCP ? 0 : BPF_F_MARK_MANGLED_0;
     __s64 addresses = bpf_csum_diff(from, 32, to, 32, 0), ports = bpf_csum_diff(from + 8, 4, to + 8, 4, 0);
     bpf_l4_csum_replace(skb, sum, 0, addresses, BPF_F_PSEUDO_HDR | or_none);
     bpf_l4_csum_replace(skb, sum, 0, ports, or_none);
-    bpf_skb_store_bytes(skb, ETH_HLEN + header, to + 8, 4, 0);
+    bpf_skb_store_bytes(skb, ip + header, to + 8, 4, 0);
     if (p->is_v6) {
         /* If a NIC has summed up the packet, the kernel corrects the sum as if there was an IPv4 header. */
         bpf_csum_update(skb, addresses);
-        bpf_skb_store_bytes(skb, ETH_HLEN + offsetof(struct ipv6hdr, saddr), to, 32, 0);
+        bpf_skb_store_bytes(skb, ip + offsetof(struct ipv6hdr, saddr), to, 32, 0);
         return;
     }
     bpf_l3_csum_replace(skb, check, 0, addresses, 0);
-    bpf_skb_store_bytes(skb, ETH_HLEN + offsetof(struct iphdr, saddr), to + 3, 4, 0);
-    bpf_skb_store_bytes(skb, ETH_HLEN + offsetof(struct iphdr, daddr), to + 7, 4, 0);
+    bpf_skb_store_bytes(skb, ip + offsetof(struct iphdr, saddr), to + 3, 4, 0);
+    bpf_skb_store_bytes(skb, ip + offsetof(struct iphdr, daddr), to + 7, 4, 0);
 }
 
 static __always_inline void count_received(__u32 device, __u32 packets, __u32 bytes) {
@@ -478,7 +484,7 @@ static __always_inline __u32 kind_of(struct question *q, struct packet *p, struc
 static __always_inline void learn(struct question *q, struct packet *p, struct settings *s, __u64 now, struct way *way, int is_uplink) {
     if (!q->generation || !s->learns || p->is_closing) return;
     struct way *old = bpf_map_lookup_elem(&ways, &q->flow);
-    if (old) { way->packets = old->packets; way->bytes = old->bytes; }
+    if (old) { way->packets = old->packets; way->bytes = old->bytes; way->is_refused = old->is_refused; }
     way->generation = q->generation;
     way->mac = q->mac;
     way->hops = q->ttl - p->ttl;
@@ -501,6 +507,8 @@ static __always_inline void learn(struct question *q, struct packet *p, struct s
     struct flow like = q->flow; /* see way_like_last */
     if (p->is_opening) like.source_port = way->as.source_port = 0;
     else like.destination_port = way->as.destination_port = 0;
+    old = bpf_map_lookup_elem(&ways, &like);
+    if (old) way->is_refused |= old->is_refused;
     bpf_map_update_elem(&ways, &like, way, BPF_ANY);
 }
 
@@ -612,6 +620,48 @@ static __always_inline int is_too_large(struct __sk_buff *skb, struct packet *p,
     return way->is_remote && skb->len > TUNNELLED_MAX;
 }
 
+/* Counts an endpoint's packet of `bytes` that goes past the switch, and changes it as the switch would. */
+static __always_inline void send_past(struct __sk_buff *skb, __u32 ip, struct packet *p, struct way *way, struct port *port, __u32 bytes) {
+    count(SENT);
+    __sync_fetch_and_add(&port->sent_packets, skb->gso_segs ?: 1);
+    __sync_fetch_and_add(&port->sent_bytes, bytes);
+    rewrite(skb, ip, p, way);
+    if (port->is_marked) mark_dscp(skb, ip, p, port->dscp);
+}
+
+/* Writes the tunnel's headers and the inner Ethernet header into the room that was made for them. */
+static __always_inline void write_outer(struct __sk_buff *skb, struct packet *p, struct way *way) {
+    __u8 headers[OUTER + ETH_HLEN];
+    __builtin_memcpy(headers, way->headers, sizeof headers);
+    struct iphdr *ip = (void *)(headers + ETH_HLEN);
+    __u16 length = skb->len - ETH_HLEN;
+    ip->tot_len = bpf_htons(length);
+    ip->tos = (ip->tos & 0xfc) | (p->tos & 3); /* RFC 6040 */
+    ip->check = 0;
+    __u32 sum = bpf_csum_diff(0, 0, (void *)ip, sizeof *ip, 0);
+    sum = (sum & 0xffff) + (sum >> 16);
+    ip->check = ~((sum & 0xffff) + (sum >> 16));
+    *(__u16 *)(headers + 38) = bpf_htons(length - sizeof *ip);
+    bpf_skb_store_bytes(skb, 0, headers, sizeof headers, 0);
+}
+
+static __always_inline void refuse(struct flow *flow) {
+    struct way *way = bpf_map_lookup_elem(&ways, flow);
+    if (way) way->is_refused = 1;
+}
+
+/* Leaves a flow to the switch from now on, and the opening of connections like it (see way_like_last): the answer to a
+   SYN that went past the switch could not go through it. */
+static __always_inline void leave_to_switch(struct flow *flow) {
+    struct flow like = *flow;
+    refuse(&like);
+    like.source_port = 0;
+    refuse(&like);
+    like.source_port = flow->source_port;
+    like.destination_port = 0;
+    refuse(&like);
+}
+
 /* All that an endpoint sends. */
 SEC("tc") int from_endpoint(struct __sk_buff *skb) {
     struct packet p = {};
@@ -635,34 +685,21 @@ SEC("tc") int from_endpoint(struct __sk_buff *skb) {
     int is_copied = way && is_shown(&p, way, s, port->vni, now);
     if (way && (!is_copied || can_be_copied(skb, &p))) {
         if (is_copied) copy(skb, 0, &p, s, now, to_switch);
-        count(SENT);
-        __sync_fetch_and_add(&port->sent_packets, skb->gso_segs ?: 1);
-        __sync_fetch_and_add(&port->sent_bytes, skb->len);
-        rewrite(skb, &p, way);
-        if (port->is_marked) mark_dscp(skb, &p, port->dscp);
-        __u32 device = way->device;
+        __u32 device = way->device, bytes = skb->len;
         if (!way->is_remote) {
             int is_near = way->is_near;
-            count_received(device, skb->gso_segs ?: 1, skb->len);
+            send_past(skb, ETH_HLEN, &p, way, port, bytes);
+            count_received(device, skb->gso_segs ?: 1, bytes);
             bpf_skb_store_bytes(skb, 0, way->headers + OUTER, ETH_HLEN, 0);
             return deliver(skb, device, is_near);
         }
-        __u8 headers[OUTER + ETH_HLEN];
-        __builtin_memcpy(headers, way->headers, sizeof headers);
-        if (bpf_skb_adjust_room(skb, OUTER, BPF_ADJ_ROOM_MAC, BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4
-                | BPF_F_ADJ_ROOM_ENCAP_L4_UDP | BPF_F_ADJ_ROOM_ENCAP_L2(ETH_HLEN) | BPF_F_ADJ_ROOM_ENCAP_L2_ETH))
-            return TC_ACT_SHOT;
-        struct iphdr *ip = (void *)(headers + ETH_HLEN);
-        __u16 length = skb->len - ETH_HLEN;
-        ip->tot_len = bpf_htons(length);
-        ip->tos = (ip->tos & 0xfc) | (p.tos & 3); /* RFC 6040 */
-        ip->check = 0;
-        __u32 sum = bpf_csum_diff(0, 0, (void *)ip, sizeof *ip, 0);
-        sum = (sum & 0xffff) + (sum >> 16);
-        ip->check = ~((sum & 0xffff) + (sum >> 16));
-        *(__u16 *)(headers + 38) = bpf_htons(length - sizeof *ip);
-        bpf_skb_store_bytes(skb, 0, headers, sizeof headers, 0);
-        return bpf_redirect(device, 0);
+        /* The room is made first: the switch has to get an unchanged packet if the kernel refuses. */
+        if (!bpf_skb_adjust_room(skb, OUTER, BPF_ADJ_ROOM_MAC, INTO_VXLAN)) {
+            send_past(skb, OUTER + ETH_HLEN, &p, way, port, bytes);
+            write_outer(skb, &p, way);
+            return bpf_redirect(device, 0);
+        }
+        leave_to_switch(&p.flow);
     }
     if (is_too_early(&p, s, port->vni, now)) return TC_ACT_SHOT; /* it is sent again */
     if (!p.is_opening && !is_within_share(skb, now, 1)) return TC_ACT_SHOT;
@@ -873,7 +910,7 @@ static __always_inline int from_uplink(struct __sk_buff *skb, struct settings *s
     __u32 device = way->device;
     int is_near = way->is_near;
     count_received(device, skb->gso_segs ?: 1, skb->len);
-    rewrite(skb, &p, way);
+    rewrite(skb, ETH_HLEN, &p, way);
     bpf_skb_store_bytes(skb, 0, way->headers + OUTER, ETH_HLEN, 0);
     return deliver(skb, device, is_near);
 }
@@ -918,7 +955,7 @@ SEC("tc") int from_wire(struct __sk_buff *skb) {
         int is_near = way->is_near;
         count_received(device, skb->gso_segs ?: 1, skb->len);
         bpf_skb_store_bytes(skb, 0, way->headers + OUTER, ETH_HLEN, 0);
-        rewrite(skb, &p, way);
+        rewrite(skb, ETH_HLEN, &p, way);
         if ((o.tos & 3) == 3) bpf_skb_ecn_set_ce(skb);
         return deliver(skb, device, is_near);
     }
