@@ -13,6 +13,7 @@ from plait.agent.punts.wiring import PacketServices
 from plait.agent.switch import flows
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.flow_mods import carry_out
+from plait.compile import EntryKey
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.packet import Packet, exact_text
@@ -35,14 +36,22 @@ def ping(to_mac: str, source: str, target: str) -> Packet:
     return packets.echo_request(mac_number(A.mac), mac_number(to_mac), source, target)
 
 
-MISSING = {
-    NEAR[10]: ping(NEAR[10].mac, A.ip, NEAR[10].ip),
-    NEAR[20]: packets.request(A.mac, A.ip, NEAR[20].ip),
-    NEAR[30]: packets.request(A.mac, A.ip6, NEAR[30].ip6),
-    ROUTED[10]: ping(gateway_mac("web", 4), A.ip, ROUTED[10].ip),
-    ROUTED[20]: ping(gateway_mac("web", 6), A.ip6, ROUTED[20].ip6),
-}
-"""Endpoints of other hosts, and a packet of A that needs each."""
+def packets_that_miss(engine: Engine, sent: set[EntryKey]) -> dict[Routed, Packet]:
+    """Return endpoints of other hosts whose flows were not sent, and a packet of A that needs each.
+
+    The portion that completes the first table is filled up with postponed flows, in the order of a set.
+    """
+    near, routed = (
+        [each for each in some if sent.isdisjoint(engine.compiler.made_by(Key("station", each.name)))]
+        for some in (NEAR, ROUTED)
+    )
+    return {
+        near[0]: ping(near[0].mac, A.ip, near[0].ip),
+        near[1]: packets.request(A.mac, A.ip, near[1].ip),
+        near[2]: packets.request(A.mac, A.ip6, near[2].ip6),
+        routed[0]: ping(gateway_mac("web", 4), A.ip, routed[0].ip),
+        routed[1]: ping(gateway_mac("web", 6), A.ip6, routed[1].ip6),
+    }
 
 
 async def test_flows_that_packets_miss_are_sent_before_the_other_postponed_ones(
@@ -56,6 +65,7 @@ async def test_flows_that_packets_miss_are_sent_before_the_other_postponed_ones(
     engine.open_gate()
     services = PacketServices(engine)
     reasons: list[int] = []
+    missing: dict[Routed, Packet] = {}
     services.punts.on_punt = lambda reason, ofport: reasons.append(reason)
     portions_after: list[Sequence[Mod]] = []
     pending_when_confirmed: list[int] = []
@@ -66,9 +76,10 @@ async def test_flows_that_packets_miss_are_sent_before_the_other_postponed_ones(
         if reasons:
             portions_after.append(mods)
         elif not engine.switch._puts and any(isinstance(m, PutFlow) and not m.flow.table for m in mods):
-            for packet in MISSING.values():
+            missing.update(packets_that_miss(engine, set(map(key_of, mods))))
+            for packet in missing.values():
                 switch.appctl("ofproto/trace", BRIDGE, exact_text(packet, in_port=A.ofport), "--generate")
-            await until(lambda: len(reasons) == len(MISSING))
+            await until(lambda: len(reasons) == len(missing))
         return refusals
 
     monkeypatch.setattr(flows, "carry_out", with_packets)
@@ -88,7 +99,7 @@ async def test_flows_that_packets_miss_are_sent_before_the_other_postponed_ones(
             task.cancel()
 
     assert set(reasons) == {Punt.MISSED}, "no sender was told that its receiver is unreachable"
-    missed = {key for each in MISSING for key in engine.compiler.made_by(Key("station", each.name))}
+    missed = {key for each in missing for key in engine.compiler.made_by(Key("station", each.name))}
     later = {key_of(mod) for portion in portions_after[1:] for mod in portion}
     assert len(later) > 2000
     assert not missed & later
