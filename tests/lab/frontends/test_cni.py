@@ -10,6 +10,7 @@ from typing import Any
 from tests.lab.conftest import MakeContainer, MakeNetwork
 from tests.lab.frontends.test_plugging import nothing_is_left
 
+from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 
@@ -76,3 +77,19 @@ def test_cni_errors_have_the_codes_of_the_specification(
     code, answer = cni(tmp_path / "nobody", "ADD", one)
     assert (code, answer["code"]) == (1, 11)
     assert "is it running?" in answer["msg"]
+
+
+def test_a_pod_starts_when_a_service_has_its_name(
+    lab: Lab, network: MakeNetwork, container: MakeContainer
+) -> None:
+    net, socket, pod = network().id, lab.host("h1").agent_socket, container()
+    spec = ServiceSpec(name="till", network=net, ports=(parse_port("80"),))
+    lab.frontend.run(lambda intent: intent.services.create(spec))
+    names = {"aliases": {"net": ["Till", "counter"]}}
+    code, result = cni(socket, "ADD", pod, network=net, runtimeConfig=names)
+    assert code == 0, result
+    (port,) = lab.frontend.run(lambda intent: intent.ports.list(network=net))
+    assert port.aliases == ("counter",)
+    assert cni(socket, "ADD", pod, network=net, runtimeConfig=names) == (0, result)
+    assert cni(socket, "DEL", pod, network=net) == (0, None)
+    lab.frontend.run(lambda intent: intent.services.delete("till"))

@@ -39,7 +39,8 @@ async def attach(
     Raises as `Attachments.attach`; then nothing is left.
     """
     groups = tuple(dict.fromkeys((*wanted.port.groups, *settings.groups)))
-    attached = await attachments.attach(key, replace(wanted, port=replace(wanted.port, groups=groups)))
+    spec = replace(wanted.port, groups=groups, aliases=await _free_aliases(site, wanted, settings))
+    attached = await attachments.attach(key, replace(wanted, port=spec))
     port, service = attached.port, None
     intent = site.intent(port.project)
     try:
@@ -54,6 +55,15 @@ async def attach(
             await intent.declarations.settle(service.id)
         raise
     return attached
+
+
+async def _free_aliases(site: Site, wanted: AttachmentSpec, settings: ContainerSettings) -> tuple[str, ...]:
+    """Return a container's names without those of services, which keep theirs."""
+    if not wanted.port.aliases:
+        return ()
+    services = (await load(site.store, wanted.project, wanted.port.network)).services
+    taken = {*services, (settings.service or "").lower()}
+    return tuple(each for each in wanted.port.aliases if each.lower() not in taken)
 
 
 async def filter_by(site: Site, port: Port, groups: Iterable[str]) -> Port:
