@@ -276,6 +276,32 @@ def test_unique_local_addresses_leave_as_their_host_unless_all_are_routed() -> N
         assert ends_of(out(end)) == ends_of(tcp(seen_as, 40000, CLIENT[1], 80))
 
 
+def test_endpoint_with_a_floating_address_replies_from_its_routed_one() -> None:
+    router = Router(id="r1", name="r1", vni=1001, gateway=RouterGateway(network="wan", v6=V6Way.ROUTED))
+    hosts, question = Hosts({"h1": (Change(Router, "r1", router),)}), tcp(CLIENT[1], 5000, C.ip6, 80)
+    arrived(hosts.sent("h1", UPLINK, from_outside(EXIT_MAC["h1"], question))[1], C)
+    answer = tcp(C.ip6, 80, CLIENT[1], 5000)
+    assert ends_of(out(hosts.sent("h1", 2, from_inside(C, answer))[1])) == ends_of(answer)
+
+
+def test_the_router_that_a_packet_takes_decides_when_only_one_of_two_translates_ipv6() -> None:
+    second = RouterInterface(
+        router="r3",
+        network="web",
+        subnet="web6",
+        prefix="fd00:1::/64",
+        address="fd00:1::99",
+        mac="02:99:00:00:00:03",
+    )
+    router = Router(id="r3", name="r3", vni=1003, gateway=RouterGateway(network="wan", v6=V6Way.ROUTED))
+    hosts = Hosts({"h1": (Change(Router, "r3", router), Change(RouterInterface, second.id, second))})
+    left = out(hosts.sent("h1", 1, from_inside(A, tcp(A.ip6, 40000, CLIENT[1], 80)))[1])
+    assert ends_of(left) == ends_of(tcp(EXITS["h1"][1], 40000, CLIENT[1], 80))
+    arrived(hosts.sent("h1", UPLINK, from_outside(EXIT_MAC["h1"], tcp(CLIENT[1], 5000, A.ip6, 80)))[1], A)
+    answer = tcp(A.ip6, 80, CLIENT[1], 5000)
+    assert ends_of(out(hosts.sent("h1", 1, from_inside(A, answer))[1])) == ends_of(answer)
+
+
 def test_endpoint_with_routed_ipv6_replies_from_its_own_address() -> None:
     hosts = Hosts()
     for asker in (FLOATING[1], CLIENT[1]):

@@ -23,7 +23,7 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress
+from plait.model.external import FloatingAddress, V6Way
 from plait.model.qos import Way
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, ct, goto, nat
@@ -52,6 +52,14 @@ def floating_here(lens: Lens, id: str) -> FloatingHere | None:
     return None if to is None else FloatingHere(floating, external, floating.inside, to)
 
 
+def _is_routed(lens: Lens, to: Inside, address: str) -> bool:
+    """Whether the outside reaches an endpoint at its own address, too (`leaving.py`)."""
+    routers = filter(None, (lens.router(each.router) for each in lens.interfaces_on(to.network.id)))
+    return ":" in address and any(
+        each.gateway and each.gateway.v6_way(address) is V6Way.ROUTED for each in routers
+    )
+
+
 def floating(lens: Lens, id: str) -> Iterator[Flow]:
     """One floating address, if it leads to an endpoint of this host."""
     here = floating_here(lens, id)
@@ -70,6 +78,10 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
     of_inside = NETWORK.is_(to.network.vni)
     way_in = through(lens, id, Way.INGRESS) + delivered(to, there)
     yield flow(Table.ENTER_FIT, 200, match(**of_inside, **receiver), way_in)
+    if _is_routed(lens, to, own):
+        # Track connections to its own address, or their answers would be translated as new connections.
+        to_own = match(**of_inside, **of_address(own, "dst"))
+        yield flow(Table.ENTER_FIT, 105, to_own, delivered(to, b""))
     port = {**of_network, "in_port": to.ofport}
     new = match(**port, **of_address(own, "src"), **NEW)
     as_floating = ct(

@@ -24,7 +24,7 @@ from ipaddress import ip_address
 
 from plait.apps import echoes, fragments, icmp_mtu
 from plait.apps.exit import answered, leaving
-from plait.apps.external import CAME_BACK_IN, here_too
+from plait.apps.external import CAME_BACK_IN, from_beside, here_too
 from plait.apps.way_out import echo_request, of_address
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Group, flow
@@ -173,6 +173,7 @@ def _here(
     yield here_too(external, of_address(address, "dst"), mac)
     if answers(lens, gateway, external):
         yield from answered(external.vni, address, mac)
+        yield from from_beside(lens, external, of_address(address, "dst"), mac)
     to = {**of_external, "eth_dst": mac, **of_address(address, "dst")}
     yield flow(Table.ENTER, 150, match(**to, **echo_request(version)), goto(Table.LOCAL))
     fits = check_pkt_larger(

@@ -20,6 +20,7 @@ from plait.apps.external import here_too
 from plait.apps.way_out import NEW, Outside, Way, of_address, outside, way_out
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
+from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, ROUTER, TO_OURS
@@ -31,6 +32,8 @@ from plait.model.view.lens import Lens
 from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import apply, ct, goto, nat
 from plait.wire.openflow.oxm import Value, match
+
+_KNOWN: dict[str, Value] = {"ct_state": (State.TRACKED, State.TRACKED | State.NEW)}
 
 
 def station(lens: Lens, id: str) -> Iterator[Flow]:
@@ -50,8 +53,11 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
         if to is None:
             continue
         if interface.version == 6 and router.gateway.v6_way(interface.prefix) is V6Way.ROUTED:
+            beside = (each for each in lens.interfaces_on(station.network) if each.subnet == interface.subnet)
+            others = filter(None, (lens.router(each.router) for each in beside if each.router != router.id))
+            is_rivalled = any(each.gateway is not None for each in others)
             for address in own:
-                yield from _routed(lens, here, to, address)
+                yield from _routed(lens, here, to, address, router if is_rivalled else None)
             yield from _translated(lens, here, to, router, TO_OURS.is_(1))
         elif way_out(lens, router) is Way.HERE and (interface.version == 6 or router.gateway.snat):
             yield from _translated(lens, here, to, router)
@@ -87,19 +93,23 @@ def _translated(
     yield flow(Table.ENTER_BACKEND, 100, back, delivered(to, nat(), commit=False, dec=False))
 
 
-def _routed(lens: Lens, here: Outside, to: Inside, address: str) -> Iterator[Flow]:
+def _routed(lens: Lens, here: Outside, to: Inside, address: str, only_by: Router | None) -> Iterator[Flow]:
+    """`only_by`: this router, if another one on the subnet has a gateway too, and may translate."""
     external, mac = here.network, mac_number(here.exit.mac)
     yield from answered(external.vni, address, mac)
     yield here_too(external, of_address(address, "dst"), mac)
     receiver = {"eth_dst": mac, **of_address(address, "dst")}
     yield flow(Table.ENTER, 100, match(**NETWORK.is_(external.vni), **receiver), entered(lens, to.network))
     inside = {**NETWORK.is_(to.network.vni), **receiver}
-    yield flow(Table.ENTER_FIT, 100, match(**inside), delivered(to))
+    yield flow(
+        Table.ENTER_FIT, 100, match(**inside), delivered(to) if only_by is None else delivered(to, b"")
+    )
     # Remembered, so that what it answers is not taken for a question of its own.
     outside_v6 = (subnet for subnet in lens.subnets(external.id) if subnet.version == 6)
     for prefix in chain.from_iterable(map(ours, outside_v6)):
         from_ours = match(**{**inside, **prefix_match(prefix, "src")})
         yield flow(Table.ENTER_FIT, 110, from_ours, delivered(to, b""))
     sender = {**NETWORK.is_(external.vni), "in_port": to.ofport, **of_address(address, "src")}
-    yield flow(Table.EXIT_NEW, 100, match(**sender), goto(Table.LEAVE))
+    for which in ({},) if only_by is None else ({**ROUTER.is_(only_by.vni), **NEW}, _KNOWN):
+        yield flow(Table.EXIT_NEW, 100, match(**sender, **which), goto(Table.LEAVE))
     yield leaving(sender, mac)
