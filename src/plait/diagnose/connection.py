@@ -14,9 +14,9 @@ from functools import cached_property
 
 import msgspec
 
-from plait.diagnose.to_outside import Leaving, leave
+from plait.diagnose.to_outside import Leaving, leave, leave_directly
 from plait.intent.lookup.stored_view import Stored
-from plait.model.entities import Port
+from plait.model.entities import Network, Port
 from plait.model.policy import Direction
 from plait.model.topology import Topology
 from plait.model.verdict import Attempt, Judgement, Sets, judge
@@ -137,9 +137,24 @@ class ConnectionCheck:
                 f"{target} is behind {hop.machine}, a router on the physical network that Plait does not know"
             )
             return hop, Way(reason=beyond)
+        stored = self._stored
+        subnets = stored.subnets.values()
         return hop, way(
-            self._topology, self._stored.networks, sender, hop.gateway, target, self._stored.learned
+            self._topology, stored.networks, sender, hop.gateway, target, stored.learned, subnets=subnets
         )
+
+    def misrouted(self, port: Port, attempt: Attempt, external: Network) -> str:
+        """Return why a port's answer to a client outside is not routed to `external`; "" if it is."""
+        _, back = self.places(port, attempt.target, attempt.source)
+        gateway = back.router.gateway if back.is_outside and back.router is not None else None
+        if gateway is not None and gateway.network == external.id:
+            return ""
+        where = (
+            "inside"
+            if gateway is None
+            else f"to network {self._stored.name_of('network', gateway.network)!r}"
+        )
+        return f"its answer does not come back: {back.reason or f'{attempt.source} is routed {where}'}"
 
     def _disabled_router(self, sender: Port) -> str:
         """Return which router on the sender's network is disabled, and the way out; "" if none is."""
@@ -167,15 +182,19 @@ class ConnectionCheck:
         is_answer = outward is Direction.INGRESS
         judgement = self._judge(sender, outward, attempt, is_answer=is_answer)
         hop, taken = places
+        if not is_answer and self._leaves_directly(sender, hop, taken):
+            taken = Way(is_outside=True)
         passage = Passage(
             sender=sender, is_sender_up=sender.id not in self._unready, outward=judgement, hop=hop, way=taken
         )
         reason = self._unready.get(sender.id) or self.denied(judgement) or taken.reason
-        if taken.is_outside and taken.router is not None:
+        if taken.is_outside:
             target = attempt.target if outward is Direction.EGRESS else attempt.source
-            leaving = leave(
-                self._stored, sender, source, target, taken.router, None if is_answer else attempt
-            )
+            if taken.router is None:
+                leaving = leave_directly(self._stored, sender, source, hop.machine or target)
+            else:
+                opens = None if is_answer else attempt
+                leaving = leave(self._stored, sender, source, target, taken.router, opens)
             reason = reason or leaving.reason or self._unanswered(sender, outward, attempt)
             return msgspec.structs.replace(passage, leaving=leaving, reason=reason)
         if reason or taken.is_answered or taken.elsewhere is not None:
@@ -187,6 +206,12 @@ class ConnectionCheck:
             return msgspec.structs.replace(passage, reason=self._no_receiver(taken, holders))
         arrivals = (self._arrive(sender, port, inward, attempt) for port in ready)
         return msgspec.structs.replace(passage, arrivals=tuple(arrivals))
+
+    def _leaves_directly(self, sender: Port, hop: FirstHop, taken: Way) -> bool:
+        """Whether a packet is on a physical network, and for no endpoint of it."""
+        network = self._stored.networks.get(sender.network)
+        is_physical = network is not None and network.physical is not None
+        return is_physical and not hop.reason and hop.gateway is None and not self.holders(taken.hops)
 
     def _arrive(self, sender: Port, port: Port, inward: Direction, attempt: Attempt) -> Arrival:
         judgement = self._judge(port, inward, attempt, is_answer=inward is Direction.EGRESS)

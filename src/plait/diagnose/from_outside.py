@@ -18,7 +18,7 @@ from plait.diagnose.connection import Arrival, ConnectionCheck
 from plait.diagnose.host_uplink import OnLink
 from plait.diagnose.question import QuestionRecords
 from plait.diagnose.service import Served, ServiceCheck
-from plait.diagnose.to_outside import external_subnet, no_uplink, no_way_back
+from plait.diagnose.to_outside import external_subnet, no_uplink, no_way_back, not_on_wire, route_back
 from plait.intent.lookup import names
 from plait.intent.lookup.outside import external_networks
 from plait.intent.lookup.reading import decoded
@@ -27,7 +27,7 @@ from plait.model.entities import LiveHost, Network, Port
 from plait.model.external import AT_FLOATING, FloatingAddress, Publication, V6Way
 from plait.model.host_uplink import Listener
 from plait.model.policy import Protocol
-from plait.model.segments import physical_of
+from plait.model.routers import Router
 from plait.model.topology import span
 from plait.model.verdict import ECHO_REQUEST, Attempt
 from plait.store import keys
@@ -39,7 +39,8 @@ class Entering(msgspec.Struct, frozen=True, kw_only=True):
 
     `attempt` is what the endpoint sees of it; `served` how a service deals it out, `port` and `arrival` are
     of an endpoint. `reason`: why it does not get in. `on_link`: the connection behind the host's own NAT,
-    if it comes in by the host uplink.
+    if it comes in by the host uplink. `condition`: what the outside must do, which Plait can't see.
+    `last_hop`: the gateway of the external network, unless the client is on that network.
     """
 
     client: str
@@ -54,6 +55,8 @@ class Entering(msgspec.Struct, frozen=True, kw_only=True):
     arrival: Arrival | None = None
     served: Served | None = None
     on_link: OnLink | None = None
+    condition: str = ""
+    last_hop: str = ""
     reason: str = ""
 
 
@@ -81,7 +84,8 @@ async def enter(store: Store, records: QuestionRecords, asked: Asked) -> Enterin
         network = stored.networks.get(id)
         if subnet is None or network is None:
             continue
-        entering = msgspec.structs.replace(entering, network=network.name)
+        last_hop = None if external_subnet(stored, id, asked.client) else subnet.gateway
+        entering = msgspec.structs.replace(entering, network=network.name, last_hop=last_hop or "")
         claims = await records.read([keys.address(subnet.id, asked.address)])
         owner = next((item.value.decode() for item in claims.values()), "")
         if "/" in owner:
@@ -92,6 +96,12 @@ async def enter(store: Store, records: QuestionRecords, asked: Asked) -> Enterin
         for port in await records.holders(id, asked.address):
             entering = msgspec.structs.replace(entering, leads_to="an endpoint's own address")
             return await _to_port(records, entering, network, port, asked.address, asked.number)
+        for router in decoded(Router, await records.read([keys.router(owner)]) if owner else {}):
+            if asked.protocol is Protocol.ICMP and _has_outside(router, network, asked.address):
+                entering = msgspec.structs.replace(
+                    entering, leads_to=f"the address of router {router.name!r}"
+                )
+                return _at_gateway_host(stored, entering, router)
         return _unassigned(entering, await names.describe_port(store, owner.encode()) if owner else "")
     if (owner_of_address := host_uplink.host_at(stored, asked.address)) is not None:
         return await _by_host_uplink(records, entering, *owner_of_address)
@@ -110,6 +120,27 @@ def _unassigned(entering: Entering, holder: str) -> Entering:
     else:
         reason = f"nobody has the address {entering.address} of network {entering.network!r}"
     return msgspec.structs.replace(entering, reason=reason)
+
+
+def _has_outside(router: Router, network: Network, address: str) -> bool:
+    """Whether the router's gateway hosts answer for an address: only for those that they translate to."""
+    gateway = router.gateway
+    if gateway is None or gateway.network != network.id:
+        return False
+    translates = V6Way.NAT66 in (gateway.v6, gateway.v6_local) if ":" in address else gateway.snat
+    return translates and any(each.address == address for each in gateway.addresses)
+
+
+def _at_gateway_host(stored: Stored, entering: Entering, router: Router) -> Entering:
+    """Let a connection enter at the router's first gateway host that is alive."""
+    if not router.enabled:
+        remedy = f"'plait router set {router.name} --enabled' has it route again"
+        return msgspec.structs.replace(entering, reason=f"router {router.name!r} is disabled: {remedy}")
+    hosts = () if router.gateway is None else router.gateway.hosts
+    host = next((each for each in hosts if each in stored.hosts), None)
+    if host is None:
+        return msgspec.structs.replace(entering, reason=f"no gateway host of router {router.name!r} is alive")
+    return msgspec.structs.replace(entering, host=host)
 
 
 async def _floating(
@@ -142,13 +173,10 @@ async def _shared(
     await records.reading.routers([floating.router])
     stored = records.reading.stored()
     router = stored.routers.get(floating.router)
-    hosts = () if router is None or router.gateway is None else router.gateway.hosts
-    host = next((each for each in hosts if each in stored.hosts), None)
-    if host is None:
-        called = floating.router if router is None else router.name
-        return msgspec.structs.replace(entering, reason=f"no gateway host of router {called!r} is alive")
-    entering = msgspec.structs.replace(entering, host=host)
-    if entering.protocol is Protocol.ICMP:
+    if router is None:
+        return msgspec.structs.replace(entering, reason=f"router {floating.router} is not known")
+    entering = _at_gateway_host(stored, entering, router)
+    if entering.reason or entering.protocol is Protocol.ICMP:
         return entering
     return await _by_number(
         records,
@@ -283,7 +311,7 @@ async def _routed(
     for interface in stored.interfaces:
         router = stored.routers.get(interface.router)
         gateway = None if router is None else router.gateway
-        if gateway is None or gateway.network != network:
+        if router is None or gateway is None or gateway.network != network:
             continue
         is_routed = gateway.v6_way(interface.prefix) is V6Way.ROUTED
         if not is_routed or not span(interface.prefix).covers(span(entering.address)):
@@ -297,7 +325,9 @@ async def _routed(
         )
         if not ports:
             return _unassigned(entering, "")
-        return await _to_port(records, entering, external, ports[0], entering.address, entering.number)
+        entering = await _to_port(records, entering, external, ports[0], entering.address, entering.number)
+        condition = route_back(records.reading.stored(), router, ports[0], entering.address)
+        return msgspec.structs.replace(entering, condition=condition)
     return None
 
 
@@ -318,20 +348,15 @@ async def _to_port(
         icmp_type=ECHO_REQUEST[ip_address(inside).version] if entering.protocol is Protocol.ICMP else 0,
     )
     stored, unready = records.reading.stored(), await records.unready()
-    arrival = ConnectionCheck(stored, unready).arrive(port, attempt)
+    check = ConnectionCheck(stored, unready)
+    arrival = check.arrive(port, attempt)
     if port.network == network.id:
-        no_way = _not_on_wire(stored, network, port, entering)
+        no_way = not_on_wire(stored, network, entering.host)
+        lost = check.places(port, entering.address, entering.client)[0].reason
+        misrouted = lost and f"its answer does not come back: {lost}"
     else:
         no_way = no_uplink(stored, network, entering.host) or no_way_back(stored, network, port, inside)
-    reason = unready.get(port.id) or no_way or arrival.reason
+        # A question without a client has the target in its place.
+        misrouted = "" if entering.client == inside else check.misrouted(port, attempt, network)
+    reason = unready.get(port.id) or no_way or arrival.reason or misrouted
     return msgspec.structs.replace(entering, attempt=attempt, arrival=arrival, reason=reason)
-
-
-def _not_on_wire(stored: Stored, network: Network, port: Port, entering: Entering) -> str:
-    """Return why an endpoint of a physical network and the client can't exchange packets; "" if they can."""
-    host = stored.hosts.get(entering.host)
-    if host is not None and not any(physical_of(each) in host.uplinks for each in network.segments):
-        segments = " or ".join(map(repr, network.segments))
-        return f"host {host.name!r} has no uplink to {segments}: add one to its bridge_mappings"
-    hop, _ = ConnectionCheck(stored, {}).places(port, entering.address, entering.client)
-    return hop.reason and f"its answer does not come back: {hop.reason}"

@@ -12,9 +12,10 @@ from plait.diagnose.agent_knowledge import NOTHING, AgentKnowledge, ForeignEndpo
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.targets import Target, resolve
 from plait.intent.lookup import names
+from plait.intent.lookup.outside import external_networks
 from plait.intent.lookup.reading import Reading, decoded
 from plait.intent.ports.port_status import not_ready, read_statuses
-from plait.model.entities import AddressPair, Endpoint, Port
+from plait.model.entities import AddressPair, Endpoint, Health, Port, Subnet
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_autonomous
 from plait.model.view.router_peers import gateway_hosts
@@ -28,7 +29,10 @@ def same_family(port: Port, address: str) -> str | None:
 
 
 class QuestionRecords:
-    """Reads records step by step, as the question requires."""
+    """Reads records step by step, as the question requires.
+
+    `taken_for_up`: the ids of ports that are judged as if they were up.
+    """
 
     def __init__(self, store: Store, knowledge: AgentKnowledge = NOTHING) -> None:
         self._store = store
@@ -37,6 +41,7 @@ class QuestionRecords:
         self.reading.peers = knowledge.peers
         self.reading.learned = knowledge.learned
         self._ports: dict[str, Port] = {}
+        self.taken_for_up: frozenset[str] = frozenset()
 
     async def resolved(self, project: str, sender: Port, target: str) -> Target:
         """Resolve `target` as the endpoint at `sender` would; `sender` was read before. Raises NotFound."""
@@ -97,9 +102,19 @@ class QuestionRecords:
         await self.reading.exits(hosts.union(*map(gateway_hosts, self.reading.stored().routers.values())))
 
     async def is_ours_outside(self, address: str) -> bool:
-        """Whether an address of an external network that was read is a floating, a host's or a router's."""
-        networks = {id for id, each in self.reading.stored().networks.items() if each.physical is not None}
-        return bool(await self.read(list(self._claims(networks, [address]))))
+        """Whether an address of any physical network is a port's, a floating, a host's or a router's."""
+        prefixes = [keys.subnet_prefix(id) for id in await external_networks(self._store)]
+        found = await self._store.snapshots(prefixes) if prefixes else []
+        subnets = (subnet for each in found for subnet in decoded(Subnet, each.items))
+        claims = [
+            keys.address(each.id, address) for each in subnets if span(each.prefix).covers(span(address))
+        ]
+        return bool(await self.read(claims))
+
+    async def healths(self, hosts: Iterable[str]) -> dict[str, Health]:
+        """Return the health that the agents of hosts report, by host."""
+        found = await self.read([keys.health(host) for host in sorted(set(hosts))])
+        return {each.host: each for each in decoded(Health, found)}
 
     async def read(self, wanted: list[str]) -> dict[str, Item]:
         """Read these keys."""
@@ -122,7 +137,7 @@ class QuestionRecords:
         hosts = self.reading.stored().hosts
         statuses = await read_statuses(self._store, self._ports.values())
         reasons = {port.id: not_ready(port, hosts, statuses.get(port.id)) for port in self._ports.values()}
-        return {id: reason for id, reason in reasons.items() if reason}
+        return {id: reason for id, reason in reasons.items() if reason and id not in self.taken_for_up}
 
     async def _holders(self, networks: Iterable[str], addresses: Iterable[str]) -> None:
         """The ports that have addresses in networks: by the claims of addresses, and by address pairs."""

@@ -97,6 +97,7 @@ class ServiceCheck:
         assert state.port is not None
         arrival = self._check.arrive(state.port, onward)
         reason = no_way_back(self._stored, network, state.port, onward.target) or arrival.reason
+        reason = reason or self._check.misrouted(state.port, onward, network)
         return Choice(state=state, attempt=onward, arrival=arrival, reason=reason)
 
 

@@ -5,6 +5,7 @@ IPv6, routed         leaves as it is, by its own host; but to addresses outside 
 else                 as its host's address outside; or, of a router with gateway hosts, by the first of these
                      that lives, as the router
 the host uplink      as its host's own address
+a physical network   its endpoints' packets leave as they are, without a router of Plait's
 """
 
 import msgspec
@@ -15,17 +16,19 @@ from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.external import FloatingAddress, RouterGateway, V6Way, is_unique_local, ours
 from plait.model.host_uplink import is_host_uplink, version_of
 from plait.model.routers import Router
+from plait.model.segments import physical_of
 from plait.model.topology import span
 from plait.model.verdict import Attempt
 from plait.model.view.facets import PeerStates
 from plait.model.view.router_peers import first_living
-from plait.model.view.way import no_router_on
+from plait.model.view.way import external_routes, no_router_on
 
 
 class Leaving(msgspec.Struct, frozen=True, kw_only=True):
     """`source`: its source address outside, and `whose` that is; `next_hop`: its next hop there.
 
     `reason`: why it does not leave; the rest is what is known by then. `note`: what is not sure.
+    `condition`: what the outside must do for an answer to come back, which Plait can't see.
     """
 
     router: str
@@ -37,6 +40,7 @@ class Leaving(msgspec.Struct, frozen=True, kw_only=True):
     floating: FloatingAddress | None = None
     reason: str = ""
     note: str = ""
+    condition: str = ""
 
 
 def leave(
@@ -62,6 +66,7 @@ def leave(
         way = _by_own_host(stored, sender, external, source)
     elif ":" in source and gateway.v6_way(source) is V6Way.ROUTED:
         way = (sender.host or "", source, "its own address, which is routed outside", "")
+        leaving = msgspec.structs.replace(leaving, condition=route_back(stored, router, sender, source))
         if is_unique_local(source):
             leaving = msgspec.structs.replace(leaving, note=_no_route_back(source, router, external))
     elif ":" not in source and not gateway.snat:
@@ -73,7 +78,9 @@ def leave(
     else:
         way = _by_own_host(stored, sender, external, source)
     host, seen_as, whose, reason = way
-    next_hop, missing = _next_hop(stored, external, target)
+    next_hop, missing = _next_hop(stored, router, external, target)
+    if floating is None:
+        reason = reason or _forwarded(stored, router, sender, source)
     return msgspec.structs.replace(
         leaving,
         host=host,
@@ -85,9 +92,70 @@ def leave(
     )
 
 
+def leave_directly(stored: Stored, sender: Port, source: str, next_hop: str) -> Leaving:
+    """Follow a packet of an endpoint on a physical network to a machine there."""
+    network, host = stored.networks[sender.network], sender.host or ""
+    return Leaving(
+        router="",
+        network=network.name,
+        host=host,
+        source=source,
+        whose="its own address",
+        next_hop=next_hop,
+        reason=not_on_wire(stored, network, host),
+    )
+
+
+def not_on_wire(stored: Stored, network: Network, host: str) -> str:
+    """Return why the endpoints that a host has on a physical network are cut off from it; "" if not."""
+    live = stored.hosts.get(host)
+    if live is None or any(physical_of(each) in live.uplinks for each in network.segments):
+        return ""
+    segments = " or ".join(map(repr, network.segments))
+    return f"host {host!r} has no uplink to {segments}: add one to its bridge_mappings"
+
+
+def route_back(stored: Stored, router: Router, port: Port, address: str) -> str:
+    """Return the route that the outside needs to an untranslated IPv6 address behind a router."""
+    gateway = router.gateway
+    assert gateway is not None
+    if external_subnet(stored, gateway.network, address) is not None:
+        return ""
+    own = (each.prefix for each in stored.subnets.values() if each.network == port.network)
+    prefix = next((each for each in own if span(each).covers(span(address))), address)
+    network = stored.name_of("network", gateway.network)
+    condition = f"the routers of network {network!r} have {prefix} as an on-link route, without a next hop"
+    if (of_router := _of_family(gateway.addresses, address)) is None:
+        return condition
+    return f"{condition}: packets that they route to {of_router} of router {router.name!r} are dropped"
+
+
+def _forwarded(stored: Stored, router: Router, sender: Port, source: str) -> str:
+    """Return why a source that is not the sender's own address gets no answers from outside; "" if it does.
+
+    Only a host's own SNAT finds the port of an answer by its connection.
+    """
+    gateway = router.gateway
+    assert gateway is not None
+    if ":" in source and gateway.v6_way(source) is V6Way.ROUTED:
+        announced = (each.ips for each in stored.claims if each.port == sender.id)
+        if source in stored.ips_of(sender) or any(source in each for each in announced):
+            return ""
+        return f"{source} is no address of port {sender.name!r}, so its host does not answer for it outside"
+    own = (each.prefix for each in stored.interfaces if each.router == router.id)
+    if not gateway.hosts or any(span(each).covers(span(source)) for each in own):
+        return ""
+    return (
+        f"the gateway hosts of router {router.name!r} translate only its own subnets, and {source} is in none"
+    )
+
+
 def no_uplink(stored: Stored, external: Network, host: str) -> str:
-    """Why a host can't send to an external network, or be reached from there; "" if it can."""
-    if any((each.host, each.network) == (host, external.id) for each in stored.exits):
+    """Why a host can't send to an external network, or be reached from there; "" if it can or is unknown."""
+    if not external.enabled:
+        name = external.name
+        return f"network {name!r} is disabled: 'plait network set {name} --enabled' enables it"
+    if not host or any((each.host, each.network) == (host, external.id) for each in stored.exits):
         return ""
     if is_host_uplink(external):
         return host_uplink.missing_link(stored, host)
@@ -146,10 +214,12 @@ def _by_host_uplink(
 ) -> Leaving:
     version = version_of(target)
     source = host_uplink.public_address(stored, host, version)
+    guarded = "" if opens is None else host_uplink.guard(stored, target, opens.protocol, opens.number)
+    if not host:
+        return msgspec.structs.replace(leaving, reason=guarded)
     note = f"the routes and the firewall of host {host!r} decide from there on"
     if source is None:
         note = f"host {host!r} has no default route for IPv{version}: only its other routes lead on"
-    guarded = "" if opens is None else host_uplink.guard(stored, target, opens.protocol, opens.number)
     return msgspec.structs.replace(
         leaving,
         host=host,
@@ -182,7 +252,7 @@ def _by_gateway_host(
 def _uncertainty(stored: Stored, gateway: RouterGateway, router: Router, sender: Port) -> str:
     """Return a note if another gateway host than the store suggests may be in use; "" if it is certain."""
     known = [host for host in gateway.hosts if host in stored.hosts]
-    if len(known) < 2 or sender.host in stored.peers:
+    if len(known) < 2 or sender.host is None or sender.host in stored.peers:
         return ""
     return (
         f"which gateway host of router {router.name!r} is used is seen by host {sender.host!r} alone: "
@@ -214,10 +284,13 @@ def _of_family(addresses: tuple[FixedAddress, ...], source: str) -> str | None:
     return next((each.address for each in addresses if (":" in each.address) == (":" in source)), None)
 
 
-def _next_hop(stored: Stored, external: Network, target: str) -> tuple[str, str]:
+def _next_hop(stored: Stored, router: Router, external: Network, target: str) -> tuple[str, str]:
     """Return the next hop outside, or the reason why there is none."""
     if external_subnet(stored, external.id, target) is not None:
         return target, ""
+    routes = external_routes(router, stored.subnets.values())
+    if covering := [each for each in routes if span(each.destination).covers(span(target))]:
+        return max(covering, key=lambda each: span(each.destination).bits).next_hops[0], ""
     version = 6 if ":" in target else 4
     own = [each for each in stored.subnets.values() if each.network == external.id]
     gateways = [each.gateway for each in own if each.version == version and each.gateway is not None]

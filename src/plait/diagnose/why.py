@@ -3,7 +3,7 @@
 Little is read (`question.py`), so it takes as long in a network of ten thousand ports as in one of two.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 
 import msgspec
@@ -12,16 +12,19 @@ from plait.diagnose import remedy
 from plait.diagnose.agent_knowledge import NOTHING, AgentKnowledge
 from plait.diagnose.chains import Detour, detour
 from plait.diagnose.connection import ConnectionCheck, Passage
+from plait.diagnose.entrances import Entrance, entrance_of
 from plait.diagnose.from_outside import Asked, Entering, enter
 from plait.diagnose.missing_address import missing_address
 from plait.diagnose.question import QuestionRecords
+from plait.diagnose.reported import Reports
 from plait.diagnose.service import Served, ServiceCheck
 from plait.diagnose.targets import Target
 from plait.intent.errors import IntentError
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored
 from plait.model import checks, spelling
-from plait.model.entities import Port
+from plait.model.docker import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
+from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.policy import Protocol
 from plait.model.services import Service
 from plait.model.verdict import ECHO_REQUEST, Attempt
@@ -47,6 +50,7 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
 
     `there` and `back` are for a port or an address, `served` is for a service: one passage for each backend.
     `reason`: why it fails; `back` is the answering end's passage, if that end is known.
+    `down`: the names of ports that were judged as if they were up; `is_only_down`: it passes once they are.
     """
 
     source: Port | None
@@ -58,11 +62,27 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
     entering: Entering | None = None
     reason: str
     notes: tuple[str, ...] = ()
+    down: tuple[str, ...] = ()
+    is_only_down: bool = False
     stored: Stored
 
     @property
     def passes(self) -> bool:
         return not self.reason
+
+    @property
+    def conditions(self) -> tuple[str, ...]:
+        """What routers outside must do for it to pass, which Plait can't see."""
+        leaving, entering = None if self.there is None else self.there.leaving, self.entering
+        found = [each.condition for each in (leaving, entering) if each is not None]
+        if (
+            leaving is not None
+            and entering is not None
+            and leaving.network != entering.network
+            and not entering.on_link
+        ):
+            found.append(f"routers outside join the networks {leaving.network!r} and {entering.network!r}")
+        return tuple(filter(None, found)) if self.passes or self.is_only_down else ()
 
     @property
     def way_out(self) -> str:
@@ -72,7 +92,8 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
             ends.append((self.entering.arrival.judgement, self.entering.attempt))
         check = ConnectionCheck(self.stored, {})
         for judgement, attempt in ends:
-            if attempt is not None and self.reason and check.denied(judgement) == self.reason:
+            denial = check.denied(judgement)
+            if attempt is not None and denial and self.reason.startswith(denial):
                 return remedy.allow(self.stored, judgement, attempt)
         return ""
 
@@ -94,21 +115,36 @@ async def why(
     records = QuestionRecords(store, knowledge)
     await records.at([sender])
     resolved = await records.resolved(project, sender, target)
-    if resolved.service is not None:
-        return _with_replaced(await _to_service(records, sender, resolved, resolved.service, question))
-    if resolved.port is not None:
-        await records.at([resolved.port])
-    attempt = _attempt(records.reading.stored(), sender, resolved, question)
-    if attempt is not None:
-        await records.between(sender, attempt.source, attempt.target)
-    await records.outside()
-    unready = await records.unready()
-    answer = _answer(records.reading.stored(), unready, sender, resolved, attempt)
-    return _with_replaced(await _entering_again(store, records, answer))
+
+    async def ask() -> Answer:
+        if resolved.service is not None:
+            return await _to_service(records, sender, resolved, resolved.service, question)
+        if resolved.port is not None:
+            await records.at([resolved.port])
+        attempt = _attempt(records.reading.stored(), sender, resolved, question)
+        if attempt is not None:
+            await records.between(sender, attempt.source, attempt.target)
+        await records.outside()
+        unready = await records.unready()
+        answer = _answer(records.reading.stored(), unready, sender, resolved, attempt)
+        return await _entering_again(store, records, answer)
+
+    found = resolved.port or resolved.service
+    is_by_name = found is not None and target != found.id and not (resolved.address or question.to_address)
+    return await _completed(records, ask, is_by_name=is_by_name)
 
 
-async def why_from_outside(store: Store, client: str, address: str, question: Question) -> Answer:
-    """Ask about `question` from a `client` outside to an address there. Raises Invalid, StoreError."""
+async def why_from_outside(
+    store: Store, client: str, address: str, question: Question, *, project: str = DEFAULT_PROJECT
+) -> Answer:
+    """Ask about `question` from a `client` outside to an address there, or to a port or service of `project`.
+
+    Raises Invalid, IntentError, StoreError.
+    """
+    if ":" not in address and not address.replace(".", "").isdecimal():
+        wanted, version = Entrance("", question.protocol, question.number), spelling.address(client).version
+        address, protocol, number = await entrance_of(store, project, address, version=version, asked=wanted)
+        question = msgspec.structs.replace(question, protocol=protocol, number=number)
     ends = spelling.address(client), spelling.address(address)
     if ends[0].version != ends[1].version:
         raise checks.Invalid(f"{client} and {address} are of two families: choose two of one")
@@ -116,17 +152,79 @@ async def why_from_outside(store: Store, client: str, address: str, question: Qu
     asked = Asked(
         client=str(ends[0]), address=str(ends[1]), protocol=question.protocol, number=question.number
     )
-    entering = await enter(store, records, asked)
-    answer = Answer(
-        source=None,
-        target=entering.port,
-        attempt=entering.attempt,
-        served=entering.served,
-        entering=entering,
-        reason=entering.reason,
-        stored=records.reading.stored(),
+
+    async def ask() -> Answer:
+        entering = await enter(store, records, asked)
+        return Answer(
+            source=None,
+            target=entering.port,
+            attempt=entering.attempt,
+            served=entering.served,
+            entering=entering,
+            reason=entering.reason,
+            stored=records.reading.stored(),
+        )
+
+    return await _completed(records, ask)
+
+
+async def _completed(
+    records: QuestionRecords, ask: Callable[[], Awaitable[Answer]], *, is_by_name: bool = False
+) -> Answer:
+    """Ask, and add the faults that agents report. If a port is down, ask again as if it were up."""
+    answer = await ask()
+    if not answer.reason:
+        reason = await _reported_fault(records, answer, is_by_name=is_by_name)
+        return _with_replaced(msgspec.structs.replace(answer, reason=reason))
+    # A service passes over a backend whose host has failed: that backend is no end of the connection.
+    ports = answer.stored.ports
+    failed = {each.port for each in answer.stored.backends if each.port in ports and ports[each.port].host}
+    down = {id: reason for id, reason in (await records.unready()).items() if id not in failed}
+    if not any(reason in answer.reason for reason in down.values()):
+        return _with_replaced(answer)
+    records.taken_for_up = frozenset(down)
+    return _with_replaced(_while_down(await ask(), answer, down))
+
+
+def _while_down(judged: Answer, actual: Answer, down: Mapping[str, str]) -> Answer:
+    """Return the answer that was `judged` as if ports were up, with the reason why they are not."""
+    there = judged.there
+    if there is not None:
+        is_up = there.sender.id not in down
+        reason = there.reason or ("" if actual.there is None else actual.there.reason)
+        there = msgspec.structs.replace(there, is_sender_up=is_up, reason=reason)
+    reasons = dict.fromkeys(filter(None, (judged.reason, actual.reason)))
+    called = tuple(sorted(judged.stored.name_of("station", id) for id in down))
+    shown = ", ".join(map(repr, called[:3])) + (", ..." if len(called) > 3 else "")
+    verdict = "judged as if these ports were up" if judged.reason else "it passes once these ports are up"
+    return msgspec.structs.replace(
+        judged,
+        there=there,
+        reason="; besides, ".join(reasons),
+        down=called,
+        is_only_down=not judged.reason,
+        notes=(f"{verdict}: {shown}", *judged.notes),
     )
-    return _with_replaced(answer)
+
+
+async def _reported_fault(records: QuestionRecords, answer: Answer, *, is_by_name: bool) -> str:
+    """Return a fault on the way that only a host's agent sees; "" if there is none."""
+    sender, entering = answer.source, answer.entering
+    leaving = None if answer.there is None else answer.there.leaving
+    entered = [port for port, _ in _entered(entering)]
+    hosts = [each.host for each in (sender, *entered, leaving, entering) if each is not None and each.host]
+    reports = Reports(await records.healths(hosts))
+    faults = [reports.of_container(port, NO_DEFAULT_ROUTE) for port in entered]
+    if sender is not None and is_by_name and (answer.target is None or answer.target.host != sender.host):
+        fault = reports.of_container(sender, NO_REMOTE_NAMES)
+        faults.append(fault and f"only its address leads there: {fault}")
+    if sender is not None and leaving is not None and leaving.router:
+        faults.append(reports.of_container(sender, NO_DEFAULT_ROUTE))
+    if leaving is not None:
+        faults.append(reports.of_gateway(leaving.host, leaving.network, leaving.next_hop))
+    if entering is not None:
+        faults.append(reports.of_gateway(entering.host, entering.network, entering.last_hop))
+    return next(filter(None, faults), "")
 
 
 async def _to_service(
@@ -136,6 +234,7 @@ async def _to_service(
     question = msgspec.structs.replace(question, to_address=wanted)
     attempt = _attempt(records.reading.stored(), sender, resolved, question)
     await records.service(service.id)
+    await records.outside()
     notes = tuple(note for note in (resolved.note,) if note)
     if attempt is None:
         reason = f"port {sender.name!r} and service {service.name!r} have no addresses of the same IP version"
@@ -165,18 +264,41 @@ async def _to_service(
 
 async def _entering_again(store: Store, records: QuestionRecords, answer: Answer) -> Answer:
     """Follow a connection that left for an outside address of ours as it comes in again."""
-    there, attempt = answer.there, answer.attempt
+    there, attempt, receiver = answer.there, answer.attempt, answer.target
     leaving = None if there is None else there.leaving
-    if leaving is None or attempt is None or answer.reason:
+    if there is None or leaving is None or attempt is None or answer.reason:
         return answer
-    if not await records.is_ours_outside(attempt.target):
-        return answer
-    asked = Asked(
-        client=leaving.source, address=attempt.target, protocol=attempt.protocol, number=attempt.number
-    )
-    entering = await enter(store, records, asked)
+    is_ours = await records.is_ours_outside(attempt.target)
+    is_of_host = any(attempt.target in each.addresses for each in answer.stored.hosts.values())
+    entering = None
+    if leaving.source and (is_ours or is_of_host or receiver is not None):
+        asked = Asked(
+            client=leaving.source, address=attempt.target, protocol=attempt.protocol, number=attempt.number
+        )
+        entering = await enter(store, records, asked)
     stored = records.reading.stored()
-    return msgspec.structs.replace(answer, entering=entering, reason=entering.reason, stored=stored)
+    if receiver is not None and (entering is None or entering.port != receiver):
+        start = f"router {leaving.router!r}" if leaving.router else f"port {there.sender.name!r}"
+        reason = f"{start} has no route to {receiver.name!r}: it leaves for network {leaving.network!r}"
+        return msgspec.structs.replace(answer, reason=reason, stored=stored)
+    if entering is None or not (is_ours or receiver is not None or entering.on_link is not None):
+        return answer
+    notes = answer.notes
+    if (
+        entering.arrival is not None
+        and entering.arrival.reason
+        and _shares_group(there.sender, entering, stored)
+    ):
+        notes += ("it comes in from outside, where its sender is a member of no group",)
+    return msgspec.structs.replace(
+        answer, entering=entering, reason=entering.reason, notes=notes, stored=stored
+    )
+
+
+def _shares_group(sender: Port, entering: Entering, stored: Stored) -> bool:
+    """Whether a rule of the receiver names a group of the sender."""
+    groups = () if entering.port is None else entering.port.groups
+    return any(rule.group in groups and rule.remote_group in sender.groups for rule in stored.rules.values())
 
 
 def _with_replaced(answer: Answer) -> Answer:
@@ -193,15 +315,24 @@ def _with_replaced(answer: Answer) -> Answer:
 
 def _reached(answer: Answer) -> Iterator[tuple[Port, str]]:
     """Yield the ports where it may end, with the address that it arrives at."""
-    entering, there = answer.entering, answer.there
-    if there is not None and answer.attempt is not None:
-        yield from ((each.port, answer.attempt.target) for each in there.arrivals)
-    if entering is not None and entering.port is not None and entering.attempt is not None:
+    if answer.there is not None and answer.attempt is not None:
+        yield from ((each.port, answer.attempt.target) for each in answer.there.arrivals)
+    yield from _entered(answer.entering)
+    yield from _backends(answer.served)
+
+
+def _entered(entering: Entering | None) -> Iterator[tuple[Port, str]]:
+    if entering is None:
+        return
+    if entering.port is not None and entering.attempt is not None:
         yield entering.port, entering.attempt.target
-    for served in (answer.served, None if entering is None else entering.served):
-        for each in () if served is None else served.choices:
-            if each.state.port is not None and each.attempt is not None:
-                yield each.state.port, each.attempt.target
+    yield from _backends(entering.served)
+
+
+def _backends(served: Served | None) -> Iterator[tuple[Port, str]]:
+    for each in () if served is None else served.choices:
+        if each.state.port is not None and each.attempt is not None:
+            yield each.state.port, each.attempt.target
 
 
 def _attempt(stored: Stored, sender: Port, resolved: Target, question: Question) -> Attempt | None:
@@ -306,12 +437,11 @@ def _no_common_address(sender: Port, receiver: Port | None) -> str:
 
 
 def _elsewhere(there: Passage, receiver: Port | None) -> str:
-    if receiver is None or any(each.port.id == receiver.id for each in there.arrivals):
+    if (
+        receiver is None
+        or there.leaving is not None
+        or any(each.port.id == receiver.id for each in there.arrivals)
+    ):
         return ""
-    if there.leaving is not None:
-        return (
-            f"router {there.leaving.router!r} has no route to {receiver.name!r}: it leaves for network "
-            f"{there.leaving.network!r}"
-        )
     others = ", ".join(repr(each.port.name) for each in there.arrivals) or "the router itself"
     return f"it reaches {others} instead of {receiver.name!r}"

@@ -11,6 +11,9 @@ from plait.model.entities import DEFAULT_PROJECT, Entity
 
 _ID = re.compile(r"[0-9a-z]{12,64}\Z")
 
+NO_REMOTE_NAMES, NO_DEFAULT_ROUTE = "finds no names of other hosts", "has no default route"
+"""Faults of a container, as its agent reports them behind its name. `plait why` looks for them."""
+
 
 class DockerPool(msgspec.Struct, frozen=True, gc=False):
     """A pool by Docker's id for it, and the subnet that its addresses really come from, with its prefix."""

@@ -98,6 +98,14 @@ def passes(plait, *args: str) -> tuple[dict[str, Any], str]:
     return answer, text
 
 
+def may_pass(plait, *args: str) -> tuple[dict[str, Any], str]:
+    answer, text = explain(plait, *args, code=0)
+    assert (answer["passes"], answer["reason"]) == (True, None)
+    assert text.startswith("may pass: ")
+    assert f"  only if {answer['conditions'][0]}" in text
+    return answer, text
+
+
 def fails(plait, *args: str) -> tuple[dict[str, Any], str]:
     answer, text = explain(plait, *args, code=1)
     assert answer["passes"] is False
@@ -290,7 +298,7 @@ def test_why_shows_the_floating_address_of_an_outgoing_connection(world) -> None
         address,
         "f",
     )
-    answer, text = passes(world, "a", CLIENT6)
+    answer, text = may_pass(world, "a", CLIENT6)
     assert answer["there"]["outside"]["as"] == answer["from_address"]
     assert "its own address, which is routed outside" in text
     assert "is a unique local address, so answers come back only if network 'wan' has a route" in text
@@ -469,7 +477,7 @@ def test_a_published_service_whose_backends_have_no_way_back_is_not_reached(worl
 
 def test_an_address_that_is_routed_outside_is_reached_from_there(world) -> None:
     (own,) = [each for each in port_of(world, "b").ips if ":" in each]
-    answer, text = passes(world, "--from-outside", CLIENT6, f"[{own}]:80")
+    answer, text = may_pass(world, "--from-outside", CLIENT6, f"[{own}]:80")
     assert (answer["from_outside"]["port"], answer["from_outside"]["network"]) == ("b", "wan")
     assert "an endpoint's own address, which is routed outside" in text
     (four,) = [each for each in port_of(world, "b").ips if "." in each]
@@ -501,7 +509,7 @@ def test_why_explains_why_a_connection_can_not_come_in(world) -> None:
         (("--from-outside", CLIENT, "a", "203.0.113.20"), 2, "--from-outside stands instead of FROM"),
         (("--from-outside", CLIENT, "203.0.113.20:http"), 2, "'http' is no port"),
         (("--from-outside", CLIENT, "203.0.113.20:99999"), 2, "'99999' is no port"),
-        (("--from-outside", CLIENT, "web"), 1, "address 'web' is not an IPv4 or IPv6 address"),
+        (("--from-outside", CLIENT, "web"), 1, "there is no port 'web'"),
         (("--from-outside", "x", "203.0.113.20"), 1, "address 'x' is not an IPv4 or IPv6 address"),
         (("--from-outside", CLIENT, "[2001:db8::1]:80"), 1, "are of two families"),
         (("a", "shop", "--to-address", "10.0.0.9"), 1, "service 'shop' does not have 10.0.0.9"),

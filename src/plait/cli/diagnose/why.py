@@ -42,6 +42,9 @@ WhyAnswer = TypedDict(
         "protocol": str | None,
         "port": int | None,
         "notes": list[str],
+        "conditions": list[str],
+        "down": list[str],
+        "passes_when_up": bool,
         "there": dict[str, Any] | None,
         "back": dict[str, Any] | None,
         "service": dict[str, Any] | None,
@@ -52,7 +55,9 @@ WhyAnswer = TypedDict(
 
 @click.command(
     epilog=examples(
-        "plait why web-1 db-1 --port 5432", "plait why --from-outside 198.51.100.7 203.0.113.20:443"
+        "plait why web-1 db-1 --port 5432",
+        "plait why --from-outside 198.51.100.7 203.0.113.20:443",
+        "plait why --from-outside 198.51.100.7 shop",
     )
 )
 @shared_options
@@ -70,7 +75,8 @@ WhyAnswer = TypedDict(
     "--from-outside",
     "client",
     metavar="CLIENT",
-    help="From this address outside, instead of FROM; TO is an address, or like 203.0.113.20:443.",
+    help="From this address outside, instead of FROM; TO is a port, a service, an address, or like "
+    "203.0.113.20:443.",
 )
 @socket_option
 @answers(WhyAnswer)
@@ -83,7 +89,8 @@ def why(
     FROM is a port; TO is a port, a service, an address, or a name as FROM's endpoint would ask for it.
     The answer comes from the store: rules, groups, routers, services, ways in and out. If an agent runs here,
     it includes endpoints in racks and, if FROM is on this host, the gateway host. `plait trace` goes through
-    the flows themselves.
+    the flows themselves. Ports that are down are judged as if they were up, and named. "May pass" depends on
+    routers outside, which Plait can't see.
     Exit code 0: it passes, and so does its answer. 1: it does not.
     """
     from plait.cli.diagnose.agent_knowledge import knowledge_of_agent
@@ -103,7 +110,7 @@ def why(
 
     async def work(intent: Intent) -> Answer:
         if client is not None:
-            return await why_from_outside(intent.store, client, to, question)
+            return await why_from_outside(intent.store, client, to, question, project=session.project)
         knowledge = await knowledge_of_agent(session, to)
         return await ask(intent.store, session.project, source, to, question, knowledge=knowledge)
 
@@ -137,9 +144,13 @@ def _question(
 
 def _lines(answer: "Answer") -> Iterator[str | Headline]:
     word, colour = ("passes", "green") if answer.passes else ("does not pass", "red")
+    if answer.passes and answer.conditions:
+        word, colour = "may pass", "yellow"
     yield Headline(word, colour, _what(answer))
     if answer.reason:
         yield f"  because {answer.reason}"
+    for condition in answer.conditions:
+        yield f"  only if {condition}"
     if answer.way_out:
         yield f"  way out: {answer.way_out}"
     for note in answer.notes:
@@ -196,6 +207,9 @@ def _as_json(answer: "Answer") -> WhyAnswer:
         "protocol": None if attempt is None else str(attempt.protocol),
         "port": None if attempt is None or not attempt.protocol.has_ports else attempt.number,
         "notes": list(answer.notes),
+        "conditions": list(answer.conditions),
+        "down": list(answer.down),
+        "passes_when_up": answer.passes or answer.is_only_down,
         "there": None if answer.there is None else passage_json(stored, answer.there),
         "back": None if answer.back is None else passage_json(stored, answer.back),
         "service": None if answer.served is None else served_json(stored, answer.served),

@@ -55,6 +55,8 @@ def _way(passage: "Passage") -> str:
     way = passage.way
     if way.reason:
         return f"none: {way.reason}"
+    if way.router is None and passage.leaving is not None:
+        return _leaving(passage.leaving)
     if way.router is None:
         return "straight, in the same network"
     router = f"router {way.router.name!r}{way.router.title_aside}"

@@ -27,7 +27,7 @@ from plait.intent.closing import close
 from plait.intent.external.publishing import PortNumber
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
+from plait.model.docker import NO_DEFAULT_ROUTE, DockerNetwork
 from plait.model.entities import Port
 from plait.model.services import Readiness, Service
 
@@ -158,7 +158,7 @@ class Applying:
         # network. That matters once this network leads out.
         applied.lacks_route = not any(each.joined.gateway or each.joined.gateway_v6 for each in places)
         if applied.lacks_route and routed:
-            applied.note(container, "has no default route: restart it")
+            applied.note(container, f"{NO_DEFAULT_ROUTE}: restart it")
 
     async def _filter(self, place: _Place, sharing: Sequence[Labelled], applied: Applied) -> bool:
         """Have the groups that labels name filter a port, or close it; return whether it is open."""

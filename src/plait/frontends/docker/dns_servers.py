@@ -12,6 +12,7 @@ from collections.abc import Sequence
 import msgspec
 
 from plait.agent.frontend import Site
+from plait.model.docker import NO_REMOTE_NAMES
 from plait.model.entities import Endpoint, OtherNames, Port
 from plait.model.host_address import RESOLVERS, any_resolver, resolver_of
 from plait.model.view.facets import Key
@@ -49,7 +50,7 @@ class DnsServers:
             if port.other_names is not wanted:
                 await self._site.intent(port.project).ports.set(port.id, other_names=wanted)
             if reason and self._site.config.dns:
-                self._problems[port.id] = f"container {container!r} finds no names of other hosts, {reason}"
+                self._problems[port.id] = f"container {container!r} {NO_REMOTE_NAMES}, {reason}"
             else:
                 self._problems.pop(port.id, None)
         self._report()

@@ -4,13 +4,13 @@ first hop   the endpoint's choice: the target, if it is on a subnet of the endpo
 route       the router's choice: the longest prefix of its routes
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
 from plait.model.checks import ip
 from plait.model.entities import Network, Port, Subnet
-from plait.model.routers import Router, RouterInterface
+from plait.model.routers import Router, RouterInterface, StaticRoute
 from plait.model.topology import Hop, Route, Topology, span
 from plait.model.view.facets import RemotePrefix
 
@@ -73,6 +73,8 @@ def first_hop(
     if any(span(each.prefix).covers(wanted) for each in own):
         return FirstHop()
     home = next((each for each in own if span(each.prefix).covers(span(source))), None)
+    if home is None and any(span(pair.prefix).covers(span(source)) for pair in port.address_pairs):
+        home = next(iter(own), None)  # An endpoint forwards by its default route.
     if home is None:
         return FirstHop(reason=f"{source} is in no subnet of port {port.name!r}, so it has no gateway")
     standing = [each for each in interfaces if each.subnet == home.id]
@@ -120,10 +122,13 @@ def way(
     gateway: RouterInterface | None,
     target: str,
     learned: Iterable[RemotePrefix] = (),
+    *,
+    subnets: Iterable[Subnet] = (),
 ) -> Way:
     """Return the way of a packet to `target` that the endpoint at `port` sends to `gateway` (None: directly).
 
-    Names in reasons are those of routers. `learned`: what routers know by BGP.
+    Names in reasons are those of routers. `learned`: what routers know by BGP. `subnets` include those of
+    the router's external network.
     """
     if gateway is None:
         return Way(hops=((port.network, target),))
@@ -137,12 +142,14 @@ def way(
         return Way(router=router, reason=f"{target} is not routed: it means something on its own link only")
     known = [each for each in topology.routes(router.id) if span(each.prefix).covers(wanted)]
     longest = max((each.bits for each in known), default=-1)
+    outward = (each for each in _outward(router, subnets) if span(each).covers(wanted))
+    outside = max((span(each).bits for each in outward), default=-1)
     reaching = [each for each in learned if each.router == router.id and span(each.prefix).covers(wanted)]
     elsewhere = max(reaching, key=lambda each: span(each.prefix).bits, default=None)
     # An equal route of its own comes first, and so does its gateway before a default route.
-    if elsewhere is not None and span(elsewhere.prefix).bits > max(longest, 0 if router.gateway else -1):
+    if elsewhere is not None and span(elsewhere.prefix).bits > max(longest, outside):
         return Way(router=router, elsewhere=elsewhere)
-    if not known and router.gateway is not None:
+    if outside > longest:
         return Way(router=router, is_outside=True)
     if not known:
         return Way(router=router, reason=_no_route(topology, router, target))
@@ -151,9 +158,46 @@ def way(
         (hop.interface.network, hop.address or target) for hop in route.hops if _is_known(hop, networks)
     )
     if not hops:
-        reason = f"route {route.prefix} of router {router.name!r} leads to no subnet"
-        return Way(router=router, route=route, reason=reason)
+        return Way(router=router, route=route, reason=_dead_end(topology, router, route))
     return Way(router=router, route=route, hops=hops)
+
+
+def external_routes(router: Router, subnets: Iterable[Subnet]) -> Iterator[StaticRoute]:
+    """Yield the router's static routes whose next hop is on its external network."""
+    there = [span(each.prefix) for each in _external_subnets(router, subnets)]
+    for static in router.routes:
+        if len(static.next_hops) == 1 and any(each.covers(span(static.next_hops[0])) for each in there):
+            yield static
+
+
+def _external_subnets(router: Router, subnets: Iterable[Subnet]) -> list[Subnet]:
+    return [each for each in subnets if router.gateway is not None and each.network == router.gateway.network]
+
+
+def _outward(router: Router, subnets: Iterable[Subnet]) -> Iterator[str]:
+    """Yield the prefixes that the router sends to its external network, unless a route is as long."""
+    if router.gateway is None:
+        return
+    external = _external_subnets(router, subnets)
+    yield from ("0.0.0.0/0", "::/0", *(each.prefix for each in external))
+    yield from (each.destination for each in external_routes(router, external))
+
+
+def _dead_end(topology: Topology, router: Router, route: Route) -> str:
+    """Return the reason; it names the next router if only that router's gateway would lead on."""
+    reason = f"route {route.prefix} of router {router.name!r} leads to no subnet"
+    static = next((each for each in router.routes if each.destination == route.prefix), None)
+    if static is None:
+        return reason
+    beside = (each for own in topology.interfaces(router.id) for each in topology.interfaces_on(own.network))
+    id = static.router or next((each.router for each in beside if each.address in static.next_hops), "")
+    other = topology.routers.get(id)
+    if other is None or other.gateway is None:
+        return reason
+    return (
+        f"{reason}, and router {other.name!r} uses its gateway only for its own subnets: remove the route, "
+        f"and run 'plait router set-gateway {router.name} NETWORK'"
+    )
 
 
 def _is_known(hop: Hop, networks: Mapping[str, Network]) -> bool:

@@ -53,9 +53,11 @@ function Form({ address: { from = "", to = "", port = "", protocol = "" }, clust
 
 function Answer({ answer, command, wayOut }) {
   const [ways, more] = useLimit(waysOf(answer), 3);
+  const conditions = answer.conditions.map((text) => ` only if ${text}`).join(", and");
+  const verdict = !answer.passes ? "No" : conditions ? "Maybe" : "Yes";
   return html`<section class="card answer" aria-live="polite">
-    <h2 class="named"><i class="mark ${answer.passes ? "allow" : "error"}"></i>${answer.passes ? "Yes" : "No"}</h2>
-    <p class="reason"><${Message} text=${answer.reason ?? "the connection passes"} /></p>
+    <h2 class="named"><i class="mark ${answer.passes ? "allow" : "error"}"></i>${verdict}</h2>
+    <p class="reason"><${Message} text=${answer.reason ?? `the connection passes${conditions}`} /></p>
     ${[wayOut, ...answer.notes].filter(Boolean).map((text) => html`<p class="quiet"><${Message} text=${text} /></p>`)}
     ${ways.map((way) => html`<${Way} ...${way} />`)}${more}
     <footer class="quiet">In a shell: <code>${command}</code></footer>

@@ -1,0 +1,151 @@
+"""`plait why` where intent alone does not decide: ports that are down, routers outside, reports of agents."""
+
+import pytest
+
+from plait.model.codec import encode
+from plait.model.docker import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
+from plait.model.entities import Health, LiveHost, Problem
+from plait.model.external import silent_gateway
+from plait.store import keys
+from plait.store.api import Put
+
+from .living import port_of, say_up
+from .test_why_services_and_outside import CLIENT, CLIENT6, VTEPS, fails, may_pass, passes, world
+
+__all__ = ("world",)
+
+
+def report(plait, host: str, *, state: str = "ok", problem: str = "") -> None:
+    problems = (Problem(kind="host", name=host, text=problem),) if problem else ()
+    health = Health(host=host, components=(("containers", state),), problems=problems)
+    plait.put(Put(keys.health(host), encode(health)))
+
+
+def set_gateway(plait, *options: str) -> None:
+    plait.ok("router", "unset-gateway", "r")
+    plait.ok("router", "set-gateway", "r", "wan", *options)
+
+
+def test_rules_are_judged_when_ports_have_no_host(world) -> None:
+    for name in "abd":
+        world.ok("port", "set", name, "--no-host")
+    answer, text = fails(world, "a", "d", "--port", "22")
+    assert answer["reason"].startswith("port 'a' is on no host")
+    assert (answer["passes_when_up"], answer["down"]) == (True, ["a", "d"])
+    assert not answer["there"]["sender_up"]
+    assert "into d: allowed by rule 'in'" in text
+    assert "note: it passes once these ports are up: 'a', 'd'" in text
+    answer, _ = fails(world, "b", port_of(world, "d").ips[0], "--port", "22")
+    assert answer["reason"].startswith("group 'servers' denies by default what goes into 'd'")
+    assert "port 'b' is on no host" in answer["reason"]
+    assert (answer["passes_when_up"], answer["way_out"][:23]) == (False, "'plait rule add servers")
+    for target in ((CLIENT,), ("shop", "--port", "80")):
+        assert fails(world, "a", *target)[0]["passes_when_up"]
+
+
+def test_rules_are_judged_from_outside_when_a_port_has_no_host(world) -> None:
+    world.ok("floating", "create", "--network", "wan", "--port", "d")
+    world.ok("port", "set", "d", "--no-host")
+    asked = "--from-outside", CLIENT, "d", "--port", "80"
+    assert fails(world, *asked)[0]["reason"].startswith("group 'servers' denies by default")
+    world.ok("rule", "add", "servers", "--protocol", "tcp", "--port", "80")
+    assert fails(world, *asked)[0]["passes_when_up"]
+
+
+def test_a_service_is_found_from_outside_by_its_name(world) -> None:
+    world.ok("backend", "remove", "shop", "d")
+    world.ok("publish", "--service", "shop", "8080:80", "--network", "wan")
+    for asked in (("shop",), ("shop:8080",), ("shop", "--port", "80")):
+        assert "203.0.113.101:8080: published port" in passes(world, "--from-outside", CLIENT, *asked)[1]
+
+
+def test_routed_ipv6_depends_on_the_route_outside(world) -> None:
+    set_gateway(world, "--via-host", "h1", "--v6", "routed")
+    router = world.ok("router", "show", "r", "-o", "json").json["gateway"]["addresses"][1]
+    for asked in (("a", CLIENT6), ("--from-outside", CLIENT6, port_of(world, "b").ips[1])):
+        (condition,) = may_pass(world, *asked)[0]["conditions"]
+        assert "have fd00::/64 as an on-link route" in condition
+        assert f"route to {router} of router 'r' are dropped" in condition
+
+
+def test_nothing_passes_when_the_gateway_does_not_answer_the_host(world) -> None:
+    world.ok("publish", "b", "8443", "--network", "wan")
+    report(world, "h1", problem=f"{silent_gateway('203.0.113.1', 'wan')} 203.0.113.101: check the uplink")
+    for asked in (("a", CLIENT), ("--from-outside", CLIENT, "203.0.113.101:8443")):
+        assert fails(world, *asked)[0]["reason"].startswith("on host 'h1', gateway 203.0.113.1 of network")
+    for asked in (("b", CLIENT), ("a", "203.0.113.7"), ("--from-outside", CLIENT, "203.0.113.102:8443")):
+        passes(world, *asked)
+
+
+def test_a_container_without_a_default_route_exchanges_nothing_with_the_outside(world) -> None:
+    world.ok("publish", "b", "8443", "--network", "wan")
+    report(world, "h2", state=f"container 'x' is closed; container 'b' {NO_DEFAULT_ROUTE}: restart it")
+    for asked in (("b", CLIENT), ("--from-outside", CLIENT, "203.0.113.101:8443")):
+        assert fails(world, *asked)[0]["reason"] == "container 'b' has no default route: restart it"
+    passes(world, "c", CLIENT)
+
+
+def test_a_name_of_another_host_fails_when_the_container_asks_another_server(world) -> None:
+    report(world, "h2", state=f"container 'b' {NO_REMOTE_NAMES}, because it asks 192.0.2.53 first")
+    assert "because it asks 192.0.2.53 first" in fails(world, "b", "shop")[0]["reason"]
+    world.ok("port", "set", "c", "--host", "h1")
+    say_up(world, "c")
+    assert "finds no names" in fails(world, "b", "c")[0]["reason"]
+    passes(world, "b", port_of(world, "c").ips[0])
+
+
+def test_a_router_behind_a_router_is_told_to_get_its_own_gateway(world) -> None:
+    world.ok("router", "create", "inner")
+    world.ok("router", "interface", "add", "inner", "other4")
+    world.ok("router", "peer", "add", "inner", "r")
+    world.ok("router", "peer", "add", "r", "inner")
+    world.ok("router", "route", "add", "inner", "0.0.0.0/0", "--via", "r")
+    assert "router 'r' uses its gateway only for its own subnets" in fails(world, "o", CLIENT)[0]["reason"]
+
+
+def test_a_forwarded_source_leaves_by_its_host_but_not_by_gateway_hosts(world) -> None:
+    world.ok("port", "set", "b", "--address-pair", "10.244.1.0/24")
+    world.ok("router", "route", "add", "r", "10.244.1.0/24", "--next-hop", port_of(world, "b").ips[0])
+    say_up(world, "b")
+    for target in ("c", CLIENT):
+        passes(world, "b", target, "--from-address", "10.244.1.5")
+    set_gateway(world, "--via-host", "h1")
+    answer, _ = fails(world, "b", CLIENT, "--from-address", "10.244.1.5")
+    assert "translate only its own subnets" in answer["reason"]
+
+
+def test_a_route_by_a_machine_outside_wins_over_a_shorter_one_inside(world) -> None:
+    world.ok("router", "route", "add", "r", "198.0.0.0/8", "--next-hop", port_of(world, "c").ips[0])
+    world.ok("router", "route", "add", "r", "198.51.100.0/24", "--next-hop", "203.0.113.2")
+    assert passes(world, "a", CLIENT)[0]["there"]["outside"]["next_hop"] == "203.0.113.2"
+    world.ok("publish", "b", "8443", "--network", "wan")
+    answer, _ = fails(world, "--from-outside", "198.18.0.1", "203.0.113.101:8443")
+    assert answer["reason"] == "its answer does not come back: 198.18.0.1 is routed inside"
+
+
+@pytest.fixture
+def provider(world):
+    """Ports p1 (of the group clients) and p2 (of servers) are in two VLANs."""
+    world.put(Put(keys.host("h1"), encode(LiveHost(name="h1", vtep=VTEPS["h1"], uplinks=("public",)))))
+    for number, group in enumerate(("clients", "servers"), 1):
+        name, vlan = f"p{number}", f"vlan{number}"
+        world.ok("network", "create", vlan, "--external", "public", "--vlan", str(number))
+        world.ok("subnet", "create", f"10.16{number}.0.0/24", "--network", vlan)
+        world.ok("port", "create", name, "--network", vlan, "--host", "h1", "--group", group)
+        say_up(world, name)
+    return world
+
+
+def test_rules_decide_between_provider_networks(provider) -> None:
+    answer, _ = fails(provider, "p1", "p2", "--port", "80")
+    assert answer["reason"].startswith("group 'servers' denies by default")
+    assert answer["notes"] == ["it comes in from outside, where its sender is a member of no group"]
+    provider.ok("rule", "add", "servers", "--cidr", "10.161.0.0/24")
+    answer, _ = may_pass(provider, "p1", "p2", "--port", "80")
+    assert answer["conditions"] == ["routers outside join the networks 'vlan1' and 'vlan2'"]
+
+
+def test_a_port_of_a_provider_network_reaches_machines_outside(provider) -> None:
+    for target, next_hop in ((CLIENT, "10.161.0.1"), ("10.161.0.200", "10.161.0.200")):
+        assert passes(provider, "p1", target)[0]["there"]["outside"]["next_hop"] == next_hop
+    assert "has no route to 'b'" in fails(provider, "p1", "b")[0]["reason"]
