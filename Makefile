@@ -126,10 +126,13 @@ outage: ## Three hosts lose all managers for an hour: traffic flows, endpoints c
 	@scripts/setup $(LAB_TESTS) bgp
 	@$(AS_ROOT) $(BIN)/python -m tests.soak.outage --minutes $(or $(MINUTES),60)
 
-worlds: ## Other random worlds than in `make test`: do oracle, why and flows agree? (WORLDS=5000 FIRST=1000)
-	@scripts/setup dev lab
+worlds: ## Other random worlds than in `make test`: do oracle, why, flows and packets agree? (WORLDS=5000 LAB_WORLDS=100 FIRST=1000)
+	@scripts/setup $(LAB_TESTS)
 	@$(AS_ROOT) env PLAIT_WORLDS=$(or $(WORLDS),5000) PLAIT_REAL_WORLDS=$(or $(WORLDS),5000) \
 		PLAIT_FIRST_SEED=$(or $(FIRST),1000) $(BIN)/python -m pytest tests/trace/test_worlds.py $(PYTEST_ARGS)
+	@$(AS_ROOT) env $(IN_MEMORY) PLAIT_LAB_WORLDS=$(or $(LAB_WORLDS),100) PLAIT_FIRST_SEED=$(or $(FIRST),1000) \
+		$(BIN)/python -m pytest -n 0 tests/lab/outside/test_random_worlds.py \
+		tests/lab/host_uplink/test_random_worlds.py $(PYTEST_ARGS)
 
 gossip: ## Other histories of hosts that gossip than in `make test` (HISTORIES="1000 1999")
 	@scripts/setup plait
