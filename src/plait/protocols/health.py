@@ -36,7 +36,17 @@ class Course:
     `uniform(low, high)` is random; the first check is at once, or so soon that many do not begin together.
     """
 
-    __slots__ = ("_check", "_last", "_quiet_from", "_row", "_uniform", "is_alive", "next_at", "reason")
+    __slots__ = (
+        "_check",
+        "_last",
+        "_next_reason",
+        "_quiet_from",
+        "_row",
+        "_uniform",
+        "is_alive",
+        "next_at",
+        "reason",
+    )
 
     def __init__(
         self,
@@ -56,6 +66,7 @@ class Course:
         self._last: bool | None = None
         self._row = 0
         self._quiet_from = now
+        self._next_reason = ""
 
     def begin(self, now: float) -> None:
         """Record that a check begins; `next_at` is when the next one is due."""
@@ -64,7 +75,7 @@ class Course:
         self.next_at = max(self.next_at + step_s, now)
 
     def end(self, now: float, finding: Finding, reason: str = "") -> bool:
-        """Record the result of a check; return whether the state has changed."""
+        """Record the result of a check; return whether the state or the reason of a death has changed."""
         match finding:
             case Finding.UNKNOWN:
                 return False
@@ -75,10 +86,20 @@ class Course:
         is_good = finding is not Finding.BAD
         self._row = self._row + 1 if is_good is self._last else 1
         self._last = is_good
+        if not is_good and self.is_alive is False:
+            return self._renew_reason(reason)
         if is_good is self.is_alive or self._row < self._needed(is_good=is_good):
             return False
         self.is_alive = is_good
         self.reason = "" if is_good else reason
+        return True
+
+    def _renew_reason(self, reason: str) -> bool:
+        """Take a reason that two checks in a row have: each change is sent to the hosts of all clients."""
+        is_repeated, self._next_reason = reason == self._next_reason, reason
+        if not is_repeated or reason == self.reason:
+            return False
+        self.reason = reason
         return True
 
     def _needed(self, *, is_good: bool) -> int:

@@ -187,7 +187,10 @@ def test_a_server_that_listens_in_one_family_only_is_not_well_for_a_service_of_b
         ours.wait(alive=False)
         word = ours.word()
         assert word is not None
-        assert word.reason == f"[{one.v6}]:{TCP_PORT}: Connection refused"
+        assert (
+            word.reason
+            == f"IPv4 answers, IPv6 does not ([{one.v6}]:{TCP_PORT}: Connection refused): listen on both"
+        )
 
 
 def test_udp_backend_is_alive_when_it_is_silent_but_does_not_refuse(tenants: Tenants) -> None:

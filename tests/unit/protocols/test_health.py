@@ -62,6 +62,13 @@ def test_rise_and_fall_count_checks_in_a_row_and_what_says_nothing_breaks_no_row
     assert words(course(rise=rise, fall=fall), *findings) == expected
 
 
+def test_the_reason_of_a_dead_backend_follows_its_checks() -> None:
+    made = course(is_alive=True)
+    reasons = ["IPv4", "IPv6", "IPv4", "IPv6", "IPv6", "IPv6"]
+    assert [made.end(100.0, BAD, each) for each in reasons] == [True, False, False, False, True, False]
+    assert made.reason == "IPv6"
+
+
 def test_a_change_is_reported_once_and_only_a_bad_one_has_a_reason() -> None:
     made = course(is_alive=True)
     assert [made.end(100.0 + at, BAD, f"reason {at}") for at in range(3)] == [True, False, False]
