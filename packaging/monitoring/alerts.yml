@@ -57,6 +57,13 @@ groups:
         annotations:
           summary: "Endpoints at {{ $labels.instance }} send more {{ $labels.reason }} packets than the agent takes."
           action: "plait observe --verdict drop"
+      - alert: PlaitNotWell
+        expr: sum(max by (severity) (plait_cluster_problems)) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Problems that plait status shows: {{ $value }}."
+          action: "plait status"
       - alert: PlaitHostDead
         expr: max(plait_cluster_hosts{state="dead"}) > 0
         for: 5m

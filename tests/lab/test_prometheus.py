@@ -100,7 +100,7 @@ def test_faults_fire_their_alerts(lab: Lab) -> None:
     lab.network("narrow", "10.0.0.0/30")
     lost = PortSpec(name="lost", network="narrow", host="h1", device="missing0")
     lab.frontend.run(lambda intent: intent.ports.create(lost))
-    expected = {"PlaitPortNotUp", "PlaitSubnetNearlyFull"}
+    expected = {"PlaitNotWell", "PlaitPortNotUp", "PlaitSubnetNearlyFull"}
     wait_until(lambda: firing(lab) == expected, f"{expected} fire", timeout_s=60)
 
     for protocol in ("udp", "tcp"):

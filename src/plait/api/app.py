@@ -66,6 +66,7 @@ class Api:
         paths[protocol.PATH] = {"POST": partial(handlers.command_line, self.runner)}
         paths[SESSION] = {"GET": _caller, "POST": _sign_in, "DELETE": _sign_out}
         paths[f"{ROOT}/topology"] = {"GET": self._topology}
+        paths[f"{ROOT}/problems"] = {"GET": self._problems}
         paths[f"{ROOT}/events"] = {"GET": self._events}
         routes = [
             Route(path, Endpoint(methods, self._gate, anonymous, self.stopping))
@@ -79,6 +80,10 @@ class Api:
     async def _topology(self, exchange: Exchange) -> Response:
         refuse_unknown(exchange.request.query_params, ())
         return await self._live.topology(exchange.request, exchange.caller.project)
+
+    async def _problems(self, exchange: Exchange) -> Response:
+        refuse_unknown(exchange.request.query_params, ())
+        return await self._live.problems(exchange.caller.project)
 
     async def _events(self, exchange: Exchange) -> Response:
         refuse_unknown(exchange.request.query_params, ("after",))

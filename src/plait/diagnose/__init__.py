@@ -7,6 +7,7 @@ path.py          a packet's way through the flows of each host that it passes
 observe/         real packets, as all hosts report them: `plait observe`, `plait trace --live`
 why.py, trace.py, status.py
                  the answers, as commands show them
+problems.py      the problems of ports, services and published ports, for the verdict in status.py
 connectivity/    the exception: `plait connectivity-test` makes endpoints, and removes them
 bundle/          an archive for support, and answers from it
 who/             all senders that may reach a port

@@ -1,29 +1,53 @@
-"""The state of the cluster as its agents report it: every host with its ports, at one glance."""
+"""The one verdict of health, for `plait status`, `plait doctor`, the API, the web UI and the metrics.
 
+Rule 1: `Overview.verdict` is the only list of problems, and all is well when it is empty.
+Rule 2: it is a function of the store. Agents write there what only they can see (`agent/faults.py`).
+Rule 3: a port, service or published port has `SETTLE_S` to come up or to go, before it counts as a problem.
+"""
+
+import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Iterable, Iterator, Set
+from contextlib import aclosing, suppress
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from plait.diagnose.chain_status import ChainOverview, chain_overviews
 from plait.diagnose.mesh import PairOfHosts, pairs_of
+from plait.diagnose.problems import (
+    SILENT,
+    BoundPorts,
+    FaultyPort,
+    bound_ports,
+    publication_problems,
+    reported_problems,
+    service_problems,
+)
 from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted
 from plait.intent.lookup.rereading import reread
-from plait.model.codec import decode
-from plait.model.entities import Host, Port, PortState, PortStatus
+from plait.model.entities import Host, PortState, Problem
 from plait.store import keys
-from plait.store.api import Item, Store
+from plait.store.api import Store
 from plait.store.identity import HeldHost
+
+SETTLE_S = 3.0
+NO_HOST = Problem(
+    kind="cluster", name="", text="no host is known: start an agent, or 'plait lab up' to try things out"
+)
+_SETTLING = ("port", "service", "published")
+_Subject = tuple[str, str | None, str]
 
 
 class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
     """A host and the number of its ports in each state; `silent` are those without a report.
 
     `unknown`: the others, while its agent does not run. `held`: why it does not follow this store, if so.
+    `faulty`: the ports that are to be up, and are not.
     """
 
     state: HostState
@@ -33,6 +57,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
     error: int = 0
     silent: int = 0
     unknown: int = 0
+    faulty: tuple[FaultyPort, ...] = ()
 
     @property
     def ports(self) -> int:
@@ -63,7 +88,30 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def problems(self) -> tuple[str, ...]:
-        """Problems of the host, one line each."""
+        """Problems of the host, one line each, and then the numbers of its faulty ports."""
+        return (*(each.text for each in self.own_problems), *self.port_counts)
+
+    @property
+    def own_problems(self) -> tuple[Problem, ...]:
+        """The host's part of the verdict, without its ports and its paths to other hosts."""
+        name, health = self.state.host.name, self.state.health
+        reported = () if health is None or self.state.lost_by else health.problems
+        return (
+            *(Problem(kind="host", name=name, text=text) for text in self._faults()),
+            *(replace(each, kind="host", name=name, project=None) for each in reported if not each.peer),
+        )
+
+    @property
+    def port_counts(self) -> tuple[str, ...]:
+        """Lines like "2 ports down"."""
+        counts = Counter(each.state for each in self.faulty)
+        states = ((PortState.ERROR, "in error"), (PortState.DOWN, "down"), (SILENT, "not yet seen"))
+        found = [f"{counted(counts[state], 'port')} {words}" for state, words in states if counts[state]]
+        if found:
+            found[-1] += f" ('plait port list --host {self.state.host.name}' says why)"
+        return tuple(found)
+
+    def _faults(self) -> tuple[str, ...]:
         if self.held is not None and self.held.is_by_seal:
             return (f"keeps its flows: {self.held.reason}",)
         if self.held is not None:
@@ -102,18 +150,13 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
             found.append(f"its agent says nothing{since}{ports}: it is stopped, or has only just started")
         else:
             found.extend(f"{name}: {state}" for name, state in self.state.health.components if state != "ok")
-        for count, what in ((self.error, "in error"), (self.down, "down"), (self.silent, "not yet seen")):
-            if count:
-                found.append(f"{counted(count, 'port')} {what}")
-        if self.ports > self.up + self.unknown:
-            found[-1] += f" ('plait port list --host {self.state.host.name}' says why)"
         return tuple(found)
 
 
 class Overview(msgspec.Struct, frozen=True):
     """All hosts and chains, and how much leads in from outside.
 
-    `is_well` when there is a host and nothing has a problem. `problems` are those of the store.
+    `problems` are those of the store; `others` those of services, published ports and other programs.
     """
 
     hosts: tuple[HostOverview, ...]
@@ -121,37 +164,71 @@ class Overview(msgspec.Struct, frozen=True):
     floating: int = 0
     published: int = 0
     chains: tuple[ChainOverview, ...] = ()
+    others: tuple[Problem, ...] = ()
 
     @property
     def is_well(self) -> bool:
-        is_any_silent = any(not pair.answers for pair in self.pairs)
-        has_problems = self.problems or any(each.problems for each in self.hosts + self.chains)
-        return bool(self.hosts) and not has_problems and not is_any_silent
+        return not self.verdict
+
+    @property
+    def verdict(self) -> tuple[Problem, ...]:
+        """All problems, causes before their effects."""
+        return (
+            *(Problem(kind="store", name="", text=text) for text in self.problems),
+            *(() if self.hosts else (NO_HOST,)),
+            *(each for host in self.hosts for each in host.own_problems),
+            *self._paths(),
+            *(each.problem for host in self.hosts for each in host.faulty),
+            *(
+                Problem(kind="chain", name=each.chain.name, project=each.chain.project, text=text)
+                for each in self.chains
+                for text in each.problems
+            ),
+            *self.others,
+        )
 
     @property
     def pairs(self) -> tuple[PairOfHosts, ...]:
         """How hosts that encrypt speak to each other."""
         return pairs_of(host.state for host in self.hosts)
 
+    def _paths(self) -> Iterator[Problem]:
+        """Yield each fault between two hosts once. A host without an agent is a problem by itself."""
+        silent = {pair.hosts: pair for pair in self.pairs if not pair.answers}
+        for (one, two), pair in silent.items():
+            text = f"no answer{since_text(pair.since)}: 'plait doctor' on both names the firewall rule"
+            yield Problem(kind="path", name=one, peer=two, text=text)
+        states = (host.state for host in self.hosts)
+        running = {each.host.name: each.health for each in states if each.alive and each.health is not None}
+        found = {
+            replace(each, kind="path", name=min(name, each.peer), peer=max(name, each.peer), project=None): 0
+            for name, health in running.items()
+            for each in health.problems
+            if each.peer in running
+        }
+        yield from (each for each in found if (each.name, each.peer) not in silent)
+
 
 async def overview(store: Store) -> Overview:
-    """Reads the hosts, and every port's status."""
+    """Read the state of this moment: a port that is coming up counts as a problem."""
     held = {each.host: each for each in await held_hosts(store)}
-    states = {state.host.name: state for state in await host_states(store)}
-    states = {name: HostState(host=Host(name=name)) for name in held} | states
-    bound = (await store.snapshot(keys.BOUND)).items
-    statuses = (await store.snapshot(keys.STATUSES)).items
-    counts = _count(bound, statuses)
+    known = await host_states(store)
+    states = {name: HostState(host=Host(name=name)) for name in held} | {
+        each.host.name: each for each in known
+    }
+    ports = await bound_ports(store)
     floating, published = await store.snapshots([keys.FLOATING, keys.PUBLICATIONS])
+    of_objects = (
+        *await service_problems(store, known, ports),
+        *publication_problems(published.items, known, ports),
+    )
     return Overview(
-        tuple(
-            _host_overview(states[name], held.get(name), counts.get(name, Counter()))
-            for name in sorted(states)
-        ),
+        tuple(_host_overview(states[name], held.get(name), ports) for name in sorted(states)),
         problems=await store.problems(),
         floating=len(floating.items),
         published=len(published.items),
         chains=await chain_overviews(store),
+        others=(*sorted(of_objects, key=_order), *await reported_problems(store)),
     )
 
 
@@ -160,46 +237,54 @@ def overviews(store: Store) -> AsyncGenerator[Overview, None]:
     return reread(store, lambda: overview(store))
 
 
-def _count(bound: Mapping[str, Item], statuses: Mapping[str, Item]) -> dict[str, Counter[str]]:
-    counts: dict[str, Counter[str]] = {}
-    for key, item in bound.items():
-        host, id = key.removeprefix(keys.BOUND).split("/", 1)
-        reported = statuses.get(keys.status(host, id))
-        state = "silent"
-        if reported is not None:
-            status = decode(PortStatus, reported.value)
-            if status.sequence == _sequence(item.value):
-                state = status.state.value
-        counts.setdefault(host, Counter())[state] += 1
-    return counts
+async def settled_overview(store: Store) -> Overview:
+    """As `overview`, but without the objects that are only coming or going.
+
+    The store has no clock. So if such objects are all that is wrong, this follows them for up to `SETTLE_S`.
+    """
+    seen = await overview(store)
+    verdict = seen.verdict
+    if not verdict or any(each.kind not in _SETTLING for each in verdict):
+        return seen
+    lasting = set(_subjects(verdict))
+    with suppress(TimeoutError):
+        async with asyncio.timeout(SETTLE_S), aclosing(overviews(store)) as later:
+            while lasting:
+                seen = await anext(later)
+                lasting.intersection_update(_subjects(seen.verdict))
+    return _only(seen, lasting)
 
 
-class _Moved(msgspec.Struct):
-    """How often a port has moved, out of its record."""
-
-    sequence: int = 0
+def _subjects(problems: Iterable[Problem]) -> Iterator[_Subject]:
+    return ((each.kind, each.project, each.name) for each in problems)
 
 
-_moved = msgspec.json.Decoder(_Moved)
+def _order(problem: Problem) -> tuple[bool, str, str, str]:
+    return problem.is_warning, problem.kind, problem.project or "", problem.name
 
 
-def _sequence(record: bytes) -> int:
-    """The sequence of a port, without a look at the rest: there may be 100,000 of them. Raises Invalid."""
-    try:
-        return _moved.decode(record).sequence
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        return decode(Port, record).sequence
+def _only(seen: Overview, lasting: Set[_Subject]) -> Overview:
+    """Return an overview without the problems of settling objects, but for the `lasting` ones."""
+
+    def counts(problem: Problem) -> bool:
+        return problem.kind not in _SETTLING or (problem.kind, problem.project, problem.name) in lasting
+
+    hosts = (replace(host, faulty=tuple(e for e in host.faulty if counts(e.problem))) for host in seen.hosts)
+    return replace(seen, hosts=tuple(hosts), others=tuple(filter(counts, seen.others)))
 
 
-def _host_overview(state: HostState, held: HeldHost | None, counts: Counter[str]) -> HostOverview:
+def _host_overview(state: HostState, held: HeldHost | None, ports: BoundPorts) -> HostOverview:
+    counts = ports.counts.get(state.host.name, Counter())
     if state.health is None or state.lost_by:
-        silent = counts["silent"]
+        silent = counts[SILENT]
         return HostOverview(state=state, held=held, silent=silent, unknown=counts.total() - silent)
+    faulty = () if held is not None else ports.faulty.get(state.host.name, ())
     return HostOverview(
         state=state,
         held=held,
         up=counts[PortState.UP],
         down=counts[PortState.DOWN],
         error=counts[PortState.ERROR],
-        silent=counts["silent"],
+        silent=counts[SILENT],
+        faulty=tuple(sorted(faulty, key=lambda each: _order(each.problem))),
     )

@@ -1,6 +1,7 @@
 """`plait doctor`: checks of this host and of the cluster, each finding with its remedy.
 
 examination.py   the list of checks; `examine` and `repair` run them
+self_checks.py   the checks that an agent repeats, for `plait status`
 finding.py       the results of a check
 facts.py         the answers of store, agent and switch, any of which may be missing
 probes.py        real packets through the tunnels to other hosts

@@ -15,6 +15,7 @@ from plait.doctor.checks import (
     store,
     switch,
     underlay,
+    verdict,
     ways,
 )
 from plait.doctor.facts import FAILURES, Facts, gather
@@ -43,6 +44,7 @@ CHECKS: dict[str, Callable[[Facts], Results]] = {
     "endpoints": devices.endpoints,
     "records": store.records,
     "leftovers": devices.leftovers,
+    "status": verdict.status,
 }
 """Causes come before their effects, so the first finding is the one to mend first."""
 
@@ -119,7 +121,19 @@ async def _run_all(config: Config, checks: Collection[str], hosts: Collection[st
     _refuse_unknown("check", checks, CHECKS, f"choose of {', '.join(CHECKS)}")
     facts = await gather(config, hosts)
     _refuse_unknown("living host", hosts, facts.living, "'plait host list' shows the hosts")
-    return await asyncio.gather(*(_run(name, facts) for name in CHECKS if not checks or name in checks))
+    outcomes = await asyncio.gather(*(_run(name, facts) for name in CHECKS if not checks or name in checks))
+    *others, last = outcomes
+    if last.check == "status" and last.findings:
+        fresh = [each.check for each in others if not each.skipped]
+        is_explained = any(not found.is_advice for each in others for found in each.findings)
+        last.findings = list(verdict.findings(facts, fresh=fresh, is_explained=is_explained))
+    return outcomes
+
+
+async def findings_of(checks: Collection[str], facts: Facts) -> list[tuple[str, Finding]]:
+    """Run these `CHECKS`; return each finding with the name of its check."""
+    outcomes = await asyncio.gather(*(_run(name, facts) for name in checks))
+    return [(each.check, finding) for each in outcomes for finding in each.findings]
 
 
 async def _run(name: str, facts: Facts) -> _Outcome:

@@ -1,7 +1,7 @@
 """The answers of store, agent and switch, read once for all checks. Any of the three may be away."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,7 +11,7 @@ from plait.agent.api.calls import CallFailed, call
 from plait.agent.last_view_journal import CorruptView, replay
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
-from plait.diagnose.status import Overview, overview
+from plait.diagnose.status import Overview, settled_overview
 from plait.doctor.finding import Skipped
 from plait.doctor.probes import Way
 from plait.intent.lookup import listing
@@ -53,7 +53,8 @@ class Facts:
 
     `address`: the underlay address; with encryption the one outside of the mesh. `agent`: its status.
     `vswitchd`: its version. `living`: by the store, or else by the last view. `asked`: the hosts to probe, or
-    none for all. `ways`: the results of the probes, once a check has asked for them.
+    none for all. `ways`: the results of the probes, once a check has asked for them. `may_send`:
+    whether checks may send packets.
     """
 
     config: Config
@@ -64,6 +65,7 @@ class Facts:
     vswitchd: str | Exception
     living: Mapping[str, LiveHost]
     asked: Collection[str]
+    may_send: bool = True
     ways: list[Way] | None = None
     probing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -135,6 +137,28 @@ async def gather(config: Config, asked: Collection[str]) -> Facts:
     )
 
 
+async def gather_local(config: Config, living: Iterable[LiveHost]) -> Facts:
+    """As `gather`, for the agent itself, which knows the `living` hosts: ask neither store nor agent."""
+    hosts = {each.name: each for each in living}
+    address, database, vswitchd = await asyncio.gather(
+        _answer(asyncio.to_thread(underlay_address, config.underlay_address, config.store)),
+        _answer(_database(config)),
+        _answer(_version(config)),
+    )
+    unasked = Skipped("it was not asked")
+    return Facts(
+        config=config,
+        address=address,
+        cluster=unasked,
+        agent=unasked,
+        database=database,
+        vswitchd=vswitchd,
+        living=hosts,
+        asked=(),
+        may_send=False,
+    )
+
+
 @asynccontextmanager
 async def opened_store(config: Config) -> AsyncIterator[Store]:
     """Lend the store. Raises StoreError, also for a file that does not exist: opening would make it."""
@@ -168,7 +192,7 @@ async def _answer(question: Awaitable[T]) -> T | Exception:
 async def _cluster(config: Config) -> Cluster:
     async with opened_store(config) as store:
         networks, subnets = await listing.networks(store, None), await listing.subnets(store, None)
-        return Cluster(await overview(store), tuple(networks), tuple(subnets))
+        return Cluster(await settled_overview(store), tuple(networks), tuple(subnets))
 
 
 async def _database(config: Config) -> SwitchIndex:

@@ -10,12 +10,16 @@ Fix = Callable[[], Awaitable[object]]
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A problem and its remedy. `fix` carries the remedy out, where that can't interrupt any traffic."""
+    """A problem and its remedy. `fix` carries the remedy out, where that can't interrupt any traffic.
+
+    `is_advice`: all works as it was declared, so the finding is no part of the verdict of `plait status`.
+    """
 
     severity: Severity
     problem: str
     remedy: str
     fix: Fix | None = None
+    is_advice: bool = False
 
 
 Results = AsyncIterator[Finding | str]
@@ -34,6 +38,11 @@ def error(problem: str, remedy: str, fix: Fix | None = None) -> Finding:
 def warning(problem: str, remedy: str, fix: Fix | None = None) -> Finding:
     """Return the finding of something that is slow, unsafe, or about to break."""
     return Finding("warning", problem, remedy, fix)
+
+
+def advice(problem: str, remedy: str) -> Finding:
+    """Return the warning about a choice that works, but that a better one should replace."""
+    return Finding("warning", problem, remedy, is_advice=True)
 
 
 def error_of(message: str) -> Finding:

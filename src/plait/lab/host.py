@@ -129,6 +129,8 @@ class LabHost:
             "host_silence_s": 0 if self._settings.encryption else SILENCE_S,
             # In a lab a killed agent stands for a dead host.
             "unattended_ttl_s": 0,
+            # Their probes would mix with the packets that a lab counts.
+            "self_checks": False,
             "log_format": "json",
             **uplinks,
         }

@@ -15,15 +15,15 @@ from plait.model.entities import LiveHost
 from plait.model.losses import PROBED, PROBES_HOSTS
 
 
-def next_on_ring(here: str, hosts: Iterable[LiveHost]) -> dict[str, LiveHost]:
-    """Return the hosts that `here` probes, by name."""
+def next_on_ring(here: str, hosts: Iterable[LiveHost], *, ability: str = PROBES_HOSTS) -> dict[str, LiveHost]:
+    """Return the hosts that `here` probes among those with an `ability`, by name."""
 
     def order(host: LiveHost) -> tuple[bool, tuple[int, str]]:
         place = crc32(host.name.encode()), host.name
         return place < own, place
 
     own = crc32(here.encode()), here
-    others = (each for each in hosts if each.name != here and PROBES_HOSTS in each.abilities)
+    others = (each for each in hosts if each.name != here and ability in each.abilities)
     return {each.name: each for each in sorted(others, key=order)[:PROBED]}
 
 

@@ -56,9 +56,10 @@ def encode_probe(probe: TunnelProbe, size_bytes: int) -> bytes:
     return _HEADER + body.ljust(size_bytes, b"\0")
 
 
-def encode_echo(host: str) -> bytes:
-    """Return the frame that the switch of `host` returns as an answer."""
-    answer = encode_probe(TunnelProbe(number=ECHO_NUMBER, host=host, answer_by="", is_answer=True), MIN_BYTES)
+def encode_echo(host: str, *, by: str = "", size_bytes: int = MIN_BYTES) -> bytes:
+    """Return the frame that the switch of `host` returns as an answer; it names the transport `by`."""
+    echo = TunnelProbe(number=ECHO_NUMBER, host=host, answer_by=by, answer_bytes=size_bytes, is_answer=True)
+    answer = encode_probe(echo, size_bytes)
     return ECHO_MAC.to_bytes(6, "big") + answer[6:]
 
 

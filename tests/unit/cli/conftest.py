@@ -83,6 +83,8 @@ def plait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captur
     (tmp_path / "plait.toml").touch()
     monkeypatch.setenv("PLAIT_STORE", cli.url)
     monkeypatch.setenv("PLAIT_CONFIG", str(tmp_path / "plait.toml"))
+    # No agent runs here, so a port that is not up stays so.
+    monkeypatch.setattr("plait.diagnose.status.SETTLE_S", 0.01)
     cli.put()
     return cli
 

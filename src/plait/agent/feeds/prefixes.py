@@ -41,7 +41,7 @@ class PrefixFollower:
         on_complete: Callable[[list[Source]], None],
         on_store: Callable[[str], None],
     ) -> None:
-        self.records = Records()
+        self.records = Records(engine.faults)
         self._store = store
         self._engine = engine
         self._wanted = wanted

@@ -2,17 +2,21 @@
 
 import structlog
 
+from plait.agent.faults import Faults
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.view.facets import Change, Recorded
 
 log = structlog.get_logger("plait.intent")
 
+_REMEDY = "upgrade this host, or repair the record ('plait audit')"
+
 
 class Records:
-    """Decodes records. `refused`: the unreadable ones in the store, with the reason."""
+    """Decodes records. `refused`: the unreadable ones in the store, with the reason; `faults` gets them."""
 
-    def __init__(self) -> None:
+    def __init__(self, faults: Faults | None = None) -> None:
+        self._faults = faults
         self.refused: dict[str, str] = {}
 
     def change(self, kind: type[Recorded], id: str, value: bytes | None) -> Change | None:
@@ -29,10 +33,16 @@ class Records:
             if self.refused.get(name) != str(error):
                 self.refused[name] = str(error)
                 log.error("record refused, keeping the former one", record=name, reason=str(error))
+                if self._faults is not None:
+                    self._faults.set(
+                        f"record {name}", f"the record of {name} is refused ({error}): {_REMEDY}"
+                    )
             return None
-        self.refused.pop(name, None)
+        self.forget(kind, id)
         return Change(kind, id, entity)
 
     def forget(self, kind: type[Recorded], id: str) -> None:
         """Drop a record's error, because it is removed or not followed any more."""
-        self.refused.pop(f"{kind.kind} {id}", None)
+        name = f"{kind.kind} {id}"
+        if self.refused.pop(name, None) is not None and self._faults is not None:
+            self._faults.clear(f"record {name}")

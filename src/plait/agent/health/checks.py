@@ -20,7 +20,7 @@ from typing import Any, Protocol, TypeVar
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.health.probing import Answer, ask, open_sockets
+from plait.agent.health.probing import Answer, Probe, ask, open_sockets
 from plait.agent.health.targets import Checked, checked_at
 from plait.agent.health.verdicts import Verdicts
 from plait.agent.punts.view_cache import ViewCache
@@ -181,8 +181,12 @@ class HealthChecks:
             return
         try:
             sockets = iter(await self._place.inside(lambda: open_sockets(probes)))
+            self._engine.faults.clear("health checks")
         except OSError as error:
             log.warning("health can't be checked, trying again", reason=str(error))
+            self._engine.faults.set(
+                "health checks", f"backends can't be checked ({error}): restart the agent"
+            )
             sockets = iter([None] * len(probes))
         for each in due:
             asking = [ask(probe, next(sockets)) for probe in each.checked.probes]
@@ -194,7 +198,7 @@ class HealthChecks:
         self, watched: _Watched, asking: Sequence[Coroutine[Any, Any, Answer]], way: tuple[object, int]
     ) -> None:
         checked = watched.checked
-        finding, reason = _together(await asyncio.gather(*asking))
+        finding, reason = _together(checked.probes, await asyncio.gather(*asking))
         is_whole = True
         if finding is Finding.BAD and watched.course.is_alive is not False:
             # Check the namespace before blaming a backend: damage may not have been noticed yet.
@@ -234,10 +238,14 @@ class HealthChecks:
         return not engine.is_behind(owner) and engine.switch.in_step(engine.compiler.made_by(owner))
 
 
-def _together(answers: list[Answer]) -> Answer:
-    """Combine answers: well if all are, unknown if one can't be asked."""
+def _together(probes: Sequence[Probe], answers: list[Answer]) -> Answer:
+    """Combine the answers of both families: well if all are, unknown if one can't be asked."""
+    good = [probe for probe, (finding, _) in zip(probes, answers, strict=True) if finding is Finding.GOOD]
     for worst in (Finding.BAD, Finding.UNKNOWN, Finding.SILENT):
         for finding, reason in answers:
+            if finding is worst and finding is Finding.BAD and good:
+                works, fails = (6, 4) if ":" in good[0].address else (4, 6)
+                return finding, f"IPv{works} answers, IPv{fails} does not ({reason}): listen on both"
             if finding is worst:
                 return finding, reason
     return Finding.GOOD, ""

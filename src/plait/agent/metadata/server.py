@@ -16,6 +16,7 @@ from typing import Protocol, TypeVar
 import h11
 import structlog
 
+from plait.agent.faults import Faults
 from plait.agent.metadata.guests import Guests
 from plait.agent.metadata.nova import TEXT, Answer, Instance, Nova
 from plait.apps.metadata import HTTP_PORT
@@ -57,7 +58,9 @@ class MetadataServer:
         port: int = HTTP_PORT,
         asks_within_s: float = ASKS_WITHIN_S,
         reads_within_s: float = READS_WITHIN_S,
+        faults: Faults | None = None,
     ) -> None:
+        self._faults = faults or Faults("")
         self._guests = guests
         self._place = place
         self._nova = nova
@@ -75,9 +78,11 @@ class MetadataServer:
                 opened = await self._place.inside(lambda: _open(self._port))
             except OSError as error:
                 log.log(retry.level, "metadata can't be served, trying again", reason=str(error))
+                self._faults.set("metadata", f"metadata can't be served ({error}): restart the agent")
                 await asyncio.sleep(retry.next_delay_s())
                 continue
             retry.succeeded()
+            self._faults.clear("metadata")
             async with AsyncExitStack() as servers:
                 for each in opened:
                     server = await asyncio.start_server(self._serve, sock=each)

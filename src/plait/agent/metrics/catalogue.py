@@ -58,6 +58,12 @@ HOSTS_UNHEARD = Metric(
 
 # -- of the cluster
 
+CLUSTER_PROBLEMS = Metric(
+    "plait_cluster_problems",
+    "gauge",
+    "Problems that plait status shows: error or warning. All is well when both are 0.",
+    ("severity",),
+)
 CLUSTER_HOSTS = Metric(
     "plait_cluster_hosts", "gauge", "Known hosts: ok, degraded, resting (agent stopped) or dead.", ("state",)
 )

@@ -1,10 +1,10 @@
-"""The samples of the whole cluster. They cost a read of all hosts, networks and claimed addresses."""
+"""The samples of the whole cluster. They cost a read of all hosts, ports, services and claimed addresses."""
 
 from collections import Counter
 
 from plait.agent.metrics import catalogue
 from plait.agent.metrics.exposition import Sample
-from plait.intent.cluster.host_states import HostState, host_states
+from plait.diagnose.status import HostOverview, settled_overview
 from plait.intent.lookup.room import address_usage
 from plait.store import keys
 from plait.store.api import Store
@@ -14,17 +14,21 @@ _STATES = ("ok", "degraded", "resting", "dead")
 
 async def cluster_samples(store: Store) -> list[Sample]:
     """Read the store. Raises StoreError."""
-    hosts = Counter(map(_state, await host_states(store)))
+    seen = await settled_overview(store)
+    hosts = Counter(map(_state, seen.hosts))
+    warnings = Counter(each.is_warning for each in seen.verdict)
     subnets = await address_usage(store)
     return [
+        catalogue.CLUSTER_PROBLEMS(warnings[False], "error"),
+        catalogue.CLUSTER_PROBLEMS(warnings[True], "warning"),
         *(catalogue.CLUSTER_HOSTS(hosts[state], state) for state in _STATES),
         catalogue.CLUSTER_VNIS(len((await store.snapshot(keys.VNIS)).items)),
         catalogue.CLUSTER_ADDRESSES(max(subnets.values(), default=0)),
-        catalogue.CLUSTER_STORE_PROBLEMS(len(await store.problems())),
+        catalogue.CLUSTER_STORE_PROBLEMS(len(seen.problems)),
     ]
 
 
-def _state(host: HostState) -> str:
-    if host.health is None or host.lost_by:
-        return "resting" if host.alive else "dead"
-    return "ok" if host.alive and host.health.ready else "degraded"
+def _state(host: HostOverview) -> str:
+    if host.state.health is None or host.state.lost_by:
+        return "resting" if host.state.alive else "dead"
+    return "degraded" if host.own_problems else "ok"

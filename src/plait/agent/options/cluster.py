@@ -38,6 +38,14 @@ class ClusterOptions:
             high=300,
         ),
     ] = 1.5
+    self_checks: Annotated[
+        bool,
+        Option(
+            "Probe the tunnels to other hosts and the gateways of uplinks every few seconds, and repeat the "
+            "checks of `plait doctor` that concern only this host. `plait status` shows the findings. "
+            "Without it a closed firewall or a silent gateway goes unreported.",
+        ),
+    ] = True
     reach: Annotated[
         tuple[Plane, ...],
         Option(

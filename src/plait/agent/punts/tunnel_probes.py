@@ -12,19 +12,27 @@ from plait.apps.tunnel_probes import way_to
 from plait.model.entities import LiveHost
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
-from plait.wire.tunnel_probe import ECHO_NUMBER, decode_probe, encode_probe
+from plait.wire.tunnel_probe import ECHO_NUMBER, TunnelProbe, decode_probe, encode_probe
 
 
 def answer_probe(
-    frame: bytes, view: View, *, now: float, on_echo: Callable[[str], None] = lambda host: None
+    frame: bytes,
+    view: View,
+    *,
+    now: float,
+    on_echo: Callable[[str], None] = lambda host: None,
+    on_path_echo: Callable[[TunnelProbe], None] = lambda probe: None,
 ) -> Onward | None:
     """Return the answer, by the transport and in the size that a probe asks for. Raises MalformedMessage.
 
-    `on_echo` gets the name of the host that has returned an echo.
+    `on_echo` gets the name of the host that has returned an echo; `on_path_echo` gets an echo that names
+    its transport.
     """
     probe = decode_probe(frame)
     if probe.is_answer and probe.number == ECHO_NUMBER:
         on_echo(probe.host)
+        if probe.answer_by:
+            on_path_echo(probe)
     asker = view.get(LiveHost, probe.host)
     if probe.is_answer or asker is None:
         return None

@@ -43,6 +43,7 @@ from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavaila
 from plait.wire.icmp import IcmpError
 from plait.wire.membership_query import INTERVAL_S
 from plait.wire.openflow.multipart import FlowStats
+from plait.wire.tunnel_probe import TunnelProbe
 
 
 class SwitchOutlet:
@@ -77,7 +78,8 @@ class PacketServices:
     """`punts` answers what the switch hands over; `parts` run beside it.
 
     `direct`: this host's link for the transport `direct`; `on_direct` gets "ok" or its problem.
-    `ask_first`: see `Learning`. `on_echo`: see `answer_probe`.
+    `ask_first`: see `Learning`. `on_echo`, `on_path_echo`: see `answer_probe`. `on_neighbour` gets the
+    answers of neighbours outside.
     """
 
     def __init__(
@@ -90,6 +92,8 @@ class PacketServices:
     ) -> None:
         self.outlet = SwitchOutlet()
         self.on_echo: Callable[[str], None] = lambda host: None
+        self.on_path_echo: Callable[[TunnelProbe], None] = lambda probe: None
+        self.on_neighbour: Callable[[Punted], None] = lambda punted: None
         put_out = self.outlet.put_out
         self._advertisements = RouterAdvertisements(engine, put_out)
         endpoint_announcements = EndpointAnnouncements(engine, put_out)
@@ -110,10 +114,19 @@ class PacketServices:
         self.punts = Punts(
             {**services, **self._numbered.services, Punt.DIRECT_GATEWAY: self._direct_link.receive_answer}
         )
-        self.punts.serve(Punt.NEIGHBOUR, _all_of(conflicts.receive, neighbours.receive_answer))
+        self.punts.serve(
+            Punt.NEIGHBOUR,
+            _all_of(conflicts.receive, neighbours.receive_answer, lambda punted: self.on_neighbour(punted)),
+        )
         self.punts.serve(
             Punt.TUNNEL_PROBE,
-            lambda punted: answer_probe(punted.frame, engine.view, now=time.time(), on_echo=self.on_echo),
+            lambda punted: answer_probe(
+                punted.frame,
+                engine.view,
+                now=time.time(),
+                on_echo=self.on_echo,
+                on_path_echo=self.on_path_echo,
+            ),
         )
         self.parts = (
             self._advertisements,

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model import codec
 from plait.model.checks import Invalid
-from plait.model.entities import Barriers, Contact, Health, Host, LiveHost
+from plait.model.entities import Barriers, Contact, Health, Host, LiveHost, Problem
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import (
@@ -91,6 +91,7 @@ class Presence:
         self._components: dict[str, str] = {}
         self._contacts: tuple[Contact, ...] = ()
         self._barriers: Barriers = ()
+        self._problems: tuple[Problem, ...] = ()
         self._lease: LeaseId | None = None
         self._wake = asyncio.Event()
         self._written: dict[str, bytes] = {}
@@ -122,6 +123,11 @@ class Presence:
         if self._components.get(name) != state:
             self._components[name] = state
             self._wake.set()
+
+    def report(self, problems: tuple[Problem, ...]) -> None:
+        """Set the problems that are no state of a component."""
+        self._problems = problems
+        self._wake.set()
 
     def speak(self, contacts: tuple[Contact, ...]) -> None:
         """Set how this host speaks to others."""
@@ -253,7 +259,11 @@ class Presence:
     async def _write(self, lease: LeaseId) -> None:
         components = tuple(sorted(self._components.items()))
         health = Health(
-            host=self._host, components=components, contacts=self._contacts, barriers=self._barriers
+            host=self._host,
+            components=components,
+            contacts=self._contacts,
+            barriers=self._barriers,
+            problems=self._problems,
         )
         live = self._live and replace(self._live, misses=self._misses, denies=self._denies)
         records: list[tuple[str, LiveHost | Health | None]] = [

@@ -25,6 +25,7 @@ class Budgets:
     def __init__(self, engine: Engine) -> None:
         self.shares: Shares | None = None
         self._view = engine.view
+        self._faults = engine.faults
         self._devices: dict[str, int] = {}
         self._running: set[str] = set()
         engine.on_dirty(self._on_dirty)
@@ -74,8 +75,11 @@ class Budgets:
         prefixes = (prefix for station in stations for prefix in _sources(station))
         try:
             self.shares.bound(device, prefixes, port.project, is_running=id in self._running)
+            self._faults.clear("budgets")
         except OSError as error:
             log.warning("the frames of a port have no bound", port=id, reason=str(error))
+            text = f"port {port.name!r} has no limit for floods ({error}): restart the agent"
+            self._faults.set("budgets", text, is_warning=True)
             self.shares.release(device)
         self._running.discard(id)
 

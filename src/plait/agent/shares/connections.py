@@ -65,7 +65,10 @@ class ConnectionShares:
             began, is_userspace = monotonic(), self._is_userspace()
             try:
                 await self._check(is_userspace=is_userspace)
+                self._engine.faults.clear("connections")
             except (AppctlError, Unreachable, OSError) as error:
+                text = f"connections can't be counted, so ports have no limit ({error}): run 'plait doctor'"
+                self._engine.faults.set("connections", text, is_warning=True)
                 if problem != (problem := str(error)):
                     log.warning("connections can't be counted, so ports have no share", reason=problem)
             await asyncio.sleep(max(TICK_S, 0 if is_userspace else _PAUSE_FACTOR * (monotonic() - began)))

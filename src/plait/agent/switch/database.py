@@ -15,6 +15,7 @@ from typing import Protocol
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.faults import Faults
 from plait.agent.switch.access import SwitchAccess
 from plait.agent.switch.applications import Applications
 from plait.agent.switch.junctions import Junctions
@@ -228,7 +229,7 @@ class SwitchDatabase:
         if self._mesh is not None:
             await self._mesh.lead(vswitch, is_userspace=self._is_userspace)
         self._on_underlay(self._access.underlay(vswitch, self._underlay_address), bridge)
-        _warn_of_shared_zones(vswitch)
+        _warn_of_shared_zones(vswitch, self._engine.faults)
         self._on_state(self._choose_io(vswitch))
         reconnect.connected()
         self._drop_stale(vswitch)
@@ -507,12 +508,19 @@ class SwitchDatabase:
         return None if network is None else self._engine.view.mtu_bytes(network)
 
 
-def _warn_of_shared_zones(vswitch: Vswitch) -> None:
+def _warn_of_shared_zones(vswitch: Vswitch, faults: Faults) -> None:
     shared = [name for name, zones in vswitch.zones_of_others().items() if not zones <= {*SPARE}]
-    if shared:
-        log.warning(
-            "OVN has the same zones of the connection tracker: connections may be lost or mixed up",
-            bridge=shared[0],
-            way_out=f"ovs-vsctl set open_vswitch . external_ids:ct-zone-range={SPARE[0]}-{SPARE[-1]}, and "
-            "restart ovn-controller",
-        )
+    if not shared:
+        faults.clear("zones")
+        return
+    way_out = (
+        f"ovs-vsctl set open_vswitch . external_ids:ct-zone-range={SPARE[0]}-{SPARE[-1]}, and "
+        "restart ovn-controller"
+    )
+    log.warning(
+        "OVN has the same zones of the connection tracker: connections may be lost or mixed up",
+        bridge=shared[0],
+        way_out=way_out,
+    )
+    text = f"OVN uses the same conntrack zones on {shared[0]}: {way_out} and this agent"
+    faults.set("zones", text, is_warning=True)

@@ -153,9 +153,13 @@ class Junctions:
             try:
                 with links.subscribe() as changes:
                     await self._clean_up()
+                    self._engine.faults.clear("junctions")
                     await self._follow_all(changes)
             except OSError as error:
                 log.warning("devices can't be followed, trying again", reason=str(error))
+                self._engine.faults.set(
+                    "junctions", f"devices can't be followed ({error}): restart the agent"
+                )
             await asyncio.sleep(retry.next_delay_s())
 
     async def _follow_all(self, changes: socket.socket) -> None:
@@ -198,6 +202,7 @@ class Junctions:
 
     async def _follow(self, device: str, state: LinkState | None) -> None:
         known = self._indexes.get(device)
+        self._engine.faults.clear(f"junction {device}")
         try:
             if known is not None and (state is None or known.device != state.index):
                 await self._remove(device)
@@ -211,6 +216,9 @@ class Junctions:
                 self._set_learning(port)
         except (OSError, LinkUnusable) as error:
             log.warning("device can't be led to the switch", device=device, reason=str(error))
+            if links.exists(device):
+                text = f"device {device} can't be connected to the switch ({error}): restart its endpoint"
+                self._engine.faults.set(f"junction {device}", text)
 
     async def _join(self, programs: Programs, device: str, state: LinkState) -> None:
         """Make the junction as the device is; one that is there already is only corrected."""

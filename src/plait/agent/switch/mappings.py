@@ -129,7 +129,10 @@ class Mappings:
         refused = await self._conntrack.delete(still_gone)
         for error in refused:
             log.warning("connections of a translation can't be flushed", reason=error.text)
+            text = f"connections of a removed NAT rule stay open ({error.text}): restart their endpoints"
+            self._engine.faults.set("translations", text, is_warning=True)
         if not refused:
+            self._engine.faults.clear("translations")
             log.info("translations forgotten", mappings=sorted(each.owner for each in gone))
         forgotten = [each for each in gone if each not in self._translations and each not in self._gone]
         self._engine.change(Change(Number, f"{MAPPING}/{text_of(each)}", None) for each in forgotten)

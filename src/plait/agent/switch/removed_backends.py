@@ -113,7 +113,10 @@ class RemovedBackends:
             gone.intersection_update(self._gone)
             return gone
 
+        self._engine.faults.clear("removed backends")
         for error in await self._conntrack.delete(still_gone):
             log.warning("connections to a backend can't be forgotten", reason=error.text)
+            text = f"connections to a removed backend stay open ({error.text}): restart their clients"
+            self._engine.faults.set("removed backends", text, is_warning=True)
         self._gone -= gone
         log.info("backends abandoned", connections=len(gone))

@@ -22,7 +22,10 @@ from plait.agent.feeds.late_writes import LateWrites
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.feeds.store_acceptance import StoreAcceptance
 from plait.agent.frontend import MakeFrontends, Runs, Site, no_frontends
+from plait.agent.health.gateways import GatewayProbes
+from plait.agent.health.gossip import UnheardHosts
 from plait.agent.health.members import MemberProbes
+from plait.agent.health.paths import PathProbes
 from plait.agent.mesh.entry import Entered
 from plait.agent.metrics.host import HostMetrics
 from plait.agent.observe.observations import Observations
@@ -58,7 +61,7 @@ from plait.model.entities import CONFIRMS, DISABLES, LiveHost, Port
 from plait.model.mirrors import MIRRORS
 from plait.model.observation import OBSERVES
 from plait.model.routers import ROUTES_MULTICAST
-from plait.model.tunnels import ANSWERS_PROBES
+from plait.model.tunnels import ANSWERS_PROBES, RETURNS_ECHOES
 from plait.model.view.facets import Key
 from plait.net.vswitch import BridgeInfo, Underlay, UplinkPort
 from plait.net.vswitch.types import USERSPACE
@@ -69,7 +72,7 @@ from plait.store.open import open_store
 
 log = structlog.get_logger("plait.agent")
 
-_ABILITIES = DISABLES, CONFIRMS, OBSERVES, CHAINS, ROUTES_MULTICAST, MIRRORS, ANSWERS_PROBES
+_ABILITIES = DISABLES, CONFIRMS, OBSERVES, CHAINS, ROUTES_MULTICAST, MIRRORS, ANSWERS_PROBES, RETURNS_ECHOES
 
 
 class Driver:
@@ -132,6 +135,7 @@ class Driver:
         self._wire_database(access)
         self._wire_flows(access)
         self._wire_reports()
+        self._self_checks = self._wire_self_checks() if config.self_checks and tenure is None else ()
         self._wire_questions(frontends)
         self.engine.gate.on_ready(self.engine.open_gate)
         self.engine.gate.on_open(self._opened)
@@ -167,6 +171,7 @@ class Driver:
             on_name=self._name,
             tenure=tenure,
         )
+        self.engine.faults.on_change = self.presence.report
         self.engine.gate.wait_for(NAME)
         self._record_of_host = HostRecord(self.engine, self._publish_host)
         self._has_last_view = view.recall()
@@ -300,6 +305,22 @@ class Driver:
         )
         self.packets.punts.serve(Punt.PROBE, self._probes.receive)
 
+    def _wire_self_checks(self) -> tuple[Runs, ...]:
+        """Probes of paths, gateways and gossip. A controller has none, because it would pay for each host."""
+        engine, packets = self.engine, self.packets
+        gateways = GatewayProbes(
+            engine, packets.outlet.put_out, lambda: packets.outlet.connection is not None
+        )
+        paths = PathProbes(engine, lambda: self.programming.connection)
+        packets.on_neighbour, packets.on_path_echo = gateways.receive, paths.receive
+        if (gossip := self._opened_reach.inspect.get("gossip")) is None:
+            return gateways, paths
+        return (
+            gateways,
+            paths,
+            UnheardHosts(engine, gossip, leased=self._hosts.leased, port=self.config.gossip_port),
+        )
+
     def _wire_questions(self, frontends: MakeFrontends) -> None:
         """Questions: of observers by the store, of commands by a socket, and of frontends."""
         machine = self._machine
@@ -388,6 +409,7 @@ class Driver:
             self._removed_backends,
             self._deaths,
             self._probes,
+            *self._self_checks,
             self._observations,
             *self.packets.parts,
             self.floods,

@@ -70,6 +70,10 @@ class FollowedHosts:
         self.parts += self._probes, unattended
         self.abilities = (PROBES_HOSTS,)
 
+    def leased(self) -> list[LiveHost]:
+        """Return the hosts that have a record in the store, and are not lost."""
+        return [each for name, each in self._losses.records.items() if not self._losses.lost_by(name)]
+
     def _note_losses(self, losses: Losses, touched: Set[str]) -> None:
         self._losses = losses
         if self._probes is not None:

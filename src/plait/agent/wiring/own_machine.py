@@ -164,7 +164,8 @@ class OwnMachine(Machine):
         self._health = HealthChecks(
             driver.engine, driver.store, services, switch=lambda: driver.programming.connection
         )
-        self._parts += services, self._health, MetadataServer(Guests(driver.engine), services, self._nova())
+        metadata = MetadataServer(Guests(driver.engine), services, self._nova(), faults=driver.engine.faults)
+        self._parts += services, self._health, metadata
         if config.dns:
             self._names = ResolverSupervisor(
                 driver.engine,

@@ -1,4 +1,4 @@
-"""The watch of the store, and the resources `topology` and `events` that are answered from it.
+"""The watch of the store, and the resources `topology`, `events` and `problems` that follow it.
 
 A client reads the topology and follows the events after its revision. Neither request reaches the store.
 """
@@ -14,11 +14,12 @@ from starlette.responses import Response, StreamingResponse
 
 from plait.api.live.history import History
 from plait.api.live.messages import Reset, StoreState, Topology, frame
+from plait.api.live.verdict import SharedVerdict
 from plait.diagnose.live.model import Model
 from plait.diagnose.live.summaries import visible
 from plait.model.checks import Invalid
 from plait.store import keys
-from plait.store.api import Store, StoreUnavailable
+from plait.store.api import Store, StoreError, StoreUnavailable
 from plait.store.follow import Available, Changes, Followed, Full, Unavailable, follow
 
 MAX_EVENTS = 10_000
@@ -40,6 +41,7 @@ class Live:
         self._has_ended = False
         self._outage: str | None = None
         self._news = asyncio.Event()
+        self._verdict = SharedVerdict(store)
 
     async def run(self) -> None:
         """Follow the store until this task is cancelled; then all streams end."""
@@ -61,6 +63,19 @@ class Live:
         rows = [seen for row in self._model.rows.values() if (seen := visible(row, project))]
         body = msgspec.json.encode(Topology(self._model.revision, self._store_state(project), rows))
         return Response(body, media_type="application/json", headers=_HEADERS)
+
+    async def problems(self, project: str | None) -> Response:
+        """Answer with a `Verdict`. Raises StoreUnavailable while the store is away."""
+        await self._loaded(project)
+        try:
+            if self._outage is not None:
+                raise StoreUnavailable(self._outage)
+            verdict = await self._verdict.at(self._model.revision, project)
+        except (StoreError, Invalid):
+            if project is None:
+                raise
+            raise StoreUnavailable("the store can't be read: tell the cluster's operator") from None
+        return Response(msgspec.json.encode(verdict), media_type="application/json", headers=_HEADERS)
 
     async def events(self, request: Request, project: str | None) -> Response:
         """Answer with the events after the revision in `Last-Event-ID` or `?after=`, or else from now on.

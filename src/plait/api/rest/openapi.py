@@ -12,6 +12,7 @@ import msgspec
 from plait.api import problems
 from plait.api.access.tokens import Caller
 from plait.api.live import Topology
+from plait.api.live.verdict import Verdict
 from plait.api.resources import ROOT
 from plait.api.rest.operations import Operation
 from plait.cli.remote.protocol import Call
@@ -121,6 +122,13 @@ def _own_paths(types: _Types) -> dict[str, Json]:
         "/topology": {
             "get": _described(
                 "topology", "Show all objects in short, at one revision.", _json(types.schema(Topology))
+            )
+        },
+        "/problems": {
+            "get": _described(
+                "problems",
+                "List the problems of `plait status` that the caller may see.",
+                _json(types.schema(Verdict)),
             )
         },
         "/events": {

@@ -1,10 +1,14 @@
 """`plait agent`: reads the configuration, runs the agent, and prints in one line why it can't."""
 
 import asyncio
+import dataclasses
 import gc
 import os
 import sys
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -15,6 +19,9 @@ from plait.cli.declare import examples
 from plait.cli.rendering.output import Headline
 from plait.cli.rendering.table import printable
 from plait.cli.session import Session, output_options
+
+if TYPE_CHECKING:
+    from plait.agent.frontend import Frontends, MakeFrontends, Site
 
 OPTIONS = declared(Config)
 
@@ -36,10 +43,10 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     from plait.agent import log
     from plait.agent.agent import run
     from plait.agent.switch.underlay import underlay_address
-    from plait.frontends.all import frontends
     from plait.net.unix_socket import SocketUnusable
     from plait.store.api import StoreError
 
+    frontends = _frontends(config, partial(load, flags, file=config_file))
     log.configure(level=config.log_level, format=config.log_format)
     gc.freeze()  # Modules stay for ever: full collections need not visit them.
     gc.set_threshold(5000)  # The view has few cycles, and bulk work would have it searched again and again.
@@ -51,6 +58,21 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     if begins_anew:
         # As after any restart: with the last view, and with nothing that was open.
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+
+
+def _frontends(config: Config, load_again: Callable[[], Config]) -> "MakeFrontends":
+    """Return the maker of the parts that are built on the agent: its frontends, and the doctor's checks."""
+    from plait.frontends.all import frontends
+
+    if not config.self_checks:
+        return frontends
+    from plait.doctor.self_checks import SelfChecks
+
+    def with_self_checks(site: "Site") -> "Frontends":
+        made = frontends(site)
+        return dataclasses.replace(made, parts=(*made.parts, SelfChecks(site, load_again)))
+
+    return with_self_checks
 
 
 def _check(session: Session, config: Config) -> None:

@@ -14,10 +14,14 @@ from plait.cli.rendering.output import Columns, Printer
 from plait.cli.session import Session, shared_options
 from plait.diagnose.chain_status import ChainOverview
 from plait.diagnose.mesh import PairOfHosts
-from plait.diagnose.status import HostOverview, Overview, overview, overviews
+from plait.diagnose.problems import ProblemRow, line_of, row_of
+from plait.diagnose.status import NO_HOST, HostOverview, Overview, overview, overviews, settled_overview
 from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted
+from plait.intent.lookup.rereading import reread
+from plait.model.entities import Problem
 from plait.net.vswitch.types import USERSPACE
+from plait.store import keys
 from plait.store.api import Store, StoreUnavailable
 from plait.store.open import without_password
 
@@ -26,6 +30,8 @@ COLUMNS = ("host", "state", "datapath", "components", "up", "down", "error", "si
 WIDE = ("underlay", "encryption", "version", "controller")
 SPARE = ("datapath", "fast", "components")
 PAIRS_SHOWN = 10
+PROBLEMS_SHOWN = 10
+"""Of each kind of object but hosts."""
 RETRY_S = 0.5
 """Between attempts at a store that does not answer, while waiting."""
 
@@ -83,9 +89,13 @@ class ChainStatus(TypedDict):
 
 
 class StatusAnswer(TypedDict):
-    """The state of the cluster, with the numbers of floating addresses and published ports."""
+    """The state of the cluster, with the numbers of floating addresses and published ports.
+
+    `problems` is the whole verdict: `well` is true when it is empty.
+    """
 
     well: bool
+    problems: list[ProblemRow]
     store: StoreStatus
     hosts: list[HostStatus]
     floating: int
@@ -103,7 +113,10 @@ class StatusAnswer(TypedDict):
 @answers(StatusAnswer)
 @click.pass_obj
 def status(session: Session, wait_s: float | None, watch: bool) -> int:
-    """How the store, every host, all ports and chains are doing.
+    """How the store, every host, all ports, services and chains are doing.
+
+    All is well when every declared thing is in force, and was seen to work as far as Plait can see. A port or
+    service that is not ready gets 3 seconds to come up or to go, before it counts as a problem.
 
     Exit code 0: all is well. 3: something is not, or no host is known. 1: the store gives no answer.
     """
@@ -114,12 +127,7 @@ def status(session: Session, wait_s: float | None, watch: bool) -> int:
         return WELL
     if wait_s is None:
         session.refuse_missing_store()
-    began = time.monotonic()
-    seen = session.run(
-        lambda intent: (
-            overview(intent.store) if wait_s is None else _until_well(session, intent.store, wait_s)
-        )
-    )
+    seen, answered_ms = session.run(lambda intent: _read(session, intent.store, wait_s))
     if session.is_json:
         session.printer.data(_answer(session, seen))
     elif session.bundle is not None:
@@ -129,16 +137,26 @@ def status(session: Session, wait_s: float | None, watch: bool) -> int:
     else:
         # Where a cluster's certificates are is long, and no news.
         url = without_password(session.store_url).partition("?")[0]
-        session.printer.lines([f"store {url} answers ({(time.monotonic() - began) * 1000:.0f} ms)"])
+        session.printer.lines([f"store {url} answers ({answered_ms:.0f} ms)"])
         _show(session.printer, seen)
     return WELL if seen.is_well else DEGRADED
+
+
+async def _read(session: Session, store: Store, wait_s: float | None) -> tuple[Overview, float]:
+    """Return the overview, and the milliseconds of the store's first answer or else of the wait."""
+    began = time.monotonic()
+    if wait_s is not None:
+        return await _until_well(session, store, wait_s), (time.monotonic() - began) * 1000
+    await store.get([keys.ROOT])
+    answered_ms = (time.monotonic() - began) * 1000
+    return await (settled_overview if session.bundle is None else overview)(store), answered_ms
 
 
 async def _follow(session: Session, store: Store) -> None:
     """Print the status whenever it has changed."""
     session.refuse_missing_store()
     last = None
-    async with aclosing(overviews(store)) as states:
+    async with aclosing(reread(store, lambda: settled_overview(store))) as states:
         async for seen in states:
             answer = _answer(session, seen)
             if answer == last:
@@ -178,6 +196,7 @@ def _answer(session: Session, seen: Overview) -> StatusAnswer:
     url = without_password(session.store_url)
     return {
         "well": seen.is_well,
+        "problems": [row_of(each) for each in seen.verdict],
         "store": {"url": url, "reachable": True, "problems": list(seen.problems)},
         "hosts": [_row(host) for host in seen.hosts],
         "floating": seen.floating,
@@ -190,7 +209,7 @@ def _answer(session: Session, seen: Overview) -> StatusAnswer:
 def _show(printer: Printer, seen: Overview) -> None:
     printer.lines([*(f"store: {problem}" for problem in seen.problems), ""])
     if not seen.hosts:
-        printer.lines(["no host is known: start an agent, or 'plait lab up' to try things out"])
+        printer.lines([*_problems(seen), NO_HOST.text])
         return
     has_unknown = any(host.unknown for host in seen.hosts)
     columns = [each for each in COLUMNS if each != "unknown" or has_unknown]
@@ -208,8 +227,7 @@ def _findings(seen: Overview) -> Iterator[str]:
             yield f"{host.state.host.name}: slower than it could be, the fast path is {host.slower_because}"
         if host.unguarded_because:
             yield f"{host.state.host.name}: open to floods, budgets of frames are {host.unguarded_because}"
-    for each in seen.chains:
-        yield from (f"chain {each.chain.name}: {problem}" for problem in each.problems)
+    yield from _problems(seen)
     yield from _lacking(seen)
     yield from _pairs(seen)
     ports, up = sum(host.ports for host in seen.hosts), sum(host.up for host in seen.hosts)
@@ -219,6 +237,17 @@ def _findings(seen: Overview) -> Iterator[str]:
         f"{verdict}: {alive} of {len(seen.hosts)} hosts alive, {up} of {ports} ports up{_unknown(seen)}"
         f"{_chains(seen)}{_outside(seen)}"
     )
+
+
+def _problems(seen: Overview) -> Iterator[str]:
+    """Yield the first problems of each kind; those of the store and of hosts have their own places."""
+    by_kind: dict[str, list[Problem]] = {}
+    for each in (each for each in seen.verdict if each.kind not in ("store", "cluster", "host")):
+        by_kind.setdefault(each.kind, []).append(each)
+    for kind, problems in by_kind.items():
+        yield from map(line_of, problems[:PROBLEMS_SHOWN])
+        if more := len(problems[PROBLEMS_SHOWN:]):
+            yield f"{kind}: {counted(more, 'more problem')} ('plait status -o json' lists all)"
 
 
 def _lacking(seen: Overview) -> Iterator[str]:
@@ -233,11 +262,13 @@ def _lacking(seen: Overview) -> Iterator[str]:
 
 def _pairs(seen: Overview) -> Iterator[str]:
     """How hosts that encrypt speak to each other; in large clusters only those that could do better."""
-    shown = [pair for pair in seen.pairs if not pair.answers or pair.relay or len(seen.pairs) <= PAIRS_SHOWN]
+    # The verdict has the pairs without an answer.
+    answering = [pair for pair in seen.pairs if pair.answers]
+    shown = [pair for pair in answering if pair.relay or len(seen.pairs) <= PAIRS_SHOWN]
     for pair in shown:
-        slow = f"; slow: {pair.slow}" if pair.answers and pair.slow else ""
+        slow = f"; slow: {pair.slow}" if pair.slow else ""
         yield f"{' and '.join(pair.hosts)}: {pair.way}{since_text(pair.since)}{slow}"
-    if others := len(seen.pairs) - len(shown):
+    if others := len(answering) - len(shown):
         causes = [pair.slow for pair in seen.pairs if pair.slow and pair.answers and not pair.relay]
         slow = f"; {len(causes)} of them slow, such as: {causes[0]}" if causes else ""
         yield f"{counted(others, 'other pair')} of hosts: directly{slow}"

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -98,12 +99,13 @@ def _host(host: HostOverview, *, is_here: bool) -> Iterator[Finding]:
         for each in _components(dict(state.health.components)):
             yield error(f"{name}: {each.problem}", f"on {name}: {each.remedy}")
     listing = f"'plait port list --all-projects --host {name}' has the reasons"
-    if host.error:
+    counts = Counter(each.state for each in host.faulty)
+    if counts["error"]:
         remedy = f"make the missing devices, or delete the ports; {listing}"
-        yield error(f"{name} has {counted(host.error, 'port')} in error", remedy)
-    if host.down:
+        yield error(f"{name} has {counted(counts['error'], 'port')} in error", remedy)
+    if counts["down"]:
         remedy = f"start the endpoints, or delete the ports; {listing}"
-        yield warning(f"{name} has {counted(host.down, 'port')} down", remedy)
+        yield warning(f"{name} has {counted(counts['down'], 'port')} down", remedy)
 
 
 def _components(states: Mapping[str, str]) -> Iterator[Finding]:

@@ -17,7 +17,7 @@ from plait.cluster import options
 from plait.cluster.certificates import DAY_S, each_of, is_signed_by
 from plait.cluster.files import Files, Paths
 from plait.doctor.facts import Facts
-from plait.doctor.finding import Finding, Results, error, warning
+from plait.doctor.finding import Finding, Results, advice, error, warning
 from plait.input_file import load_key_pair, read_key_pair
 
 _WARN_DAYS = 21
@@ -36,7 +36,7 @@ async def certificates(facts: Facts) -> Results:
             yield finding
     if files is not None and len(options.managers(files)) == 2:
         problem = "the cluster has two managers, and stops taking changes when either fails"
-        yield warning(problem, "'plait cluster promote' a third host, or demote one")
+        yield advice(problem, "'plait cluster promote' a third host, or demote one")
 
 
 def member_files(config: Config) -> Files | None:

@@ -49,7 +49,7 @@ async def underlay(facts: Facts) -> Results:
     links = {each["ifname"]: each for each in await ip("link", "show")}
     if device in links and "LOWER_UP" not in links[device]["flags"]:
         yield error(f"{device} is down", f"ip link set {device} up, and check its cable")
-    elif device in links and (rival := await _rival(address, links[device], links)):
+    elif device in links and facts.may_send and (rival := await _rival(address, links[device], links)):
         problem = f"another machine has the underlay address {address}, too: its MAC is {rival}"
         yield error(problem, "give one of them another address")
     async for finding in _mesh(facts) if facts.is_encrypted else _tunnels_leave(facts, address, links):

@@ -172,6 +172,7 @@ class Containers:
             if key not in living:
                 await self._endpoints.detach(key)
                 log.info("leftover of Docker removed", attachment=key)
+        faults, leaks = self._site.engine.faults, []
         for docker in dockers:
             if docker.id not in known and not self._networks.is_young(docker.id):
                 await self._networks.remove(docker.id)
@@ -181,6 +182,9 @@ class Containers:
                 await self._networks.keep_in(docker)
             except IntentError as error:
                 log.warning("internal network leads out", network=docker.id[:12], reason=str(error))
+                text = f"Docker's internal network {docker.id[:12]} leads out, {error}, and restart the agent"
+                leaks.append(faults.problem(text))
+        faults.replace("internal networks", leaks)
         # Guests first: without them, their owners' ports would leave their services.
         for container in filter(None, containers):
             await self._note_guest(container.id, container)

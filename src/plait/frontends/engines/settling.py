@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.intent import IntentError
+from plait.intent.errors import Stale
 from plait.model.codec import decode
 from plait.model.services import Backend, Declaration, Readiness, Service
 from plait.model.view.facets import Key
@@ -40,15 +41,18 @@ class Settling:
         # Containers may have gone while this agent did not run.
         services = self._site.engine.view.all(Service)
         self._due |= {each.id for each in services if each.declared is not None}
-        retry = Retry()
+        retry, faults = Retry(), self._site.engine.faults
         while True:
             while self._due:
                 service = self._due.pop()
                 try:
                     await self._settle(service)
                     retry.succeeded()
+                    faults.clear(f"settling {service}")
                 except (IntentError, StoreError) as error:
                     log.log(retry.level, "service can't be settled, trying again", reason=str(error))
+                    if isinstance(error, IntentError) and not isinstance(error, Stale):
+                        faults.set(f"settling {service}", f"a service does not follow its labels, {error}")
                     self._due.add(service)
                     await asyncio.sleep(retry.next_delay_s())
             self._wake.clear()

@@ -1,0 +1,42 @@
+"""The faults of a host that are no state of a component. `plait status` shows them until they are cleared."""
+
+from collections.abc import Callable, Iterable
+
+from plait.model.entities import Problem
+
+MAX_REPORTED = 20
+MAX_TEXT = 600
+"""Limits of the host's record of health, which every `plait status` reads."""
+
+
+class Faults:
+    """The present problems by their source. `on_change` gets those to report, errors first."""
+
+    def __init__(self, host: str) -> None:
+        self.on_change: Callable[[tuple[Problem, ...]], None] = lambda problems: None
+        self._host = host
+        self._by_source: dict[str, tuple[Problem, ...]] = {}
+
+    def problem(self, text: str, *, is_warning: bool = False, peer: str = "", check: str = "") -> Problem:
+        """Return a problem of this host, or of its path to `peer`."""
+        kind, text = "path" if peer else "host", text[:MAX_TEXT]
+        return Problem(kind=kind, name=self._host, text=text, is_warning=is_warning, peer=peer, check=check)
+
+    def set(self, source: str, text: str, *, is_warning: bool = False) -> None:
+        """Set the one fault of a source: the fault, a colon, and the remedy."""
+        self.replace(source, [self.problem(text, is_warning=is_warning)])
+
+    def clear(self, source: str) -> None:
+        """Remove the faults of a source, if it has any."""
+        self.replace(source, ())
+
+    def replace(self, source: str, problems: Iterable[Problem]) -> None:
+        """Replace all faults of a source."""
+        problems = tuple(problems)
+        if problems == self._by_source.get(source, ()):
+            return
+        self._by_source[source] = problems
+        if not problems:
+            del self._by_source[source]
+        present = (each for own in self._by_source.values() for each in own)
+        self.on_change(tuple(sorted(present, key=lambda each: each.is_warning)[:MAX_REPORTED]))

@@ -1,0 +1,121 @@
+"""Probes of the paths to other hosts, for the verdict of health. They withdraw no host, as `hosts.py` does.
+
+Each transport that this host's networks use carries a small echo, and one as large as their largest packet.
+
+Rule 1: a host probes the next three on the ring, and one more in turn, so its cost does not grow with the
+cluster. A host that encrypts probes only the ring, because each probe would begin a handshake.
+Rule 2: only rounds that this host's switch has confirmed count.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import NamedTuple
+
+from plait.agent.engine import Engine
+from plait.apps.tunnel_probes import way_to
+from plait.model.entities import LiveHost, Network, Port, Problem, Transport
+from plait.model.tunnels import RETURNS_ECHOES
+from plait.model.view.facets import Key
+from plait.model.view.lens import Lens
+from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
+from plait.protocols.host_probes import next_on_ring
+from plait.protocols.unanswered_probes import UnansweredProbes
+from plait.wire.tunnel_probe import MAX_BYTES, MIN_BYTES, TunnelProbe, encode_echo
+
+REST_S = 2.0
+ROUND_S = 0.4
+ROUNDS = 10
+"""A path is reported 4 to 6 s after it has failed."""
+MAX_SUSPECTS = 8
+"""The echoes of more hosts could fill the meter that they share with those of `hosts.py`."""
+
+
+class _Echo(NamedTuple):
+    host: str
+    transport: str
+    size_bytes: int
+
+
+class PathProbes:
+    """See the module's docstring. `switch` returns the connection by which flows are sent, if any."""
+
+    def __init__(self, engine: Engine, switch: Callable[[], OpenFlowConnection | None]) -> None:
+        self._engine = engine
+        self._switch = switch
+        self._probes = UnansweredProbes[_Echo](ROUNDS)
+        self._turn = 0
+        self._plan: tuple[list[str], list[str], dict[Transport, int]] | None = None
+        engine.on_dirty(self._on_dirty, endpoints=False)
+
+    def receive(self, probe: TunnelProbe) -> None:
+        """Take an echo that has come back."""
+        self._probes.answered(_Echo(probe.host, probe.answer_by, probe.answer_bytes))
+
+    async def run(self) -> None:
+        """Run for ever."""
+        await self._engine.gate.opened()
+        while True:
+            await self._round()
+            await asyncio.sleep(ROUND_S)
+            self._engine.faults.replace("paths", self._problems())
+            if not self._probes.suspects or self._probes.suspects == self._probes.silent:
+                await asyncio.sleep(REST_S - ROUND_S)
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        if any(key.kind in ("host", "network", "room", "tunnels") for key in dirty):
+            self._plan = None
+
+    async def _round(self) -> None:
+        switch, frames = self._switch(), dict(self._frames())
+        if switch is not None:
+            self._probes.sent(frames)
+            with suppress(SwitchUnavailable, SwitchRefused):
+                for echo, actions in frames.items():
+                    frame = encode_echo(echo.host, by=echo.transport, size_bytes=echo.size_bytes)
+                    await switch.packet_out(frame, actions)
+                if frames:
+                    await switch.barrier()
+                return
+        self._probes.sent(())
+
+    def _frames(self) -> Iterator[tuple[_Echo, bytes]]:
+        """Yield the echoes of this round, each with the actions that send it."""
+        view = self._engine.view
+        ring, others, sizes = self._plan = self._plan or self._planned()
+        suspects = list(dict.fromkeys(each.host for each in self._probes.suspects))[:MAX_SUSPECTS]
+        self._turn += 1
+        in_turn = [others[self._turn % len(others)]] if others else []
+        for host in filter(None, (view.get(LiveHost, name) for name in {*ring, *suspects, *in_turn})):
+            for transport in (each for each in sizes if each in host.transports):
+                if (tunnel := Lens(view).tunnel_to(host, transport)) is not None:
+                    for size_bytes in (MIN_BYTES, sizes[transport]):
+                        yield _Echo(host.name, transport, size_bytes), way_to(host.vtep, tunnel)
+
+    def _planned(self) -> tuple[list[str], list[str], dict[Transport, int]]:
+        """Return the hosts of the ring, those that take turns, and the largest packet of each transport."""
+        view = self._engine.view
+        here = view.get(LiveHost, view.host)
+        if here is None:
+            return [], [], {}
+        hosts = [each for each in view.all(LiveHost) if RETURNS_ECHOES in each.abilities]
+        ring = next_on_ring(view.host, hosts, ability=RETURNS_ECHOES)
+        others = [] if here.encryption else sorted({each.name for each in hosts} - {*ring, view.host})
+        sizes: dict[Transport, int] = {}
+        for network in (each for each in view.all(Network) if each.physical is None):
+            size_bytes = min(view.tunnel_mtu_bytes(network) or MIN_BYTES, MAX_BYTES)
+            sizes[network.transport] = max(size_bytes, sizes.get(network.transport, MIN_BYTES))
+        if not sizes and not view.count(Port):
+            # A new host shows a closed firewall before its first endpoint does.
+            sizes = dict.fromkeys(here.transports[:1], MIN_BYTES)
+        return list(ring), others, sizes
+
+    def _problems(self) -> Iterator[Problem]:
+        silent, problem = self._probes.silent, self._engine.faults.problem
+        for host, transport, size_bytes in sorted(silent):
+            if size_bytes == MIN_BYTES:
+                text = f"{transport} tunnels carry no packets: 'plait doctor' on both names the firewall rule"
+                yield problem(text, peer=host, check="tunnels")
+            elif _Echo(host, transport, MIN_BYTES) not in self._probes.suspects:
+                text = f"{transport} tunnels lose packets of {size_bytes} bytes: run 'plait doctor mtu'"
+                yield problem(text, peer=host, check="mtu")

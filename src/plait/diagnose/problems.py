@@ -1,0 +1,232 @@
+"""The problems of ports, services and published ports, and those that other programs report.
+
+`status.py` joins them with those of hosts, chains and the store into the one verdict of health.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple, TypedDict, TypeVar
+
+import msgspec
+
+from plait.intent.cluster.host_states import HostState
+from plait.intent.errors import counted
+from plait.intent.lookup import names
+from plait.intent.ports.port_status import not_ready, read_statuses
+from plait.intent.services.service_state import ServiceState, state_of
+from plait.model.checks import Invalid
+from plait.model.codec import decode
+from plait.model.entities import DEFAULT_PROJECT, Entity, Network, Port, PortState, PortStatus, Problem
+from plait.model.external import Publication
+from plait.model.problems import ProblemReport
+from plait.model.services import Backend, BackendHealth, Service
+from plait.store import keys
+from plait.store.api import Item, Store
+
+E = TypeVar("E", bound=Entity)
+
+SILENT = "silent"
+"""The state of a port that its host has not reported yet."""
+
+
+class ProblemRow(TypedDict):
+    """A problem of the object of this `kind` and `name`; a path between two hosts also has a `peer`.
+
+    `project` is null for the cluster's own objects. With a warning the object still works, at least in part.
+    """
+
+    kind: str
+    name: str
+    project: str | None
+    peer: str | None
+    severity: Literal["error", "warning"]
+    text: str
+
+
+def row_of(problem: Problem) -> ProblemRow:
+    """Return a problem as answers have it."""
+    return {
+        "kind": problem.kind,
+        "name": problem.name,
+        "project": problem.project,
+        "peer": problem.peer or None,
+        "severity": "warning" if problem.is_warning else "error",
+        "text": problem.text,
+    }
+
+
+def line_of(problem: Problem) -> str:
+    """Return a problem as one line that begins with its object, like "service shop/web: ..."."""
+    name = problem.name if problem.project in (None, DEFAULT_PROJECT) else f"{problem.project}/{problem.name}"
+    if problem.peer:
+        return f"{name} and {problem.peer}: {problem.text}"
+    subject = name if problem.kind == "host" else f"{problem.kind} {name}".rstrip()
+    return f"{subject}: {problem.text}"
+
+
+class FaultyPort(NamedTuple):
+    """A port that is not up although it is enabled: in `error`, `down` or `silent`."""
+
+    state: str
+    problem: Problem
+
+
+@dataclass(slots=True)
+class BoundPorts:
+    """The ports that have a host. `counts` and `faulty` are by host, `hosts` and `up` by port id."""
+
+    counts: dict[str, Counter[str]] = field(default_factory=dict)
+    faulty: dict[str, list[FaultyPort]] = field(default_factory=dict)
+    hosts: dict[str, str] = field(default_factory=dict)
+    up: set[str] = field(default_factory=set)
+
+
+async def bound_ports(store: Store) -> BoundPorts:
+    """Read all ports that have a host, with their statuses. Raises Invalid, StoreError."""
+    bound = (await store.snapshot(keys.BOUND)).items
+    statuses = (await store.snapshot(keys.STATUSES)).items
+    found, not_up = BoundPorts(), list[tuple[str, Port, PortStatus | None]]()
+    for key, item in bound.items():
+        host, id = key.removeprefix(keys.BOUND).split("/", 1)
+        status = _current(statuses.get(keys.status(host, id)), item)
+        found.hosts[id] = host
+        found.counts.setdefault(host, Counter())[SILENT if status is None else status.state.value] += 1
+        if status is not None and status.state is PortState.UP:
+            found.up.add(id)
+        else:
+            not_up.append((host, decode(Port, item.value), status))
+    networks = await names.read_all(store, list({keys.network(port.network) for _, port, _ in not_up}))
+    disabled = {each.id for each in _readable(Network, networks) if not each.enabled}
+    for host, port, status in not_up:
+        is_disabled = not port.enabled or port.network in disabled
+        if not (is_disabled and status is not None and status.state is PortState.DOWN):
+            found.faulty.setdefault(host, []).append(_faulty(host, port, status))
+    return found
+
+
+def _current(reported: Item | None, port: Item) -> PortStatus | None:
+    """Return a port's status, unless the port has moved since."""
+    status = None if reported is None else decode(PortStatus, reported.value)
+    return status if status is not None and status.sequence == _sequence(port.value) else None
+
+
+class _Moved(msgspec.Struct):
+    """How often a port has moved, out of its record."""
+
+    sequence: int = 0
+
+
+_moved = msgspec.json.Decoder(_Moved)
+
+
+def _sequence(record: bytes) -> int:
+    """The sequence of a port, without a look at the rest: there may be 100,000 of them. Raises Invalid."""
+    try:
+        return _moved.decode(record).sequence
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return decode(Port, record).sequence
+
+
+def _faulty(host: str, port: Port, status: PortStatus | None) -> FaultyPort:
+    if status is None:
+        state, text = SILENT, f"host {host} has not reported it yet"
+    else:
+        state, text = status.state.value, f"{status.state} on {host}: {status.reason}"
+    is_warning = state != PortState.ERROR
+    return FaultyPort(
+        state, Problem(kind="port", name=port.name, project=port.project, text=text, is_warning=is_warning)
+    )
+
+
+async def service_problems(store: Store, hosts: Sequence[HostState], ports: BoundPorts) -> list[Problem]:
+    """Return a problem for each service that has a dead backend, or none that takes connections."""
+    records = (await store.snapshot(keys.SERVICES)).items
+    by_part: dict[str, dict[str, Item]] = {"info": {}, "backend": {}, "health": {}}
+    for key, item in records.items():
+        by_part.get(key.removeprefix(keys.SERVICES).partition("/")[2].partition("/")[0], {})[key] = item
+    backends: dict[str, list[Backend]] = {}
+    for backend in _readable(Backend, by_part["backend"]):
+        backends.setdefault(backend.service, []).append(backend)
+    failing: dict[str, dict[str, BackendHealth]] = {}
+    for health in (each for each in _readable(BackendHealth, by_part["health"]) if not each.is_alive):
+        failing.setdefault(health.service, {})[health.port] = health
+    living = {each.host.name: each.live for each in hosts if each.live is not None and each.alive}
+    # Only the ports of dead backends are read: their names and reasons are shown.
+    wanted = {
+        keys.port(each.network, each.port)
+        for service, own in backends.items()
+        for each in own
+        if each.port not in ports.up
+        or ports.hosts[each.port] not in living
+        or each.port in failing.get(service, ())
+    }
+    dead = {port.id: port for port in _readable(Port, await names.read_all(store, list(wanted)))}
+    statuses = await read_statuses(store, dead.values())
+    unready = {id: not_ready(port, living, statuses.get(id)) for id, port in dead.items()}
+    states = (
+        state_of(service, backends.get(service.id, ()), failing.get(service.id, {}), dead, unready)
+        for service in _readable(Service, by_part["info"])
+    )
+    return [problem for state in states if (problem := _of_service(state))]
+
+
+def _of_service(state: ServiceState) -> Problem | None:
+    service, is_served = state.service, any(state.chosen)
+    dead = [each for each in state.backends if not each.is_alive and not each.backend.is_draining]
+    if is_served and not dead:
+        return None
+    project = "" if service.project == DEFAULT_PROJECT else f" --project {service.project}"
+    show = f"'plait service show {service.name}{project}'"
+    if dead:
+        count = f"{len(dead)} of {counted(len(state.backends), 'backend')} dead"
+        first = f"{dead[0].name}: {dead[0].reason}"
+        text = f"{count if is_served else f'no living backend, {count}'} ({first}): see {show}"
+    elif state.backends:
+        text = f"no living backend, all are draining or not ready: see {show}"
+    else:
+        text = (
+            f"no backend: add one ('plait backend add {service.name} PORT{project}'), or delete the service"
+        )
+    return Problem(
+        kind="service", name=service.name, project=service.project, text=text, is_warning=is_served
+    )
+
+
+def publication_problems(
+    records: Mapping[str, Item], hosts: Sequence[HostState], ports: BoundPorts
+) -> Iterator[Problem]:
+    """Yield the published ports that no host serves. Faults of a port or service are reported as theirs."""
+    exits = {(each.network, host.host.name) for host in hosts if host.alive for each in host.exits}
+    networks = {network for network, _ in exits}
+    for each in _readable(Publication, records):
+        if each.port is not None and each.port not in ports.hosts:
+            text = "its port is on no host: 'plait port set PORT --host HOST' puts it on one"
+        elif each.floating is None and each.host is None and each.network not in networks:
+            text = "no living host has an address on its network: give one an uplink (option bridge_mappings)"
+        elif each.floating is None and each.host is not None and (each.network, each.host) not in exits:
+            text = f"host {each.host} is not alive, or has no address on its network: see 'plait host list'"
+        else:
+            continue
+        name = f"{each.public_number}/{each.protocol}" if each.name == each.id else each.name
+        yield Problem(kind="published", name=name, project=each.project, text=text)
+
+
+async def reported_problems(store: Store) -> list[Problem]:
+    """Return the problems that programs without a host have written to the store."""
+    found: list[Problem] = []
+    for key, item in (await store.snapshot(keys.PROBLEMS)).items.items():
+        try:
+            found += decode(ProblemReport, item.value).problems
+        except Invalid as error:
+            text = f"its report can't be read ({error}): restart that program, or upgrade this one"
+            found.append(Problem(kind="reporter", name=key.removeprefix(keys.PROBLEMS), text=text))
+    return found
+
+
+def _readable(kind: type[E], records: Mapping[str, Item]) -> Iterable[E]:
+    """Yield the records that can be decoded; the agents that need another one report it."""
+    for item in records.values():
+        with suppress(Invalid):
+            yield decode(kind, item.value)

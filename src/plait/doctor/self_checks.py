@@ -1,0 +1,63 @@
+"""The checks that an agent repeats on its own host, so that `plait status` shows their findings everywhere.
+
+Rule 1: they read no store, send no packet, and fix nothing.
+Rule 2: a finding is reported when two examinations in a row have it, because one may meet a change half done.
+Rule 3: an examination costs more with each port, and so the pause after it grows, too.
+"""
+
+import asyncio
+import re
+from collections.abc import Callable
+
+from plait.agent.faults import Faults
+from plait.agent.frontend import Site
+from plait.agent.options.config import Config
+from plait.agent.options.option import ConfigError
+from plait.doctor.examination import findings_of
+from plait.doctor.facts import gather_local
+from plait.doctor.finding import Finding, error_of
+from plait.model.entities import LiveHost, Port, Problem
+
+CHECKS = ("kernel", "disk", "switch", "underlay", "certificates", "conntrack", "endpoints")
+REST_S = 5.0
+CONFIRM_S = 1.0
+REST_PER_PORT_S = 0.05
+_SOURCE = "self-checks"
+
+
+class SelfChecks:
+    """`load` reads the options anew, as the next start of the agent would. It raises ConfigError."""
+
+    def __init__(self, site: Site, load: Callable[[], Config]) -> None:
+        self._engine = site.engine
+        self._load = load
+
+    async def run(self) -> None:
+        """Run for ever."""
+        faults, before = self._engine.faults, set[str]()
+        await asyncio.sleep(CONFIRM_S)  # The agent's start comes first.
+        while True:
+            found = [_problem(faults, check, finding) for check, finding in await self._examine()]
+            rest_s = REST_S + REST_PER_PORT_S * self._engine.view.count(Port)
+            faults.replace(_SOURCE, (each for each in found if _identity(each) in before))
+            present = set(map(_identity, found))
+            is_new, before = bool(present - before), present
+            await asyncio.sleep(CONFIRM_S if is_new else rest_s)
+
+    async def _examine(self) -> list[tuple[str, Finding]]:
+        try:
+            config = await asyncio.to_thread(self._load)
+        except ConfigError as refusal:
+            return [("options", error_of(f"its agent would not start again, {refusal}"))]
+        facts = await gather_local(config, self._engine.view.all(LiveHost))
+        return [each for each in await findings_of(CHECKS, facts) if not each[1].is_advice]
+
+
+def _problem(faults: Faults, check: str, finding: Finding) -> Problem:
+    text = f"{finding.problem}: {finding.remedy}"
+    return faults.problem(text, is_warning=finding.severity == "warning", check=check)
+
+
+def _identity(problem: Problem) -> str:
+    """Return a problem's text without its counts, which may differ from one examination to the next."""
+    return re.sub(r"\b[\d,]+\b", "", problem.text)
