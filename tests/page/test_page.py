@@ -8,6 +8,7 @@ from playwright.sync_api import expect
 
 from plait.api.access import tokens
 from plait.intent import Intent, PortSpec
+from plait.intent.external.publishing import PortNumber
 from plait.lab import scenery
 from plait.lab.daemons.api import api_server
 from plait.lab.daemons.etcd import EtcdServer
@@ -166,6 +167,37 @@ def test_enter_in_the_search_shows_an_object_of_any_kind(show):
         page.locator("#search").fill(text)
         page.keyboard.press("Enter")
         expect(page.locator("aside dl")).to_contain_text(fact)
+
+
+def test_a_dead_backend_marks_its_service_with_the_problem_of_the_verdict(show, site):
+    page = show()
+    with site.failing("app-1"):
+        expect(page.locator(".problems h3")).to_have_text(["1 endpoint is not up", "Service shop/orders"])
+        expect(page.locator(".problems")).to_contain_text("1 of 2 backends dead")
+        page.locator(".tag", has=page.get_by_label("degraded"), has_text="service orders").click()
+        expect(page.locator("aside a", has_text="app-1").get_by_label("dead")).to_be_visible()
+    verdict(page).to_have_text("All is well")
+
+
+def test_a_floating_address_is_drawn_and_found(show):
+    page = show(q="203.0.113.80")
+    expect(page.locator(".endpoint[data-dim=false]")).to_have_attribute("aria-label", "web-1, up")
+    page.locator(".network .tag[data-dim=false]", has_text="203.0.113.80 → web-1").click()
+    expect(page.locator("aside h2")).to_have_text("web-1")
+
+
+def test_the_map_shows_the_name_beside_a_title(show, site):
+    site.shop(lambda shop: shop.networks.set("mail", title="Post office"))
+    expect(show().locator(".network .label", has_text="Post office")).to_contain_text("mail")
+    site.shop(lambda shop: shop.networks.set("mail", title=""))
+
+
+def test_why_finds_the_published_port_of_a_service(show, site):
+    site.shop(
+        lambda shop: shop.published.publish(PortNumber(8080, 80), network="default/office", service="orders")
+    )
+    expect(ask(show, "198.51.100.7 orders").locator(".way").first).to_contain_text("203.0.113.2")
+    site.shop(lambda shop: shop.published.unpublish("8080/tcp"))
 
 
 def test_rules_stand_in_the_order_in_which_they_decide(show):

@@ -12,7 +12,7 @@ import { useLayoutEffect, useMemo } from "./vendor/hooks.js";
 import { go, useAddress } from "./data/address.js";
 import { Cluster, matcher } from "./data/cluster.js";
 import { useLive } from "./data/live.js";
-import { problemsOf, useStatus } from "./data/problems.js";
+import { problemsOf, useVerdict } from "./data/problems.js";
 import { useSession } from "./data/session.js";
 import { onKey } from "./keyboard.js";
 import { Panel } from "./panel/panel.js";
@@ -43,12 +43,13 @@ function Workspace({ session }) {
   const address = useAddress();
   const live = useLive(session.expire);
   const project = session.user.project ?? address.project;
-  const cluster = useMemo(() => new Cluster(live.rows ?? [], project), [live.rows, project]);
-  const status = useStatus(!session.user.project && live.rows !== null);
-  const problems = useMemo(() => problemsOf(cluster, status), [cluster, status]);
+  const verdict = useVerdict(live.rows);
+  const found = JSON.stringify(verdict.value?.problems);
+  const cluster = useMemo(() => new Cluster(live.rows ?? [], project, verdict.value), [live.rows, project, found]);
+  const problems = useMemo(() => problemsOf(cluster, verdict.value), [cluster]);
   const tab = TABS.find((each) => each.name === address.view) ?? TABS[0];
   const matches = matcher(address);
-  const shared = { address, cluster, live, matches, problems };
+  const shared = { address, cluster, live, matches, problems, verdict };
 
   useLayoutEffect(() => {
     const listener = (event) => onKey(event, TABS);

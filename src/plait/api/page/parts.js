@@ -26,7 +26,7 @@ export const State = ({ state }) => html`<span class="named"><i class="mark ${st
 /** A link that selects an object; only its `name` if the object is not visible. */
 export function Link({ row, name = row?.name }) {
   if (!row) return html`<span>${name}</span>`;
-  return html`<a class="named" href=${href(selection(row))}>
+  return html`<a class="named" href=${href(selection(row))} title=${row.title}>
     ${row.state && html`<${Mark} state=${row.state} />`}${name}
   </a>`;
 }

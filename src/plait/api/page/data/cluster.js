@@ -15,12 +15,27 @@ export class Cluster {
   #kinds;
   #indexes = new Map();
 
-  constructor(rows, project) {
+  constructor(rows, project, verdict) {
     this.project = project;
     this.projects = [...new Set(rows.map((row) => row.project))].filter(Boolean).sort(compare);
     this.isMixed = !project && this.projects.length > 1;
     const own = rows.filter((row) => this.covers(row)).sort((one, other) => compare(one.name, other.name));
     this.#kinds = Map.groupBy(own, (row) => row.kind);
+    this.#complete(verdict?.problems ?? []);
+  }
+
+  /** Give ports and services their addresses and ports `outside`, and services the state of their problem. */
+  #complete(problems) {
+    const ofServices = problems.filter((each) => each.kind === "service");
+    const problemOf = new Map(ofServices.map((each) => [qualified(each.project, each.name), each]));
+    const completed = (row) => {
+      const ways = [...this.of(row, "floating"), ...this.of(row, "published")];
+      const problem = row.kind === "service" && problemOf.get(qualified(row.project, row.name));
+      if (!ways.length && !problem) return row;
+      const state = problem && { state: problem.severity === "error" ? "error" : "degraded", reason: problem.text };
+      return { ...row, outside: ways.map((each) => each.address ?? each.published), ...state };
+    };
+    for (const kind of ["port", "service"]) this.#kinds.set(kind, this.all(kind).map(completed));
   }
 
   covers(row) {
@@ -50,7 +65,7 @@ export class Cluster {
   /** Return the object that has the text as its name or address, or else the first that matches it. */
   search(q) {
     const found = SELECTABLE.flatMap((kind) => this.all(kind)).filter(matcher({ q }));
-    return found.find((row) => row.name === q || row.addresses?.includes(q)) ?? found[0];
+    return found.find((row) => row.name === q || row.addresses?.includes(q) || row.outside?.includes(q)) ?? found[0];
   }
 
   /** Return a name that is unique on the screen. */

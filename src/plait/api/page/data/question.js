@@ -29,15 +29,13 @@ function fromInside(cluster, sender, from, to) {
   return { owner: sender, ends, from_address: sender.addresses.includes(from) && from };
 }
 
-/** A client outside reaches an endpoint at its floating address. The command's only argument is the target. */
+/** The command finds the floating address or published port of a name. Its only argument is the target. */
 function fromOutside(cluster, client, to) {
-  const receiver = ADDRESS.test(to) ? null : endpoint(cluster, to);
-  const addresses = receiver
-    ? [...cluster.of(receiver, "floating").map((each) => each.address), ...receiver.addresses]
-    : [];
-  const target = addresses.find((each) => each.includes(":") === client.includes(":")) ?? to;
+  const spellings = (row) => [row.name, `${row.project}/${row.name}`];
+  const service = cluster.all("service").find((each) => spellings(each).includes(to));
+  const receiver = ADDRESS.test(to) ? null : (endpoint(cluster, to) ?? service);
   const owner = receiver ?? cluster.all("floating").find((each) => each.address === to);
-  return { owner, ends: { from: target }, from_outside: client };
+  return { owner, ends: { from: receiver?.name ?? to }, from_outside: client };
 }
 
 /** Return the endpoint with this NAME, PROJECT/NAME or address, if there is one. Throws if there are several. */

@@ -39,6 +39,12 @@ const message = (text) => text && html`<p class="quiet"><${Message} text=${text}
 const published = (each) => `${each.published} on ${each.network} → ${each.target_port}`;
 const rate = (way, kbitS) => kbitS && `${way} ${kbitS / 1000} Mbit/s`;
 
+/** A dead backend has the mark of its death, although its port is up. */
+function backendLink(cluster, { name, project, state }) {
+  const port = cluster.named("port", name, project);
+  return html`<${Link} row=${port && state === "dead" ? { ...port, state } : port} name=${name} />`;
+}
+
 const KINDS = {
   port: (port, { cluster, link, of }) => ({
     Addresses: port.addresses.map(mono),
@@ -66,6 +72,7 @@ const KINDS = {
     Routers: [...new Set(of("interface").map((each) => each.router))].map((name) => link("router", name)),
     "Way out of": of("router", "gateway"),
     Floating: of("floating").map((each) => html`${mono(each.address)} ${each.port}`),
+    Published: of("published").map((each) => `${each.published} → ${each.port ?? each.service}`),
     Services: of("service"),
     Endpoints: of("port"),
   }),
@@ -75,14 +82,14 @@ const KINDS = {
     Routes: router.routes.map(mono),
     Peers: of("peering").map((each) => html`${link("router", each.peer)} ${each.state}`),
   }),
-  service: (service, { link, of }) => ({
+  service: (service, { cluster, link, of }) => ({
     Addresses: service.addresses.map(mono),
     Ports: service.ports.join(", "),
     Published: of("published").map(published),
     Network: link("network", service.network),
     Backends: of("backend").map(
       (each) =>
-        html`${link("port", each.name)} ${joined(each.state, each.weight > 1 && `weight ${each.weight}`)}
+        html`${backendLink(cluster, each)} ${joined(each.state, each.weight > 1 && `weight ${each.weight}`)}
           ${message(each.reason)}`,
     ),
   }),

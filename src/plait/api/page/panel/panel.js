@@ -16,8 +16,8 @@ const KEYS = [
   ["Esc", "clear"],
 ];
 
-export function Panel({ address, cluster, live, problems }) {
-  if (!address.select) return html`<${Attention} problems=${problems} outage=${live.outage} />`;
+export function Panel({ address, cluster, live, problems, verdict }) {
+  if (!address.select) return html`<${Attention} problems=${problems} isUnknown=${live.outage || !verdict.value} />`;
   const row = cluster.selectable(address.select);
   const { caption, name, facts } = row
     ? {
@@ -61,9 +61,9 @@ function cellOf(cluster, { select, by }) {
   };
 }
 
-function Attention({ problems, outage }) {
+function Attention({ problems, isUnknown }) {
   const [shown, more] = useLimit(problems, 20);
-  const calm = outage ? "New problems are not visible" : "Nothing needs attention";
+  const calm = isUnknown ? "New problems are not visible" : "Nothing needs attention";
   return html`<aside class="card" aria-label="Problems">
     <h2>${problems.length ? "Needs attention" : calm}</h2>
     ${!problems.length && html`<p class="quiet">${HINT}</p>`}

@@ -53,14 +53,15 @@ function Projects({ cluster: { project = "", projects } }) {
   </select>`;
 }
 
-export function Health({ address, cluster, live: { outage }, problems }) {
+export function Health({ address, cluster, live: { outage }, problems, verdict: answer }) {
   const hosts = cluster.all("host");
-  const [state, verdict] = verdictOf(hosts, problems, outage);
+  const [state, verdict] = verdictOf(hosts, problems, outage, answer);
   useEffect(() => void (document.title = `${verdict} · Plait`), [verdict]);
   const alive = hosts.filter((host) => host.state !== "dead").length;
   const detail = outage
     ? `Showing the state of ${clock(outage.since)}: ${outage.error.message}`
     : joined(
+        answer.error?.message,
         `${alive} of ${counted(hosts.length, "host")} alive`,
         counted(cluster.all("network").length, "network"),
         counted(cluster.all("port").length, "endpoint"),
@@ -81,8 +82,9 @@ export function Health({ address, cluster, live: { outage }, problems }) {
   </section>`;
 }
 
-function verdictOf(hosts, problems, outage) {
+function verdictOf(hosts, problems, outage, { value, error }) {
   if (outage) return ["unknown", outage.title];
+  if (!value) return ["unknown", error ? "No verdict" : "Checking …"];
   if (problems.length) return [problems[0].state, counted(problems.length, "problem")];
   return hosts.length ? ["allow", "All is well"] : ["silent", "No hosts yet"];
 }

@@ -10,7 +10,7 @@ const WIDE_COLUMNS = 9;
 const MAX_NAMES = 12;
 const MAX_MARKS = { wide: 60, narrow: 6 };
 const FIRST_LINES = 80;
-const SHOWN_SERVICES = 3;
+const SHOWN_TAGS = 3;
 
 export function NetworkMap({ address, cluster, matches }) {
   const { columns, lines, width, detail } = useMemo(() => arrange(cluster, address.by), [cluster, address.by]);
@@ -108,23 +108,44 @@ function RouterLine({ cluster, columns, lanes, link, row }) {
   const peers = cluster.of(row, "peering").map(peering);
   const about = joined(!row.enabled && "disabled", row.gateway && `out to ${row.gateway}`, peers);
   return html`<tr class="router">
-    <${LineHead} lanes=${lanes}><a ...${link(keyOf(row), [row])}>${row.title ?? row.name}</a><small>router</small><//>
+    <${LineHead} lanes=${lanes}><a ...${link(keyOf(row), [row])}>${row.title ?? row.name}</a>
+      <small>${joined(row.title && row.name, "router")}</small><//>
     ${columns.length > 0 && html`<td colspan=${columns.length}>${about}</td>`}
   </tr>`;
 }
 
+/** Return the first tags of a row, those that have a problem or that a search finds first. */
+function tags(all) {
+  const rank = ({ row, attributes }) => (attributes["data-dim"] ? 2 : 0) + (row.state && row.state !== "up" ? 0 : 1);
+  const tag = ({ row, text, attributes }) => html`<a class="tag named" ...${attributes}>
+    ${row.state && row.state !== "up" && html`<${Mark} state=${row.state} />`}${text}</a>`;
+  const shown = all.toSorted((one, other) => rank(one) - rank(other)).slice(0, SHOWN_TAGS);
+  return [shown.map(tag), all.length > SHOWN_TAGS && html`<small>+${all.length - SHOWN_TAGS}</small>`];
+}
+
+/** Return the floating addresses and published ports of an external network; each selects its target. */
+function entrances(cluster, network, link) {
+  return [...cluster.of(network, "floating"), ...cluster.of(network, "published")].map((each) => {
+    const target = cluster.named(each.service ? "service" : "port", each.service ?? each.port, each.project);
+    const text = `${each.address ?? each.published}${target ? ` → ${target.name}` : ""}`;
+    return { row: target ?? network, text, attributes: link(keyOf(target ?? network), [each]) };
+  });
+}
+
 function NetworkLine({ cells, cluster, columns, detail, lanes, link, row }) {
-  const [subnets, services] = [cluster.of(row, "subnet"), cluster.of(row, "service")];
+  const subnets = cluster.of(row, "subnet");
   const [prefix, ...otherPrefixes] = subnets.map((subnet) => subnet.prefix).sort();
-  const service = (each) => html`<a class="tag" ...${link(keyOf(each), [each])}>service ${each.name}</a>`;
+  const service = (each) => ({ row: each, text: `service ${each.name}`, attributes: link(keyOf(each), [each]) });
+  const members = ["port", "floating", "published"].flatMap((kind) => cluster.of(row, kind));
   return html`<tr class="network">
     <${LineHead} lanes=${lanes}>
-      <a ...${link(keyOf(row), [row, ...subnets, ...cluster.of(row, "port")])}>${row.title ?? row.name}</a>
+      <a ...${link(keyOf(row), [row, ...subnets, ...members])}>${row.title ?? row.name}</a>
+      ${row.title && html`<small>${row.name}</small>`}
       <small>${prefix}${otherPrefixes.length > 0 && ` +${otherPrefixes.length}`}</small>
       ${row.external && html`<span class="tag">outside</span>`}
       ${!row.enabled && html`<span class="tag">disabled</span>`}
-      ${services.slice(0, SHOWN_SERVICES).map(service)}
-      ${services.length > SHOWN_SERVICES && html`<small>+${services.length - SHOWN_SERVICES}</small>`}
+      ${tags(cluster.of(row, "service").map(service))}
+      ${tags(entrances(cluster, row, link))}
     <//>
     ${columns.map((column) => cell(cells.get(column), { column, detail, link, network: row }))}
   </tr>`;
@@ -133,8 +154,8 @@ function NetworkLine({ cells, cluster, columns, detail, lanes, link, row }) {
 function cell(ports, { column, detail, link, network }) {
   const endpoint = (port) => html`
     <a key=${port.id} class="endpoint" data-state=${port.state} aria-label="${port.name}, ${port.state}"
-      title=${joined(port.name, port.addresses, port.host, port.state)} ...${link(keyOf(port), [port])}>
-      <i class="mark ${port.state}"></i>${detail === "names" && html`<span>${port.title ?? port.name}</span>`}
+      title=${joined(port.title, port.name, port.addresses, port.host, port.state)} ...${link(keyOf(port), [port])}>
+      <i class="mark ${port.state}"></i>${detail === "names" && html`<span>${joined(port.title, port.name)}</span>`}
     </a>`;
   const crowd = ([worst]) => html`
     <a class="endpoint" data-state=${worst.state} title="${counted(ports.length, "endpoint")} on ${column.name}"
