@@ -7,6 +7,7 @@ from tests.lab.docker.conftest import Engines, MakeNetwork
 from tests.lab.docker.containers import SERVE, page, problems, says, start, taking
 from tests.lab.outside.ways import exit_of
 
+from plait.diagnose.status import overview
 from plait.intent import Intent
 from plait.lab.daemons.engine import Engine
 from plait.lab.daemons.image import IMAGE, PAGE
@@ -153,3 +154,24 @@ def test_a_container_is_found_on_other_hosts_by_its_host_name_and_its_short_id(
     for name in ("rabbit1", h1.docker("ps", "--quiet")):
         look_up = ("exec", "client", "nslookup", name)
         wait_until(lambda look_up=look_up: address in says(h2, *look_up), f"{name} is found")
+
+
+def test_status_says_that_labels_are_not_followed_while_docker_does_not_answer(
+    lab: Lab, engines: Engines, network: MakeNetwork
+) -> None:
+    start(engines["h1"], network(hosts=("h1",)), "running")
+    host = lab.host("h1")
+
+    def is_reported() -> bool:
+        verdict = lab.frontend.run(lambda intent: overview(intent.store)).verdict
+        return any(each.name == "h1" and "Docker does not answer" in each.text for each in verdict)
+
+    hidden = host.docker_socket.rename(host.docker_socket.with_name("hidden.sock"))
+    try:
+        host.kill_agent()
+        host.start_agent(docker=True)
+        wait_until(is_reported, "the silent Docker is reported", timeout_s=60, every_s=0.2)
+    finally:
+        hidden.rename(host.docker_socket)
+    wait_until(lambda: not is_reported(), "Docker is followed again", timeout_s=60, every_s=0.2)
+    lab.wait_ready("h1")

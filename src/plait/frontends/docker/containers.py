@@ -39,6 +39,7 @@ log = structlog.get_logger("plait.docker")
 _COMPONENT = "containers"
 AT_ONCE = 8
 """Containers inspected at the same time; the inspection of one that is being started waits for its start."""
+_ENGINE = "Docker engine"
 _TROUBLE = (OSError, HttpError, msgspec.DecodeError)
 
 
@@ -93,6 +94,7 @@ class Containers:
                 async with aclosing(self._engine.events()) as events:
                     async for event in events:
                         if event is None:
+                            self._site.engine.faults.clear(_ENGINE)
                             await self._inspect_all()
                             retry.succeeded()
                         elif event.container is not None:
@@ -104,9 +106,21 @@ class Containers:
                 log.info("Docker has ended, waiting for it")
             except (*_TROUBLE, StoreError) as error:
                 log.debug("Docker can't be followed, trying again", reason=str(error))
+                if not isinstance(error, StoreError):
+                    await self._report_silence(error)
             self._networks.settle()
             self._stops.forget()
             await asyncio.sleep(retry.next_delay_s())
+
+    async def _report_silence(self, error: Exception) -> None:
+        """A Docker that does not answer is a fault only while it has containers in Plait's networks."""
+        faults = self._site.engine.faults
+        with suppress(OSError):
+            if await self._attachments.keys(PREFIX):
+                text = f"Docker does not answer ({error}), so labels are not followed"
+                faults.set(_ENGINE, f"{text}: start Docker, or correct option docker_engine")
+            else:
+                faults.clear(_ENGINE)
 
     def _changed(self, container: str, event: Event) -> None:
         self._stops.hear(container, event)
