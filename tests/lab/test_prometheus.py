@@ -44,6 +44,8 @@ def lab() -> Iterator[Lab]:
                 {
                     "job_name": name,
                     "metrics_path": path,
+                    # The verdict waits 3 s for a port that is not up.
+                    "scrape_interval": "2s" if name == "plait" else "6s",
                     "authorization": {"credentials": TOKEN},
                     "static_configs": [{"targets": at}],
                 }
