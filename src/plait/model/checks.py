@@ -16,6 +16,8 @@ _DEVICE = re.compile(r"[^\s/:\0]{1,15}\Z")
 _LABEL = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?\Z")
 _MAC = re.compile(r"[0-9a-f]{1,2}(?:[:-][0-9a-f]{1,2}){5}|(?:[0-9a-f]{4}[.:-]?){2}[0-9a-f]{4}")
 """As Linux, Windows, routers and hypervisors print it: 02:00:00:00:00:01, 02-00-…, 0200.0000.0001, 0:1c:…"""
+_NO_TEXT = re.compile("[\0-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufeff\ufffe\uffff]")
+"""Control characters, line breaks, and the marks that reverse the text behind them."""
 _CANONICAL_MAC = re.compile(r"(?!00:00:00:00:00:00)[0-9a-f][02468ace](?::[0-9a-f]{2}){5}")
 
 
@@ -40,9 +42,16 @@ def is_name(value: str) -> bool:
 
 def title(value: str) -> str:
     """A title for people: one line of text, which needs not be unique; "" is none."""
-    if len(value) > MAX_TITLE or not value.isprintable():
+    if len(value) > MAX_TITLE:
         raise Invalid(f"title {value[:40]!r} is not one line of at most {MAX_TITLE} characters: shorten it")
+    if control := _NO_TEXT.search(value):
+        raise Invalid(f"title {value[:40]!r} is not one line of text: remove the character {control[0]!r}")
     return value
+
+
+def is_title(value: str) -> bool:
+    """Whether a text can be a title."""
+    return len(value) <= MAX_TITLE and not _NO_TEXT.search(value)
 
 
 def rule_name(value: str) -> str:

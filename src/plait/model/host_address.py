@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from plait.model.checks import Invalid
 from plait.model.entities import Network, Subnet
 from plait.model.services import Service
 from plait.model.topology import span
@@ -13,6 +14,17 @@ RESOLVERS = (LINK_LOCAL_V4, "fd70:6c61:6974:53::53")
 """The addresses of the host's resolver in every network, by way of the gateway: Docker's first DNS servers.
 
 The IPv6 address is not link-local, because Docker's configuration can't name an interface."""
+METADATA_V4 = "169.254.169.254"
+"""The usual address of the metadata service."""
+RESERVED = {**dict.fromkeys(RESOLVERS, "the host's resolver"), METADATA_V4: "the metadata service"}
+"""The addresses that endpoints reach by way of their gateway in every network, each with its user."""
+
+
+def refuse_reserved(prefix: str, what: str) -> None:
+    """Raise Invalid if a prefix or an address covers one of the `RESERVED` addresses."""
+    for address, user in RESERVED.items():
+        if span(prefix).covers(span(address)):
+            raise Invalid(f"{what} {prefix} takes {address}, the address of {user}: choose another {what}")
 
 
 def link_local(*, version: int) -> str:

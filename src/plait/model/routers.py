@@ -104,7 +104,7 @@ def router_mac(vtep: str) -> str:
 
 
 class RouterInterface(Entity, frozen=True, kw_only=True, gc=False):
-    """A router's place on a subnet. `prefix` is the subnet's, which never changes.
+    """A router's place on a subnet. `prefix` is the subnet's, and grows with it.
 
     `address` lies outside only if the subnet's gateway does.
     """

@@ -9,7 +9,7 @@ Rule 2: a spelling with two meanings is refused, and the message names both.
 
 import ipaddress
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 from decimal import Decimal
 from enum import StrEnum
 from typing import NamedTuple, TypeVar
@@ -22,10 +22,20 @@ from plait.model.qos import MAX_DSCP
 Choice = TypeVar("Choice", bound=StrEnum)
 
 
+_SYNONYMS = {"drop": "deny", "accept": "allow", "in": "ingress", "out": "egress"}
+"""Words of other firewalls."""
+
+
+def usual_word(text: str, among: Collection[str]) -> str:
+    """Return the word `among` ours that `text` is a synonym of, or else the text."""
+    word = _SYNONYMS.get(text.strip().lower())
+    return word if word is not None and word in among else text
+
+
 def choice(kind: type[Choice], text: str, what: str) -> Choice:
-    """A member of `kind` by its value, in any case."""
+    """A member of `kind` by its value or a synonym, in any case."""
     try:
-        return kind(text.strip().lower())
+        return kind(usual_word(text, list(kind)).strip().lower())
     except ValueError:
         raise Invalid(f"{what} {text!r} is unknown: choose {_one_of(kind)}") from None
 
@@ -53,6 +63,20 @@ def subnet(text: str) -> IPNetwork:
         likely = ipaddress.ip_network((text, _SUBNET_LENGTHS[prefix.version]), strict=False)
         raise Invalid(f"subnet {text!r} has no prefix length: did you mean {likely}?")
     return prefix
+
+
+def destination(text: str, next_hops: Sequence[str]) -> IPNetwork:
+    """Return the prefix of a route. `default` is all addresses of the IP version of its next hops."""
+    if text.strip().lower() != "default":
+        return checks.prefix(text.strip())
+    if not next_hops:
+        raise Invalid(f"route {text!r} may be of IPv4 or of IPv6: write 0.0.0.0/0 or ::/0")
+    return checks.prefix("::/0" if ":" in next_hops[0] else "0.0.0.0/0")
+
+
+def domain(text: str) -> str:
+    """Return a domain name without the final dot that zone files have."""
+    return checks.domain(text.strip().removesuffix("."))
 
 
 # -- protocols and their ports
@@ -95,6 +119,45 @@ def port_range(text: str) -> tuple[int, int]:
         raise Invalid(f"ports {text!r} can't be read: write them like 80 or 80-90")
     first, last = found.groups()
     return int(first), int(last or first)
+
+
+def unambiguous_ports(text: str) -> str:
+    """Return the text of ports in a file, unless it has a colon, which maps one port to another there."""
+    if found := re.search(r"([0-9]+)\s*:\s*([0-9]+)", text):
+        first, last = found.groups()
+        raise Invalid(
+            f"ports {text!r} may be a range or a mapping: write {first}-{last} for the range, or {last} for "
+            f"the port that {first} is mapped to"
+        )
+    return text
+
+
+class Packets(NamedTuple):
+    """The protocol of one rule, and its destination ports (None: all)."""
+
+    known: KnownProtocol
+    ports: tuple[int, int] | None
+
+
+def packets(protocols: str | None, ports: str | None) -> list[Packets]:
+    """Return each combination of two lists with commas, like `tcp,udp` and `53,8000-8080`.
+
+    Ports with a protocol of their own, like `53/udp`, are of that protocol alone.
+    """
+    named = [] if protocols is None else [protocol(each) for each in protocols.split(",")]
+    usual = named or [KnownProtocol(Protocol.ANY)]
+    if ports is None:
+        return list(dict.fromkeys(Packets(each, None) for each in usual))
+    found: list[Packets] = []
+    for item in ports.split(","):
+        numbers, slash, name = item.partition("/")
+        own = [protocol(name, [each for each in Protocol if each.has_ports])] if slash else usual
+        if named and own[0] not in named:
+            raise Invalid(f"port {item.strip()} is not of protocol {protocols}: leave the protocol out")
+        found += (Packets(each, port_range(numbers)) for each in own)
+    if unused := [each.protocol for each in named if all(one.known != each for one in found)]:
+        raise Invalid(f"protocol {unused[0]} has none of the ports {ports}: leave the protocol out")
+    return list(dict.fromkeys(found))
 
 
 _ICMP = {
@@ -229,16 +292,17 @@ def dscp(text: str) -> int:
 
 
 _MILLISECONDS = {"ms": 1, "": 1000, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
-_DURATION = re.compile(r"\s*([0-9]{1,9}(?:\.[0-9]{1,6})?)\s*([a-z]*)\s*", re.IGNORECASE)
+_AMOUNT = r"([0-9]{1,9}(?:\.[0-9]{1,6})?)\s*"
+_DURATION = re.compile(rf"{_AMOUNT}|(?:{_AMOUNT}(?:ms|min|[smhd])\s*){{1,5}}")
 
 
 def seconds(text: str) -> float:
-    """A time: `90`, `1.5`, `500ms`, `5s`, `2m`, `1h`, `1d`."""
-    found = _DURATION.fullmatch(text)
-    size = None if found is None else _MILLISECONDS.get(found[2].lower())
-    if found is None or size is None:
+    """A time: `90`, `1.5`, `500ms`, `5s`, `2m`, `1h`, `1d`, `1m30s`."""
+    plain = text.strip().lower()
+    if not _DURATION.fullmatch(plain):
         raise Invalid(f"time {text!r} can't be read: write seconds, or like 500ms, 5s, 2m, 1h or 1d")
-    return float(Decimal(found[1]) * size / 1000)
+    parts = re.findall(rf"{_AMOUNT}([a-z]*)", plain)
+    return float(sum(Decimal(amount) * _MILLISECONDS[unit] for amount, unit in parts) / 1000)
 
 
 def _is_number(text: str) -> bool:

@@ -133,6 +133,7 @@ def show(session: Session, subnet: str) -> None:
 @shared_options
 @click.argument("subnet", shell_complete=names_of("subnet"))
 @click.option("--name", metavar="NAME", help="New name.")
+@click.option("--prefix", metavar="PREFIX", help="Wider prefix that contains the present one.")
 @click.option("--gateway", metavar="ADDRESS", help="New gateway address; no port may have it.")
 @click.option("--no-gateway", is_flag=True, help="Reserve no address for a gateway.")
 @pool_option
@@ -147,6 +148,7 @@ def set_(
     /,
     subnet: str,
     name: str | None,
+    prefix: str | None,
     gateway: str | None,
     no_gateway: bool,
     pool: str | None,
@@ -165,6 +167,7 @@ def set_(
         changed = await intent.subnets.set(
             before.id,
             name=UNSET if name is None else name,
+            prefix=UNSET if prefix is None else prefix,
             gateway=None if no_gateway else UNSET if gateway is None else gateway,
             pool=None if no_pool else UNSET if pool is None else _pool(pool),
             title=UNSET if title is None else title,

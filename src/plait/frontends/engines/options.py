@@ -97,7 +97,7 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     "plait.ingress": ("ingress", spelling.rate),
     "plait.egress": ("egress", spelling.rate),
     "plait.dscp": ("dscp", spelling.dscp),
-    "plait.domain": ("domain", checks.domain),
+    "plait.domain": ("domain", spelling.domain),
     f"{_BRIDGES}host_binding_ipv4": ("listen", _listen),
 }
 _TRUE, _FALSE = ("true", "t", "1"), ("false", "f", "0")

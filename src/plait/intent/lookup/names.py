@@ -212,7 +212,7 @@ async def _without_title(store: Reader, kind: type[Entity], project: str, ref: s
 
 async def _titled(store: Reader, kind: type[Entity], project: str, title: str) -> str:
     """Return the id of the one thing with a title. Raises NotFound, Ambiguous."""
-    if not issubclass(kind, Titled) or not title.isprintable():
+    if not issubclass(kind, Titled) or not checks.is_title(title):
         raise not_found(kind.kind, project, title)
     prefix = keys.titled_prefix(kind.kind, project, title)
     found = (await store.snapshot(prefix)).items

@@ -39,6 +39,10 @@ def fields(settings: EndpointSettings) -> dict[str, Any]:
             HostRoute(str(checks.prefix(each.destination)), str(spelling.address(each.next_hop, "next hop")))
             for each in found["routes"]
         )
+    if found.get("domain") is not None:
+        found["domain"] = spelling.domain(found["domain"])
+    if "search" in found:
+        found["search"] = tuple(map(spelling.domain, found["search"]))
     if found.get("resolver") is not None:
         found["resolver"] = str(spelling.address(found["resolver"], "resolver"))
     if "dhcp_options" in found:
@@ -98,4 +102,5 @@ def parse_route(text: str) -> HostRoute:
     destination, equals, next_hop = text.partition("=")
     if not equals:
         raise Invalid(f"route {text!r} can't be read: write it like 10.9.0.0/16=10.0.0.254")
-    return HostRoute(str(checks.prefix(destination)), str(spelling.address(next_hop, "next hop")))
+    hop = str(spelling.address(next_hop, "next hop"))
+    return HostRoute(str(spelling.destination(destination, [hop])), hop)

@@ -19,6 +19,7 @@ from plait.intent.lookup import listing, names
 from plait.intent.lookup.network_view import NetworkView, load, touched
 from plait.intent.lookup.outside import default_settings
 from plait.intent.lookup.segments import check_place
+from plait.intent.networks.growth import plan_growth, refuse_docked
 from plait.intent.networks.subnet_options import EndpointSettings, fields
 from plait.intent.networks.subnet_options import check as check_settings
 from plait.intent.ports.address_pairs import refuse_covered
@@ -27,6 +28,7 @@ from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Network, Port, Subnet
+from plait.model.host_address import refuse_reserved
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, KeyAt, PrefixUnchanged, Store
 
@@ -98,13 +100,14 @@ class Subnets:
         ref: str,
         *,
         name: str | UnsetType = UNSET,
+        prefix: str | UnsetType = UNSET,
         gateway: str | UnsetType | None = UNSET,
         pool: tuple[str, str] | UnsetType | None = UNSET,
         title: str | UnsetType = UNSET,
         physical: str | UnsetType | None = UNSET,
         **settings: Unpack[EndpointSettings],
     ) -> Subnet:
-        """Change the given settings; ports keep addresses from an earlier pool.
+        """Change the given settings; ports keep addresses from an earlier pool. `prefix`: a wider one.
 
         Raises NotFound, Taken (name; a port has the gateway or resolver), InUse (a router has the gateway, or
         a port an address that the ipv6 mode would not give it), Invalid.
@@ -114,15 +117,17 @@ class Subnets:
         async def make(failed: Failed) -> Plan[Subnet]:
             before, view = await self._with_network(ref)
             after = before
+            if prefix is not UNSET:
+                after = msgspec.structs.replace(after, prefix=_prefix(prefix))
             if name is not UNSET:
                 after = msgspec.structs.replace(after, name=name)
             if title is not UNSET:
                 after = msgspec.structs.replace(after, title=title)
             if gateway is not UNSET:
-                chosen = _gateway(gateway, before.prefix)
+                chosen = _gateway(gateway, after.prefix)
                 after = msgspec.structs.replace(after, gateway=chosen)
             if pool is not UNSET:
-                after = msgspec.structs.replace(after, pool=_pool(pool, before.prefix))
+                after = msgspec.structs.replace(after, pool=_pool(pool, after.prefix))
             if physical is not UNSET:
                 after = msgspec.structs.replace(after, physical=physical)
             if changes:
@@ -134,6 +139,11 @@ class Subnets:
             compares, writes = changed(
                 records.of_subnet(before), records.of_subnet(after), key=key, revision=revision
             )
+            if after.prefix != before.prefix:
+                check_overlap(after, view.network, tuple(each for each in view.subnets if each != before))
+                _refuse_gateways_of_others(after, view)
+                conditions, of_routers = await plan_growth(self.store, before, after, view)
+                compares, writes = [*compares, *conditions], [*writes, *of_routers]
             if after.physical != before.physical:
                 compares.extend(await check_place(self.store, after, view))
             if after.gateway != before.gateway:
@@ -142,7 +152,9 @@ class Subnets:
                 compares.extend(await self._check_resolver(after, view))
             if after.is_autonomous and not before.is_autonomous:
                 compares.append(await self._check_autonomous(after))
-            return Plan(after, (view.unchanged, *compares), (*writes, touched(view.network)))
+            return Plan(
+                after, tuple(dict.fromkeys((view.unchanged, *compares))), (*writes, touched(view.network))
+            )
 
         return await carry_out(self.store, make, f"subnet {ref!r}")
 
@@ -166,13 +178,7 @@ class Subnets:
                     f"subnet {subnet.prefix} is joined to {router}",
                     f"'plait router interface remove ROUTER {subnet.prefix}' comes first",
                 )
-            for item in (await self.store.snapshot(keys.docked_prefix(subnet.network))).items.values():
-                host, *subnets = item.value.decode().split()
-                if subnet.id in subnets:
-                    raise InUse(
-                        f"subnet {subnet.prefix} is in a Docker network of host {host!r}",
-                        "'docker network rm' there comes first",
-                    )
+            await refuse_docked(self.store, subnet)
             claims = await self.store.snapshot(keys.address_prefix(subnet.id))
             held = {key: item.value for key, item in claims.items.items() if not is_exit(item.value)}
             if held:
@@ -269,7 +275,7 @@ def _refuse_gateways_of_others(subnet: Subnet, view: NetworkView) -> None:
     """Raises Taken if a router has one of the addresses as another subnet's gateway."""
     prefix = checks.prefix(subnet.prefix)
     for interface in view.interfaces:
-        if checks.ip(interface.address) in prefix:
+        if interface.subnet != subnet.id and checks.ip(interface.address) in prefix:
             raise Taken(
                 f"prefix {prefix} covers {interface.address}, the gateway of subnet {interface.prefix}",
                 "choose another prefix",
@@ -287,12 +293,7 @@ def make_subnet(
 ) -> Subnet:
     """A subnet of `network` with a new id, in canonical form. Raises Invalid."""
     id = names.new_id(network.id)
-    parsed = spelling.subnet(prefix)
-    if parsed.network_address.is_unspecified:
-        raise Invalid(f"prefix {parsed} has addresses that no station can have: choose one like 10.0.0.0/24")
-    if parsed.version == 6 and parsed.is_link_local:
-        raise Invalid(f"prefix {parsed} is link-local: choose one that is routed, like fd00::/64")
-    canonical = str(parsed)
+    canonical = _prefix(prefix)
     subnet = Subnet(
         id=id,
         name=id if name is None else name,
@@ -307,6 +308,18 @@ def make_subnet(
     return subnet
 
 
+def _prefix(prefix: str) -> str:
+    """Return the canonical prefix of a subnet. Raises Invalid."""
+    parsed = spelling.subnet(prefix)
+    if parsed.network_address.is_unspecified:
+        raise Invalid(f"prefix {parsed} has addresses that no station can have: choose one like 10.0.0.0/24")
+    if parsed.version == 6 and parsed.is_link_local:
+        raise Invalid(f"prefix {parsed} is link-local: choose one that is routed, like fd00::/64")
+    canonical = str(parsed)
+    refuse_reserved(canonical, "prefix")
+    return canonical
+
+
 def _gateway(requested: str | None, prefix: str) -> str | None:
     """Return the canonical gateway. Raises Invalid for the first and last address of an IPv4 prefix."""
     if requested is None:
@@ -315,6 +328,7 @@ def _gateway(requested: str | None, prefix: str) -> str | None:
     if requested == FIRST_ADDRESS:
         return addresses.default_gateway(parsed)
     gateway = spelling.address(requested, "gateway")
+    refuse_reserved(str(gateway), "gateway")
     # By IPv6 that address is every router's (RFC 4291, section 2.6.1).
     if parsed.version == 4 and parsed.num_addresses > 2 and gateway == parsed.network_address:
         raise Invalid(

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from plait.intent.lookup import names
 from plait.model.codec import decode
 from plait.model.entities import Port
-from plait.model.policy import PERSONAL, AddressGroup, Group, Rule
+from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
 from plait.store import keys
 from plait.store.api import Reader
 
@@ -54,3 +54,18 @@ def other_side_text(rule: Rule, names: Mapping[str, str]) -> str:
     if rule.address_group is not None:
         return f"addresses {names[rule.address_group]}"
     return rule.cidr or "everybody"
+
+
+def effect_text(rule: Rule, names: Mapping[str, str]) -> str:
+    """Like "allows tcp 5432 from group web"; `names` are `labels`."""
+    protocol, ports = rule.exact_protocol, ports_text(rule)
+    words = [
+        "allows" if rule.action is Action.ALLOW else "denies",
+        "every protocol" if protocol is Protocol.ANY else protocol,
+        ports or ("on every port" if protocol.has_ports else ""),
+        "from" if rule.direction is Direction.INGRESS else "to",
+        other_side_text(rule, names),
+        f"by IPv{rule.family}" if len(rule.families) == 1 and rule.cidr is None else "",
+        f"at priority {rule.priority}" if rule.priority else "",
+    ]
+    return " ".join(filter(None, words))

@@ -6,6 +6,7 @@ Writing a rule compares its group and the group that it refers to, and leaves a 
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Any, TypedDict, Unpack
 
 from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
@@ -13,11 +14,58 @@ from plait.intent.errors import InUse, NotFound, Sought, Taken
 from plait.intent.lookup import names
 from plait.intent.policy.connections import pair_policy
 from plait.model import checks
+from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, Revision, Store
+
+MAX_AT_ONCE = 32
+"""Rules that fit into one commit."""
+
+
+class RuleSettings(TypedDict, total=False):
+    """The fields of a new `Rule`. `remote_group` and `address_group` are names or ids."""
+
+    action: Action
+    priority: int
+    family: int | None
+    protocol: Protocol
+    ports: tuple[int, int] | None
+    icmp_type: int | None
+    icmp_code: int | None
+    icmpv6_type: int | None
+    cidr: str | None
+    remote_group: str | None
+    address_group: str | None
+    log: bool
+
+
+def make_rule(settings: RuleSettings, *, id: str, name: str, group: str, direction: Direction) -> Rule:
+    """Return the record of a rule, in canonical form. Raises Invalid."""
+    fields: dict[str, Any] = dict(settings)
+    fields["protocol"], fields["ip_protocol"] = settings.get("protocol", Protocol.ANY).recorded
+    if (cidr := settings.get("cidr")) is not None:
+        fields["cidr"] = str(checks.prefix(cidr))
+    return Rule(id=id, name=name, group=group, direction=direction, **fields)
+
+
+def numbered_name(name: str, index: int) -> str:
+    """Return the name of one of the rules that a list of ports or protocols stands for."""
+    return f"{name}:{index + 1}" if index else name
+
+
+def first_name(name: str) -> str:
+    """Return a rule's name without the number that `numbered_name` adds."""
+    first, _, number = name.partition(":")
+    return first if number.isascii() and number.isdigit() else name
+
+
+def rule_name(text: str) -> str:
+    """Return a name that users may give a rule. Raises Invalid."""
+    checks.name(first_name(text), "rule")
+    return text
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,70 +76,57 @@ class Rules:
     project: str
 
     async def add(
-        self,
-        group: str,
-        direction: Direction,
-        *,
-        name: str | None = None,
-        action: Action = Action.ALLOW,
-        priority: int = 0,
-        family: int | None = None,
-        protocol: Protocol = Protocol.ANY,
-        ports: tuple[int, int] | None = None,
-        icmp_type: int | None = None,
-        icmp_code: int | None = None,
-        icmpv6_type: int | None = None,
-        cidr: str | None = None,
-        remote_group: str | None = None,
-        address_group: str | None = None,
-        log: bool = False,
+        self, group: str, direction: Direction, *, name: str | None = None, **settings: Unpack[RuleSettings]
     ) -> Rule:
-        """A new rule of `group`; `remote_group` and `address_group` are names or ids, `ports` a closed range.
+        """A new rule of `group`. Without a `name` its id serves.
 
-        Without a `name` its id serves. Raises NotFound (the groups), Taken (the name), Invalid.
+        Raises NotFound (the groups), Taken (the name), Invalid.
         """
-        if name is not None:
-            checks.name(name, "rule")
+        return (await self.add_all(group, direction, [settings], name=name))[0]
 
-        async def make(failed: Failed) -> Plan[Rule]:
+    async def add_all(
+        self, group: str, direction: Direction, rules: Sequence[RuleSettings], *, name: str | None = None
+    ) -> Sequence[Rule]:
+        """As `add`, for all of several rules or none. Their names are `name`, `name:2` and so on."""
+        if len(rules) > MAX_AT_ONCE:
+            raise Invalid(f"these are {len(rules)} rules: add at most {MAX_AT_ONCE} at once, or use a range")
+        called = [None if name is None else numbered_name(rule_name(name), at) for at in range(len(rules))]
+
+        async def make(failed: Failed) -> Plan[Sequence[Rule]]:
             of, revision = await names.resolve(self.store, Group, self.project, group)
-            if name is not None:
-                await refuse_taken(self.store, of, name, failed)
-            compares: list[Compare] = [KeyAt(keys.group(of.id), revision)]
-            remote, entries = None, None
-            if remote_group is not None:
-                remote, revision = await self._remote(remote_group)
-                if remote != of.id:
-                    compares.append(KeyAt(keys.group(remote), revision))
-            if address_group is not None:
-                found, revision = await names.resolve(self.store, AddressGroup, self.project, address_group)
-                entries = found.id
-                compares.append(KeyAt(keys.address_group(entries), revision))
-            id = names.new_id(of.id)
-            known, ip_protocol = protocol.recorded
-            rule = Rule(
-                id=id,
-                name=id if name is None else name,
-                group=of.id,
-                direction=direction,
-                action=action,
-                priority=priority,
-                family=family,
-                protocol=known,
-                ip_protocol=ip_protocol,
-                ports=ports,
-                icmp_type=icmp_type,
-                icmp_code=icmp_code,
-                icmpv6_type=icmpv6_type,
-                cidr=None if cidr is None else str(checks.prefix(cidr)),
-                remote_group=remote,
-                address_group=entries,
-                log=log,
-            )
-            more, writes = born(records.of_rule(rule))
-            return Plan(rule, (*compares, *more), tuple(writes))
+            for each in filter(None, called):
+                await refuse_taken(self.store, of, each, failed)
+            compares: dict[Compare, None] = {KeyAt(keys.group(of.id), revision): None}
+            made = [
+                await self._rule(of, direction, each, settings, compares)
+                for each, settings in zip(called, rules, strict=True)
+            ]
+            more, writes = born({key: value for each in made for key, value in records.of_rule(each).items()})
+            return Plan(made, (*compares, *more), tuple(writes))
 
         return await carry_out(self.store, make, f"rule {name or ''} of group {group!r}")
+
+    async def _rule(
+        self,
+        of: Group,
+        direction: Direction,
+        name: str | None,
+        settings: RuleSettings,
+        compares: dict[Compare, None],
+    ) -> Rule:
+        """Return a new rule, and add the `compares` of the groups that it refers to."""
+        found = settings.copy()
+        if (ref := settings.get("remote_group")) is not None:
+            remote, revision = await names.resolve(self.store, Group, self.project, ref)
+            found["remote_group"] = remote.id
+            if remote.id != of.id:
+                compares[KeyAt(keys.group(remote.id), revision)] = None
+        if (ref := settings.get("address_group")) is not None:
+            entries, revision = await names.resolve(self.store, AddressGroup, self.project, ref)
+            found["address_group"] = entries.id
+            compares[KeyAt(keys.address_group(entries.id), revision)] = None
+        id = names.new_id(of.id)
+        return make_rule(found, id=id, name=name or id, group=of.id, direction=direction)
 
     async def list(self, group: str) -> list[Rule]:
         """Return all rules of a group, in the order in which they decide. Raises NotFound."""
@@ -119,9 +154,16 @@ class Rules:
 
         return await carry_out(self.store, make, f"rule {ref!r} of group {group!r}")
 
-    async def _remote(self, ref: str) -> tuple[str, Revision]:
-        group, revision = await names.resolve(self.store, Group, self.project, ref)
-        return group.id, revision
+    async def remove_all(self, group: str, refs: Sequence[str]) -> Sequence[Rule]:
+        """As `remove`, for several rules. A name also stands for `NAME:2` and so on."""
+        rules = await self.list(group)
+        numbered = {each.name for each in rules if first_name(each.name) in refs and not pair_policy(each)}
+        known = {ref for each in rules for ref in (each.name, each.id)}
+        firsts = {first_name(each) for each in numbered}
+        wanted = dict.fromkeys(
+            (*(ref for ref in refs if ref in known or ref not in firsts), *sorted(numbered))
+        )
+        return [await self.remove(group, ref) for ref in wanted]
 
     async def _find(self, group: Group, ref: str) -> tuple[Rule, Revision]:
         by_name = keys.name(Rule.kind, group.id, checks.rule_name(ref))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypedDict
 import msgspec
 
 from plait.intent.ports.dhcp_options import check_options
-from plait.model import checks
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import AddressPair, DhcpOption, OtherNames, Port
 from plait.model.qos import Qos
@@ -120,7 +120,7 @@ def check_aliases(aliases: tuple[str, ...]) -> tuple[str, ...]:
     """Each once, in their order. Raises Invalid for too many, or one that is no name in the DNS."""
     if len(aliases) > MAX_ALIASES:
         raise Invalid(f"{len(aliases)} aliases are too many for one port: {MAX_ALIASES} is the most")
-    return tuple(dict.fromkeys(checks.domain(alias) for alias in aliases))
+    return tuple(dict.fromkeys(spelling.domain(alias) for alias in aliases))
 
 
 def plain(settings: Mapping[str, Any]) -> dict[str, Any]:
@@ -145,7 +145,7 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "device": None,
     "security": None,
     "multicast": _check_multicast,
-    "hostname": checks.domain,
+    "hostname": spelling.domain,
     "dhcp_options": check_options,
     "aliases": check_aliases,
     "qos": None,

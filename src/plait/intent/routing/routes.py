@@ -37,7 +37,7 @@ class Routes:
         Several next hops share the load. `via` (name, PROJECT/NAME or id) has to be joined to the router.
         Raises NotFound, Taken (there is one already), Clash (loop), Invalid.
         """
-        prefix = str(checks.prefix(destination))
+        prefix = str(spelling.destination(destination, next_hops))
         hops = tuple(str(spelling.address(each, "next hop")) for each in next_hops)
 
         async def make(failed: Failed) -> Plan[Router]:
@@ -55,7 +55,7 @@ class Routes:
 
     async def remove(self, router: str, destination: str) -> Router:
         """Remove the route for `destination`. Raises NotFound, Clash."""
-        prefix = str(checks.prefix(destination))
+        prefix = str(spelling.destination(destination, ()))
 
         async def make(failed: Failed) -> Plan[Router]:
             of, _ = await names.resolve(self.store, Router, self.project, router)

@@ -78,6 +78,7 @@ class Services:
 
         Raises NotFound, Taken (name, alias), InUse (a port that is published goes), Invalid.
         """
+        aliases = aliases if aliases is UNSET else tuple(map(spelling.domain, aliases))
         plain = {"name": name, "ports": ports, "affinity": affinity, "aliases": aliases}
         changes = {field: value for field, value in plain.items() if value is not UNSET}
 
@@ -166,7 +167,7 @@ class _Making:
             ports=spec.ports,
             affinity=spec.affinity,
             health=spec.health,
-            aliases=spec.aliases,
+            aliases=tuple(map(spelling.domain, spec.aliases)),
             declared=Declaration(ports=spec.ports, health=spec.health) if spec.is_declared else None,
         )
         service_spec.check(service)
