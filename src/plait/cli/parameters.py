@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable
 from enum import StrEnum
+from functools import partial
 from typing import Any
 
 import click
@@ -23,7 +24,8 @@ class OneOf(click.Choice[str]):
         super().__init__([str(each) for each in choices], case_sensitive=False)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        return super().convert(value.strip() if isinstance(value, str) else value, param, ctx)
+        word = spelling.usual_word(value, self.choices).strip() if isinstance(value, str) else value
+        return super().convert(word, param, ctx)
 
 
 class ProtocolName(OneOf):
@@ -57,6 +59,22 @@ class Written(click.ParamType[Any]):
 
 SECONDS = Written("time", spelling.seconds)
 PORTS = Written("ports", spelling.port_range)
+PORT_LIST = Written("ports", partial(spelling.packets, None))
+
+
+class CommaList(click.Option):
+    """An option with values between commas, which may also be repeated. Its value is one text with commas."""
+
+    def add_to_parser(self, parser: Any, ctx: click.Context) -> None:
+        parser.add_option(obj=self, opts=self.opts, dest=self.name, action="append")
+
+    def type_cast_value(self, ctx: click.Context, value: Any) -> str | None:
+        if not isinstance(value, list):
+            return value if isinstance(value, str) else None
+        text = ",".join(value)
+        for each in text.split(","):
+            self.type.convert(each, self, ctx)
+        return text
 
 
 def _read(

@@ -1,5 +1,6 @@
 import asyncio
 import json
+import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,9 @@ from plait.cli.main import run
 from plait.intent import audit
 from plait.store.api import Item, Write
 from plait.store.open import open_store
+
+_RULE_EFFECT = re.compile(r"^rule \S+ of \S+ (allows|denies) .*\n", re.MULTILINE)
+"""The only line on standard error that is neither a warning nor an error: that of `rule add`."""
 
 
 class Answer:
@@ -41,7 +45,7 @@ class Cli:
     def ok(self, *args: str) -> Answer:
         """A command that must succeed."""
         answer = self(*args)
-        assert (answer.code, answer.err) == (0, "")
+        assert (answer.code, _RULE_EFFECT.sub("", answer.err)) == (0, "")
         return answer
 
     def stored(self) -> Mapping[str, Item]:

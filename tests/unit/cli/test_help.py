@@ -100,7 +100,7 @@ def test_a_slip_in_a_name_gets_a_suggestion(plait, refused) -> None:
         "network create web",
         "port create db-1 --network web",
         "group create front",
-        "rule add front --name https",
+        "rule add front --name https --protocol tcp",
         "host create rack1",
         "addresses create office",
     ):

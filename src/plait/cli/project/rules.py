@@ -3,20 +3,26 @@
 from functools import partial
 
 import click
+from click.core import ParameterSource
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
 from plait.cli.lists import Listing, ListOf, list_options
-from plait.cli.parameters import PORTS, OneOf, ProtocolName
+from plait.cli.parameters import PORT_LIST, CommaList, OneOf, ProtocolName
 from plait.cli.project.counters import counted, counters_option, with_counters
+from plait.cli.rendering.output import remark
 from plait.cli.rendering.rule_rows import RULE_COLUMNS, RuleRow, rule_rows
 from plait.cli.session import Session, shared_options, socket_option, wait_options
 from plait.intent import Intent
 from plait.intent.policy.barriers import wait_in_force
+from plait.intent.policy.labels import effect_text, labels
+from plait.intent.policy.rules import RuleSettings
 from plait.model import spelling
 from plait.model.policy import Action, Direction, Protocol
 
 LIST = ListOf(RuleRow, RULE_COLUMNS, filters={"address": ("cidr",)}, key=("group", "id"))
+_WIDE_RULES = ("direction", "is_allowed")
+"""The options that make a rule for all packets deliberate, like `--egress` or `--deny`."""
 _wait_options = partial(wait_options, until="packets obey on all hosts with a port in the group")
 
 
@@ -28,6 +34,7 @@ def rule() -> None:
 @rule.command(
     epilog=examples(
         "plait rule add db --name postgres --group web --protocol tcp --port 5432",
+        "plait rule add web --protocol tcp --port 80,443",
         "plait rule add web --egress --deny --cidr 192.168.0.0/16 --priority 10 --log",
     )
 )
@@ -51,12 +58,18 @@ def rule() -> None:
 @click.option("--family", type=OneOf(["4", "6"]), help="IP version [default: both].")
 @click.option(
     "--protocol",
+    cls=CommaList,
     type=ProtocolName(Protocol),
-    default="any",
-    show_default=True,
-    help="Protocol of the packets; others by name or number: vrrp, gre, 47.",
+    help="Protocol, or several like tcp,udp; others by name or number: vrrp, gre, 47 [default: any].",
 )
-@click.option("--port", "ports", type=PORTS, metavar="PORT[-LAST]", help="Destination ports.")
+@click.option(
+    "--port",
+    "ports",
+    cls=CommaList,
+    type=PORT_LIST,
+    metavar="PORT[-LAST]",
+    help="Destination ports, or several like 80,443 or 53/udp.",
+)
 @click.option(
     "--icmp-type",
     metavar="TYPE",
@@ -79,7 +92,7 @@ def rule() -> None:
 )
 @click.option("--log", is_flag=True, help="Log the first packets of connections, and all denied packets.")
 @_wait_options
-@answers(RuleRow)
+@answers(RuleRow | list[RuleRow])
 @click.pass_obj
 def add(
     session: Session,
@@ -90,8 +103,8 @@ def add(
     is_allowed: bool,
     priority: int,
     family: str | None,
-    protocol: spelling.KnownProtocol,
-    ports: tuple[int, int] | None,
+    protocol: str | None,
+    ports: str | None,
     icmp_type: str | None,
     icmp_code: int | None,
     cidr: str | None,
@@ -101,38 +114,60 @@ def add(
     wait: bool,
     timeout_s: float,
 ) -> None:
-    """Add a rule to a group; without --cidr, --group and --addresses the other side is everybody."""
-    version = protocol.family if family is None else int(family)
-    if protocol.family not in (None, version):
-        raise click.UsageError(f"this ICMP is of IPv{protocol.family}: leave out --family {family}")
-    if version is None and icmp_type is not None and cidr is not None:
-        # The two ICMPs number their types differently, and a prefix decides between them.
-        version = 6 if ":" in cidr else 4
-    icmp = None if icmp_type is None else spelling.icmp(icmp_type, version)
+    """Add a rule to a group; without --cidr, --group and --addresses the other side is everybody.
 
-    async def work(intent: Intent) -> RuleRow:
-        made = await intent.rules.add(
-            group,
-            Direction(direction),
-            name=name,
-            action=Action.ALLOW if is_allowed else Action.DENY,
-            priority=priority,
-            family=version if icmp is None else icmp.family,
-            protocol=protocol.protocol,
-            ports=ports,
-            icmp_type=None if icmp is None else icmp.number,
-            icmp_code=icmp_code,
-            icmpv6_type=None if icmp is None else icmp.v6_number,
-            cidr=cidr,
-            remote_group=remote,
-            address_group=addresses,
-            log=log,
+    Several ports or protocols make one rule each, named NAME, NAME:2 and so on.
+    """
+    if not any((protocol, ports, icmp_type, cidr, remote, addresses, *map(_is_given, _WIDE_RULES))):
+        raise click.UsageError(
+            "this rule would let everybody in at every port: name a protocol or the other side, or write "
+            "protocol 'any'"
         )
+    shared = RuleSettings(
+        action=Action.ALLOW if is_allowed else Action.DENY,
+        priority=priority,
+        icmp_code=icmp_code,
+        cidr=cidr,
+        remote_group=remote,
+        address_group=addresses,
+        log=log,
+    )
+    wanted = [shared | _packets(each, family, icmp_type, cidr) for each in spelling.packets(protocol, ports)]
+
+    async def work(intent: Intent) -> tuple[list[RuleRow], list[str]]:
+        made = await intent.rules.add_all(group, Direction(direction), wanted, name=name)
         if wait:
             await wait_in_force(intent.store, session.project, group, timeout_s=timeout_s)
-        return (await rule_rows(intent, [made]))[0]
+        names = await labels(intent.store, filter(None, (each.remote_set for each in made)))
+        return await rule_rows(intent, made), [effect_text(each, names) for each in made]
 
-    session.printer.name(session.run(work))
+    rows, effects = session.run(work)
+    session.printer.answer(rows if len(rows) > 1 else rows[0], [row["name"] for row in rows])
+    # Scripts read the name from standard output.
+    for row, effect in () if session.is_json else zip(rows, effects, strict=True):
+        remark(f"rule {row['name']} of {row['group']} {effect}")
+
+
+def _is_given(parameter: str) -> bool:
+    return click.get_current_context().get_parameter_source(parameter) is ParameterSource.COMMANDLINE
+
+
+def _packets(
+    packets: spelling.Packets, family: str | None, icmp_type: str | None, cidr: str | None
+) -> RuleSettings:
+    """Return the settings that select the packets of one rule. Raises UsageError, Invalid."""
+    known = packets.known
+    version = known.family if family is None else int(family)
+    if known.family not in (None, version):
+        raise click.UsageError(f"this ICMP is of IPv{known.family}: leave out --family {family}")
+    settings = RuleSettings(protocol=known.protocol, ports=packets.ports, family=version)
+    if icmp_type is None:
+        return settings
+    if version is None and cidr is not None:
+        # The two ICMPs number their types differently, and a prefix decides between them.
+        version = 6 if ":" in cidr else 4
+    icmp = spelling.icmp(icmp_type, version)
+    return settings | RuleSettings(family=icmp.family, icmp_type=icmp.number, icmpv6_type=icmp.v6_number)
 
 
 @rule.command(epilog=examples("plait rule remove db postgres", "plait rule remove db postgres --wait"))
@@ -143,10 +178,13 @@ def add(
 @answers(list[RuleRow])
 @click.pass_obj
 def remove(session: Session, group: str, rules: tuple[str, ...], *, wait: bool, timeout_s: float) -> None:
-    """Remove rules by name or id: connections that no other rule allows are cut."""
+    """Remove rules by name or id: connections that no other rule allows are cut.
+
+    NAME also removes NAME:2 and so on.
+    """
 
     async def work(intent: Intent) -> list[RuleRow]:
-        gone = [await intent.rules.remove(group, each) for each in dict.fromkeys(rules)]
+        gone = await intent.rules.remove_all(group, rules)
         if wait:
             await wait_in_force(intent.store, session.project, group, timeout_s=timeout_s)
         return await rule_rows(intent, gone)
