@@ -1,5 +1,6 @@
 """The command line with PLAIT_SERVER."""
 
+import io
 import os
 import signal
 import subprocess
@@ -10,6 +11,7 @@ from tests.api.client import PATIENCE_S
 from tests.api.tour import KEY, build, provide
 
 from plait.cli.main import run
+from plait.cli.session import Session
 
 pytestmark = pytest.mark.xdist_group("api")
 PLAIT = (sys.executable, "-m", "plait.cli.main")
@@ -116,3 +118,25 @@ def test_a_wrong_setting_is_one_line(plait, monkeypatch, name, value, says):
     code, out, err = plait("network list")
     assert (code, out, err.count(b"\n")) == (1, b"", 1)
     assert says in err.decode()
+
+
+def test_the_client_asks_before_the_server_deletes(served, plait, tmp_path, monkeypatch):
+    monkeypatch.setenv("PLAIT_TOKEN", served.client("member", "asked").token)
+    (tmp_path / "d" / "prod").mkdir(parents=True)
+    (tmp_path / "d" / "none.yaml").write_text("{}")
+    (tmp_path / "d" / "prod" / "a.yaml").write_text("groups: {a: {}}")
+    assert plait("apply -f d/none.yaml d/prod/a.yaml")[0] == 0
+    assert b"add '-f d/prod'" in plait("apply -f d --prune")[2]
+    monkeypatch.setattr(Session, "can_ask", True)
+    for typed, code, left in (("n", 1, b"a\n"), ("y", 0, b"")):
+        monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
+        answer = plait("apply -f d/none.yaml --prune")
+        assert (answer[0], b"delete: group a" in answer[2], plait("group list -q")[1]) == (code, True, left)
+
+
+def test_a_request_adds_a_rule_only_if_it_names_something(served):
+    member = served.client("member")
+    member.ok("POST", "groups", {"name": "listed"})
+    assert member("POST", "groups/listed/rules").status_code == 422
+    made = member.ok("POST", "groups/listed/rules", {"protocol": "tcp", "port": "80,443"})
+    assert [each["ports"] for each in made] == ["80", "443"]

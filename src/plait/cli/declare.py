@@ -26,6 +26,19 @@ def answer_of(command: click.Command) -> Any:
     return getattr(command.callback, "answer", None)
 
 
+def on_server(send: Callable[..., int]) -> Callable[[Callback], Callback]:
+    """Declare the client's part of a command that runs on the API's server, such as a question.
+
+    `send` takes the command's context and a function that calls the server; it returns the exit code.
+    """
+
+    def declare(callback: Callback) -> Callback:
+        vars(callback)["on_server"] = send
+        return callback
+
+    return declare
+
+
 def examples(*lines: str) -> str:
     """Return the `epilog` of a command: lines for a shell, which a test parses."""
     return "\n  ".join((_EXAMPLES, *lines))

@@ -57,6 +57,7 @@ COMMANDS = {
     "project": ("plait.cli.project.projects:project", "Projects, and how much is in each."),
     "apply": ("plait.cli.project.manifests:apply", "Make the project as files describe it."),
     "diff": ("plait.cli.project.manifests:diff", "Show what 'apply' would change."),
+    "validate": ("plait.cli.project.manifests:validate", "Check files for 'apply' without a store."),
     "export": ("plait.cli.project.manifests:export", "Print the project as a file for 'apply'."),
     "schema": ("plait.cli.project.manifests:schema", "Print the JSON Schema of such files, for editors."),
     "gossip": ("plait.cli.cluster.gossip:gossip", "Hosts that gossip, and the keys that seal their packets."),

@@ -121,6 +121,11 @@ class Session:
         return shutil.get_terminal_size().columns
 
     @property
+    def can_ask(self) -> bool:
+        """Whether a person at a terminal can answer a question."""
+        return sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
+
+    @property
     def printer(self) -> Printer:
         """The printer of answers, in the form that was asked for."""
         return Printer(self.output_option or "table", self.width)

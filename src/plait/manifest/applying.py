@@ -2,10 +2,10 @@
 
 Rule 1: the whole change is rehearsed on a copy of the store, so a file that is refused changes nothing.
 Rule 2: nothing is remembered between two runs, so an interrupted one is finished by repeating it.
-Rule 3: a plan ends at its first pause for the hosts. The rest is planned anew after that.
+Rule 3: a plan ends at its first pause for the hosts, or when subnets have grown. The rest is planned anew.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -13,15 +13,17 @@ from typing import NamedTuple
 from plait.intent import Intent, IntentError, Stale
 from plait.intent.policy.barriers import confirming_hosts, wait_for_members
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.plan.changes import Report, report
+from plait.manifest.kinds.objects import Key
+from plait.manifest.plan.changes import Report, is_destructive, key_of, report
 from plait.manifest.plan.commits import Merged, Schedule, commit_all, schedule
 from plait.manifest.plan.copy import StoreCopy
 from plait.manifest.plan.desired import Desired, Prune, desired
+from plait.manifest.plan.growth import Growth, add_growths, growths
 from plait.manifest.plan.orders import PAUSES, Order, orders, regrouping_order
 from plait.manifest.plan.regrouping import Pause, Regrouping
 from plait.manifest.plan.rehearsal import Rehearsal
 from plait.manifest.project import Project
-from plait.manifest.text.reading import Statement
+from plait.manifest.text.reading import Blank, Statement
 from plait.model.checks import Invalid
 from plait.store import keys
 from plait.store.api import ABSENT, Snapshot, Store
@@ -33,7 +35,15 @@ PAUSE_S = 10.0
 
 
 class Disturbing(IntentError):
-    """A change needs several commits, and no order was found that leaves all other connections alone."""
+    """A change takes an address from a port on a host, or every order of its commits disturbs others."""
+
+
+class Unapproved(IntentError):
+    """The change in `report` is destructive beyond what the user has approved."""
+
+    def __init__(self, report: Report) -> None:
+        super().__init__("the change deletes objects or takes addresses away", "approve it")
+        self.report = report
 
 
 class Plan(NamedTuple):
@@ -45,11 +55,22 @@ class Plan(NamedTuple):
     pause: Pause | None = None
 
     def refuse_disturbance(self) -> None:
-        if (found := self.report["disturbance"]) is not None:
+        if lost := self.report["readdressed"]:
+            more = f", and {len(lost) - 1} more ports lose addresses" if lost[1:] else ""
             raise Disturbing(
-                f"the change needs {len(self.commits)} commits, and between two of them {found}",
+                f"{lost[0]}, which its endpoint may be using{more}",
+                "keep its network, subnet and addresses in the files, or accept the loss with --force",
+            )
+        if (found := self.report["disturbance"]) is not None:
+            count = "several" if self.pause else len(self.commits)
+            raise Disturbing(
+                f"the change needs {count} commits, and between two of them {found}",
                 "apply it in smaller parts, or accept that moment with --force",
             )
+
+    def refuse_unapproved(self, approved: Container[Key]) -> None:
+        if any(is_destructive(each) and key_of(each) not in approved for each in self.report["changes"]):
+            raise Unapproved(self.report)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,20 +81,31 @@ class Application:
     """
 
     intent: Intent
-    statements: Sequence[Statement]
+    statements: Sequence[Statement | Blank]
     prune: Prune = Prune.NOTHING
     guard: Callable[[Store], Store] = lambda store: store
 
-    async def apply(self, *, force: bool = False) -> Report:
-        """Make the project as the files describe it; with `force` even if that disturbs a connection."""
+    async def apply(
+        self,
+        *,
+        force: bool = False,
+        approved: Container[Key] | None = None,
+        count: Callable[[int, int], None] = lambda made, planned: None,
+    ) -> Report:
+        """Make the project as the files describe it; with `force` even if that disturbs a connection.
+
+        `approved`: the only objects whose changes may be destructive; for others it raises Unapproved.
+        `count` receives the numbers of the made and planned commits, before and after each commit.
+        """
         first: Report | None = None
         for _ in range(ATTEMPTS):
             plan = await self.plan()
             if not force:
                 plan.refuse_disturbance()
-            if first is None or not first["commits"]:
-                first = plan.report
-            done = await commit_all(self.intent.store, plan.commits, plan.snapshot)
+            if approved is not None:
+                plan.refuse_unapproved(approved)
+            first = plan.report if first is None or not first["commits"] else _joined(first, plan.report)
+            done = await self._commit(plan, first["commits"], count)
             first["commits"] += done
             if done < len(plan.commits):
                 continue
@@ -82,17 +114,48 @@ class Application:
             first["unconfirmed"] = sorted({*first["unconfirmed"], *await self._wait(plan.pause)})
         raise Stale(f"others changed the same objects during {ATTEMPTS} attempts", "apply the files again")
 
+    async def _commit(self, plan: Plan, earlier: int, count: Callable[[int, int], None]) -> int:
+        planned = earlier + len(plan.commits) + (plan.pause is not None)
+        return await commit_all(
+            self.intent.store, plan.commits, plan.snapshot, lambda made: count(earlier + made, planned)
+        )
+
     async def plan(self) -> Plan:
         """Find and rehearse the change; write nothing."""
         store, name = self.intent.store, self.intent.project
         project = Project(await Entities.read(store, name))
-        wanted = desired(self.statements, project, prune=self.prune)
-        if wanted.objects == project.objects:
-            return Plan(report(project.objects, wanted))
+        if not growths(self.statements, project.objects):
+            wanted = desired(self.statements, project, prune=self.prune)
+            if wanted.objects == project.objects:
+                return Plan(report(project.objects, wanted))
         # Only a rehearsal needs the claims and indexes, which are most of the store.
         snapshot = await store.snapshot(keys.ROOT)
         project = Project(Entities(name, snapshot.items))
+        if not (grown := growths(self.statements, project.objects)):
+            return await self._plan(snapshot, project)
+        try:
+            return await self._until_grown(snapshot, grown)
+        except Invalid:
+            # Pruning may replace a subnet that can't grow.
+            with suppress(Invalid):
+                return await self._plan(snapshot, project)
+            raise
+
+    async def _until_grown(self, snapshot: Snapshot, grown: Sequence[Growth]) -> Plan:
+        """Return the plan that widens subnets, with the report of the whole change."""
+        copy = StoreCopy(snapshot, self.intent.project, ())
+        for each in grown:
+            await each.make(self.intent.on(self.guard(copy)))
+        later = await copy.snapshot(keys.ROOT)
+        rest = await self._plan(later, Project(Entities(self.intent.project, later.items)))
+        add_growths(rest.report, grown)
+        commits = [Merged([each]) for each in copy.commits]
+        return Plan(rest.report, commits, snapshot, Pause((), ()) if rest.commits else None)
+
+    async def _plan(self, snapshot: Snapshot, project: Project) -> Plan:
         wanted = desired(self.statements, project, prune=self.prune)
+        if wanted.objects == project.objects:
+            return Plan(report(project.objects, wanted))
         if (paused := await self._until_pause(snapshot, project, wanted)) is not None:
             return paused
         found = await self._best(snapshot, project, wanted)
@@ -101,6 +164,8 @@ class Application:
         return Plan(result, found.commits, snapshot)
 
     async def _wait(self, pause: Pause) -> set[str]:
+        if not pause.groups:
+            return set()
         return await wait_for_members(
             self.intent.store, self.intent.project, groups=pause.groups, ports=pause.ports, timeout_s=PAUSE_S
         )
@@ -150,3 +215,15 @@ class Application:
         rehearsal = Rehearsal(self.intent.on(self.guard(copy)), copy, project.objects, wanted)
         await rehearsal.run(order)
         return rehearsal
+
+
+def _joined(first: Report, later: Report) -> Report:
+    """Add the changes that other writers have made necessary since the first commit."""
+    known = {(key_of(each), each["action"]) for each in first["changes"]}
+    created = {key for key, action in known if action == "create"}
+    first["changes"] += (
+        each
+        for each in later["changes"]
+        if (key_of(each), each["action"]) not in known and key_of(each) not in created
+    )
+    return first

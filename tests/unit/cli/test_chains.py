@@ -175,7 +175,7 @@ def test_a_file_that_makes_a_port_anew_keeps_it_in_its_function(world, tmp_path:
     moved = "".join(f"  {each}: {{network: side, host: h2}}\n" for each in ("fw-in", "fw-out"))
     file.write_text(f"networks: {{side: {{subnets: [10.9.0.0/24]}}}}\nports:\n{moved}")
     before = port_of(world, "fw-in").id
-    world.ok("apply", "-f", str(file))
+    world.ok("apply", "-f", str(file), "--force")
     assert port_of(world, "fw-in").id != before
     assert [each["ingress"] for each in shown(world, "function", "fw")["members"]] == ["fw-in"]
     assert world.audit() == []

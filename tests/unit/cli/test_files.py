@@ -171,8 +171,14 @@ def test_apply_and_diff_name_the_old_rule_that_an_edit_leaves_in_force(plait: Cl
     for shown in (applied, plait.ok("diff", "-f", file)):
         assert f"{old} kept: the files do not list it; --prune deletes it" in shown.out
     assert plait("diff", "-f", file, "--prune-lists").code == 3
-    assert plait.ok("apply", "-f", file, "--prune-lists").out == f"{old} deleted\n1 deleted, 2 unchanged\n"
-    assert plait.ok("diff", "-f", file).out == ""
+    other = "network other kept: the files do not have it; --prune deletes it"
+    assert plait.ok("apply", "-f", file, "--prune-lists").out.splitlines() == [
+        f"{old} deleted",
+        "    closes: no longer allows tcp 80 from everybody",
+        other,
+        "1 deleted, 1 kept, 2 unchanged",
+    ]
+    assert plait.ok("diff", "-f", file).out == f"{other}\n"
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])

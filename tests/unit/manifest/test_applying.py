@@ -10,6 +10,7 @@ from plait.intent.closing import closed_group
 from plait.intent.external.publishing import PortNumber
 from plait.manifest.applying import Disturbing
 from plait.manifest.plan import commits
+from plait.manifest.plan.desired import UNLISTED
 from plait.model.checks import Invalid
 from plait.model.policy import Direction
 
@@ -67,7 +68,7 @@ async def test_items_that_a_list_lacks_stay_and_are_reported() -> None:
     """
     report = await apply(intent, file)
     assert report["changes"] == []
-    unlisted = sorted(each["kind"] for each in report["kept"] if "--prune deletes it" in each["reason"])
+    unlisted = sorted(each["kind"] for each in report["kept"] if each["reason"] == UNLISTED)
     assert unlisted == ["backend", "gateway", "interface", "route", "rule", "subnet"]
     assert [each["name"] for each in report["kept"] if "--prune" not in each["reason"]] == ["box"]
 

@@ -48,7 +48,7 @@ async def test_a_silent_host_is_named_and_the_change_is_finished() -> None:
 
 async def test_ports_are_never_in_both_groups_if_that_opens_a_connection() -> None:
     intent = await running(members("old", egress="deny"))
-    later = members("new", isolated=True, rules=[{"direction": "egress"}])
+    later = members("new", isolated=True, rules=[{"direction": "egress", "protocol": "any"}])
     _, wrong = await disturbed_by(intent, later)
     assert wrong == set()
 

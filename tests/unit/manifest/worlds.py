@@ -138,7 +138,7 @@ class _World:
 
     def _rule(self, name: str) -> Document:
         packets = [{"protocol": "tcp", "port": port} for port in (22, 80, "80-443")]
-        packets += [{}, {"protocol": "gre"}, {"protocol": "icmp", "icmp-type": "ping"}]
+        packets += [{"protocol": "any"}, {"protocol": "gre"}, {"protocol": "icmp", "icmp-type": "ping"}]
         others = [{}, {"family": 4}, {"cidr": self._one(f"cidr {name}", *PREFIXES)}]
         others += [{"group": each} for each in self._groups] + [{"addresses": each} for each in self._sets]
         fields = self._fields(

@@ -60,6 +60,10 @@ class ServedSession(Session):
     def doubts_project(self) -> bool:
         return self._caller.project is None and not self.is_json
 
+    @property
+    def can_ask(self) -> bool:
+        return False
+
     def open_store(self) -> Store:
         return self.store
 

@@ -1,88 +1,62 @@
-"""`plait apply`, `plait diff`, `plait export`, `plait schema`: a project as files."""
+"""`plait apply`, `diff`, `validate`, `export` and `schema`: a project as files."""
 
 import json
-from collections import Counter
-from collections.abc import Iterator, Sequence
-from pathlib import Path
-from typing import Any
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, TypedDict
 
 import click
 
-from plait.cli.declare import answers, examples
-from plait.cli.files import File, FileContent
-from plait.cli.rendering.output import Headline
+from plait.cli.declare import answers, examples, on_server
+from plait.cli.project.manifest_files import Manifests, Texts, texts, unread
+from plait.cli.remote.protocol import Output
+from plait.cli.rendering import plans
+from plait.cli.rendering.output import Headline, remark
 from plait.cli.rendering.yaml_text import to_yaml
-from plait.cli.session import DEFAULT_PROJECT, Session, shared_options
-from plait.input_file import decoded
+from plait.cli.session import DEFAULT_PROJECT, Command, Session, shared_options
 from plait.intent import Intent
 from plait.intent.lookup.listing import refuse_unknown_project
-from plait.manifest.applying import Application
+from plait.manifest import validating
+from plait.manifest.applying import Application, Unapproved
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.objects import Key
-from plait.manifest.plan.changes import Change, Kept, Report, Subject
-from plait.manifest.plan.desired import UNLISTED, Prune
+from plait.manifest.plan.changes import Report, is_destructive, key_of
+from plait.manifest.plan.desired import Prune
 from plait.manifest.project import Project
 from plait.manifest.text import reading, writing
-from plait.manifest.text.nodes import Place
 from plait.manifest.text.schema import schema as json_schema
-from plait.store.api import Reader
+from plait.store.api import Reader, StoreUnavailable
+from plait.store.memory import MemoryStore
 
 DIFFERS = 3
-SUFFIXES = (".yaml", ".yml", ".json")
-_ONLY_COUNTED = ("port", "backend", "rule", "prefix")
-"""Kinds of kept objects that are many, and no surprise if others use them."""
-_COLOURS = {"create": "green", "update": "yellow", "delete": "red"}
-
-Texts = Sequence[tuple[str, str]]
-"""The name and the text of each file."""
 
 
-class Manifests(FileContent):
-    """A file, the files of a folder, or `-` for standard input; its value is `Texts`."""
+class Validation(TypedDict):
+    """The number of objects in valid files, and the statements that are probably slips."""
 
-    most_bytes = 16 << 20
-    takes_json = True
-
-    def load(self, value: str) -> Sequence[File]:
-        try:
-            if value in ("-", "") or not Path(value).is_dir():
-                return super().load(value)
-            paths = sorted(filter(_is_manifest, Path(value).iterdir()))
-        except OSError as error:
-            self.fail(f"{value!r}: {error.strerror}")
-        if not paths:
-            self.fail(f"folder {value!r} has no file that ends in {', '.join(SUFFIXES)}: name another")
-        return [file for path in paths for file in FileContent.load(self, str(path))]
-
-    def parse(self, files: Sequence[File]) -> Texts:
-        return [(file.name, self._text(file)) for file in files]
-
-    def _text(self, file: File) -> str:
-        if len(file.content) > self.most_bytes:
-            self.fail(f"{file.name!r} has more than {self.most_bytes >> 20} MiB: split it")
-        try:
-            return decoded(file.content)
-        except UnicodeDecodeError as error:
-            place = Place(file.name, file.content.count(b"\n", 0, error.start) + 1)
-            raise place.error(f"the text is not {error.encoding.upper()}: save the file as UTF-8") from None
+    objects: int
+    warnings: list[str]
 
 
-def _is_manifest(path: Path) -> bool:
-    """Whether a file of a folder is meant; hidden files, Compose files and the schema may lie there, too."""
-    name = path.name.lower()
-    is_other = name.startswith((".", "compose.", "docker-compose.")) or name.endswith("schema.json")
-    return name.endswith(SUFFIXES) and not is_other and not path.is_dir()
+class Interrupted(click.ClickException):
+    exit_code = 130
 
 
-files_option = click.option(
-    "-f",
-    "--file",
-    "files",
-    type=Manifests(),
-    multiple=True,
-    required=True,
-    help="File in YAML or JSON, a folder of such files, or - for standard input; repeatable.",
-)
+def files_option(command: Command) -> Command:
+    """`-f FILE`, and the files that a shell's pattern puts behind it."""
+    option = click.option(
+        "-f",
+        "--file",
+        "files",
+        type=Manifests(),
+        multiple=True,
+        required=True,
+        help="File in YAML or JSON, a folder of such files, or - for standard input; more may follow.",
+    )
+    return option(click.argument("more_files", metavar="[FILE]...", nargs=-1, type=Manifests())(command))
+
+
 prune_option = click.option(
     "--prune",
     is_flag=True,
@@ -95,6 +69,21 @@ prune_lists_option = click.option(
 )
 
 
+def _apply_on_server(ctx: click.Context, call: Callable[..., int]) -> int:
+    """Ask here, since the server has no terminal; a dry run there finds the question."""
+    session, given = ctx.obj, ctx.params
+    if session.can_ask and not given["yes"] and not given["dry_run"]:
+        flags = [f"--{each}" for each in ("prune", "prune-lists", "force") if given[each.replace("-", "_")]]
+        files = (f"--file={each}" for each in session.files.named)
+        printed: list[Output] = []
+        call(["apply", "--dry-run", "--output=json", *flags, *files], printed.append)
+        _ask(json.loads(b"".join(each.data for each in printed if not each.is_error)))
+    try:
+        return call()
+    except KeyboardInterrupt:
+        raise Interrupted("interrupted: the server may have made some commits: repeat the command") from None
+
+
 @click.command(epilog=examples("plait apply -f net.yaml", "plait apply -f networks/ --prune --dry-run"))
 @shared_options
 @files_option
@@ -104,36 +93,41 @@ prune_lists_option = click.option(
 @click.option(
     "--force",
     is_flag=True,
-    help="Apply a large change even if it opens or cuts other connections for a moment.",
+    help="Apply even if ports on hosts lose addresses, or other connections are opened or cut for a moment.",
 )
+@click.option("-y", "--yes", is_flag=True, help="Delete objects and take addresses away without asking.")
 @answers(Report)
+@on_server(_apply_on_server)
 @click.pass_obj
 def apply(
-    session: Session, *, files: Sequence[Texts], prune: bool, prune_lists: bool, dry_run: bool, force: bool
+    session: Session,
+    *,
+    files: Sequence[Texts],
+    more_files: Sequence[Texts],
+    prune: bool,
+    prune_lists: bool,
+    dry_run: bool,
+    force: bool,
+    yes: bool,
 ) -> None:
     """Make the project as files describe it.
 
-    Files that are refused change nothing. After an interruption, repeat the command.
+    At a terminal it asks before it deletes objects or takes addresses away. Files that are refused change
+    nothing. After an interruption, repeat the command.
     """
 
-    async def work(intent: Intent) -> Report:
-        application = _application(session, intent, files, prune=prune, lists=prune_lists)
-        if not dry_run:
-            return await application.apply(force=force)
-        plan = await application.plan()
+    async def rehearse(intent: Intent) -> Report:
+        plan = await application(intent).plan()
         if not force:
             plan.refuse_disturbance()
         return plan.report
 
-    report = session.run(work)
-    note = " (dry run)" if dry_run else ""
-    lines = [f"{_called(each)} {each['action']}d{note}" for each in report["changes"]]
-    counts = Counter(f"{each['action']}d" for each in report["changes"])
-    counts += Counter(kept=len(report["kept"]))
-    summary = ", ".join(
-        f"{count} {what}" for what, count in (*counts.items(), ("unchanged", report["unchanged"]))
-    )
-    _print(session, report, (*lines, *_remarks(report), summary + note))
+    application = _application(session, (*files, *more_files), prune=prune, lists=prune_lists)
+    if dry_run:
+        report = _planned(session, rehearse)
+    else:
+        report = _applied(session, application, force=force, asks=session.can_ask and not yes)
+    _print(session, report, list(plans.applied(report, " (dry run)" if dry_run else "")))
 
 
 @click.command(epilog=examples("plait diff -f net.yaml", "plait diff -f networks/ --prune"))
@@ -143,18 +137,37 @@ def apply(
 @prune_lists_option
 @answers(Report)
 @click.pass_obj
-def diff(session: Session, *, files: Sequence[Texts], prune: bool, prune_lists: bool) -> int:
-    """Show what 'plait apply' would change, field by field.
+def diff(
+    session: Session, *, files: Sequence[Texts], more_files: Sequence[Texts], prune: bool, prune_lists: bool
+) -> int:
+    """Show what 'plait apply' would change, field by field, and what it would keep.
 
     The exit code is 3 if it would change anything.
     """
-    report = session.run(
-        lambda intent: _application(session, intent, files, prune=prune, lists=prune_lists).plan()
-    ).report
-    lines = [line for each in report["changes"] for line in _lines(each)]
-    unlisted = [_kept(each) for each in report["kept"] if each["reason"] == UNLISTED]
-    _print(session, report, (*lines, *_remarks(report)) if lines else unlisted)
+
+    async def work(intent: Intent) -> Report:
+        return (await application(intent).plan()).report
+
+    application = _application(session, (*files, *more_files), prune=prune, lists=prune_lists)
+    report = _planned(session, work)
+    lines = [line for each in report["changes"] for line in plans.difference(each)]
+    _print(session, report, (*lines, *plans.remarks(report)))
     return DIFFERS if lines else 0
+
+
+@click.command(epilog=examples("plait validate -f net.yaml", "plait validate -f networks/"))
+@shared_options
+@files_option
+@answers(Validation)
+@click.pass_obj
+def validate(session: Session, *, files: Sequence[Texts], more_files: Sequence[Texts]) -> None:
+    """Check files for 'plait apply' as a whole project, without a store."""
+    statements = _statements(session, (*files, *more_files), prune=False)
+    report = session.wait(validating.validate(statements, session.project))
+    result = Validation(objects=len(report["changes"]), warnings=report["warnings"])
+    session.printer.answer(
+        result, [*plans.warnings(report), f"the files are valid: {result['objects']} objects"]
+    )
 
 
 @click.command(epilog=examples("plait export > net.yaml", "plait export -p blue -o json"))
@@ -183,43 +196,98 @@ def schema(session: Session) -> None:
     session.printer.data(json_schema())
 
 
+def _statements(
+    session: Session, files: Sequence[Texts], *, prune: bool
+) -> list[reading.Statement | reading.Blank]:
+    if folders := unread(files):
+        others = f" and {len(folders) - 1} more" if folders[1:] else ""
+        problem = f"subfolder {folders[0]!r}{others} may have files of the project, and is not read"
+        if prune:
+            raise click.UsageError(
+                f"{problem}, so --prune would delete their objects: add '-f {folders[0]}', or name only files"
+            )
+        remark(f"warning: {problem}: add '-f {folders[0]}' if it does")
+    session.activity = "reading the files"
+    with session.progress():
+        return reading.read(texts(files), session.project)
+
+
 def _application(
-    session: Session, intent: Intent, files: Sequence[Texts], *, prune: bool, lists: bool
-) -> Application:
-    statements = reading.read(
-        dict.fromkeys((name, text) for each in files for name, text in each), intent.project
-    )
+    session: Session, files: Sequence[Texts], *, prune: bool, lists: bool
+) -> Callable[[Intent], Application]:
     extent = Prune.PROJECT if prune else Prune.LISTS if lists else Prune.NOTHING
-    return Application(intent, statements, prune=extent, guard=session.rehearsal)
+    statements = _statements(session, files, prune=prune)
+    session.activity = f"planning {len(statements):,} objects"
+    return partial(Application, statements=statements, prune=extent, guard=session.rehearsal)
+
+
+def _planned(session: Session, work: Callable[[Intent], Coroutine[Any, Any, Report]]) -> Report:
+    """Return the report of `work`, which only reads. The first `apply` may still have to create the store."""
+    try:
+        session.refuse_missing_store()
+    except StoreUnavailable:
+        remark(
+            f"warning: there is no store at {session.store_url} yet: the files are compared with an empty one"
+        )
+        return session.wait(work(Intent(MemoryStore(), project=session.project, vnis=session.vnis)))
+    return session.run(work)
+
+
+def _applied(
+    session: Session, application: Callable[[Intent], Application], *, force: bool, asks: bool
+) -> Report:
+    """Apply the files. If it `asks`, every destructive change that is made was approved."""
+    approved: set[Key] | None = set() if asks else None
+    with _counting(session) as count:
+        while True:
+            try:
+                return session.run(
+                    lambda intent: application(intent).apply(force=force, approved=approved, count=count)
+                )
+            except Unapproved as unapproved:
+                assert approved is not None
+                approved.update(_ask(unapproved.report))
+
+
+def _ask(report: Report) -> list[Key]:
+    """Return the objects with destructive changes, once the user has approved them. Raises ClickException."""
+    destructive = [each for each in report["changes"] if is_destructive(each)]
+    if not destructive:
+        return []
+    others = [each for each in report["changes"] if not is_destructive(each)]
+    # The destructive changes come last, where a long plan does not scroll them away.
+    for line in (line for each in (*others, *destructive) for line in plans.planned(each)):
+        remark(line)
+    question = (
+        f"{len(destructive)} of {len(report['changes'])} changes delete objects or addresses. Apply them?"
+    )
+    if not click.confirm(question, err=True):
+        raise click.ClickException("the changes were not approved, and not made")
+    return [key_of(each) for each in destructive]
+
+
+@contextmanager
+def _counting(session: Session) -> Iterator[Callable[[int, int], None]]:
+    """Yield the counter of commits. If the block fails, the user reads how many were made."""
+    progress, has_written = "", False
+
+    def count(made: int, planned: int) -> None:
+        nonlocal progress, has_written
+        has_written = has_written or made > 0
+        # A commit whose answer has not arrived may be made, too.
+        progress = f"at least {made} of {planned} commits were made: repeat the command to finish"
+        session.activity = f"{made}/{planned} commits made"
+
+    try:
+        yield count
+    except (KeyboardInterrupt, click.Abort):
+        raise Interrupted(f"interrupted: {progress or 'nothing was changed'}") from None
+    except Exception:
+        if has_written:
+            remark(progress)
+        raise
 
 
 def _print(session: Session, report: Report, lines: Sequence[str | Headline]) -> None:
     printer = session.printer
     printer.answer(report["changes"] if printer.form == "name" else report, lines, of="kind owner name")
-
-
-def _called(subject: Subject) -> str:
-    return str(Key(subject["kind"], subject["name"], subject["owner"]))
-
-
-def _lines(change: Change) -> Iterator[str | Headline]:
-    yield Headline(change["action"], _COLOURS[change["action"]], _called(change))
-    sides = [side for side in (change["before"], change["after"]) if side]
-    for name in change["before"] | change["after"]:
-        values = (json.dumps(side[name], ensure_ascii=False) for side in sides)
-        yield f"    {name}: {' -> '.join(values)}"
-
-
-def _kept(kept: Kept) -> str:
-    return f"{_called(kept)} kept: {kept['reason']}"
-
-
-def _remarks(report: Report) -> Iterator[str]:
-    """Yield the objects that are kept, the disturbance, and the hosts that were late."""
-    for each in report["kept"]:
-        if each["kind"] not in _ONLY_COUNTED or each["reason"] == UNLISTED:
-            yield _kept(each)
-    if report["disturbance"] is not None:
-        yield f"between two commits {report['disturbance']}"
-    for host in report["unconfirmed"]:
-        yield f"host {host} did not confirm new groups in time, so packets may be lost: see 'plait status'"

@@ -3,7 +3,7 @@
 import os
 import socket
 import ssl
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from fnmatch import fnmatchcase
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
@@ -36,15 +36,25 @@ def forward(root: click.Group, args: Sequence[str], session: Session) -> int | N
         return None
     if os.environ.get("PLAIT_STORE"):
         raise click.ClickException("PLAIT_SERVER and PLAIT_STORE are both set: unset one of them")
-    call = Call(list(args), session.files.named, session.chosen_project, session.width)
-    with session.progress(ctx):
-        return _print_answer(call)
+
+    def call(words: Sequence[str] = args, take: Callable[[Output], None] = _print) -> int:
+        with session.progress(ctx):
+            return _answer(
+                Call(list(words), session.files.named, session.chosen_project, session.width), take
+            )
+
+    own_way = getattr(line.command.callback, "on_server", None)
+    return call() if own_way is None else int(own_way(ctx, call))
 
 
-def _print_answer(call: Call) -> int:
+def _print(output: Output) -> None:
+    click.echo(output.data, nl=False, err=output.is_error)
+
+
+def _answer(call: Call, take: Callable[[Output], None]) -> int:
     for frame in send(call):
         if isinstance(frame, Output):
-            click.echo(frame.data, nl=False, err=frame.is_error)
+            take(frame)
         elif frame.error is not None:
             is_usage = frame.code == click.UsageError.exit_code
             raise click.UsageError(frame.error) if is_usage else click.ClickException(frame.error)

@@ -47,6 +47,7 @@ LOCAL = (
     "store load",
     "store reopen",
     "store schema",
+    "validate",
 )
 """Patterns of the commands that work with the machine on which they are typed. All others have a resource."""
 

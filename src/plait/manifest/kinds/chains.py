@@ -11,7 +11,7 @@ from plait.manifest.kinds import values
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.fields import REQUIRED, option
 from plait.manifest.kinds.objects import Key, NamedObject, World
-from plait.model import chains
+from plait.model import chains, spelling
 from plait.model.chains import Chain, Function, Mode, OnFailure
 from plait.model.entities import Port
 from plait.model.policy import Group
@@ -22,7 +22,7 @@ def _member(text: str) -> str:
 
 
 def _ports(text: str) -> str:
-    return str(chains.port_range(text))
+    return str(chains.port_range(spelling.unambiguous_ports(text)))
 
 
 @dataclass(frozen=True, kw_only=True)

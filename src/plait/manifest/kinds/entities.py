@@ -49,6 +49,18 @@ class Entities:
         snapshots = await store.snapshots(_PREFIXES)
         return cls(project, {key: item for each in snapshots for key, item in each.items.items()})
 
+    @classmethod
+    def of(cls, project: str, records: Mapping[str, Entity]) -> Self:
+        """Return the entities that consist of these decoded records."""
+        made = cls(project, {})
+        for key, each in records.items():
+            made._of_kind[type(each)][key] = each
+        return made
+
+    def records(self) -> dict[str, Entity]:
+        """Return all entities by their keys."""
+        return {key: each for found in self._of_kind.values() for key, each in found.items()}
+
     def after(self, writes: Iterable[Write]) -> "Entities":
         """Return the entities that the store has after these writes."""
         later = Entities(self.project, {})
@@ -88,3 +100,12 @@ class Entities:
                 self._of_kind[kind][write.key] = decode(kind, write.value)
             elif kind is not None:
                 self._of_kind[kind].pop(write.key, None)
+
+
+def decoded(writes: Iterable[Write]) -> dict[str, Entity | None]:
+    """Return the entities that writes leave behind, by their keys; None is a deleted one."""
+    return {
+        write.key: decode(kind, write.value) if isinstance(write, Put) else None
+        for write in writes
+        if write.key.startswith(_PREFIXES) and (kind := kind_at(write.key)) is not None
+    }

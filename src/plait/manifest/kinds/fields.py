@@ -22,6 +22,7 @@ class Field(NamedTuple):
     is_chosen: bool
     is_pruned: bool
     follows: tuple[str, ...]
+    is_joined: bool
 
 
 def option(
@@ -33,12 +34,14 @@ def option(
     is_chosen: bool = False,
     is_pruned: bool = True,
     follows: tuple[str, ...] = (),
+    is_joined: bool = False,
 ) -> Any:
     """Declare a field, named like the option of the commands.
 
     `parse` returns the canonical value of a text, or raises Invalid. `refers_to`: the kind of object that the
     value names. `is_chosen`: Plait chooses a value that is left out. `is_pruned`: pruning resets a value that
     is left out, unless it was chosen. `follows`: such a value is not kept if one of these fields changes.
+    `is_joined`: files may have a list, which is joined by commas until `Object.identified` takes it apart.
     """
     declared = {
         "help": help,
@@ -47,6 +50,7 @@ def option(
         "is_chosen": is_chosen,
         "is_pruned": is_pruned and not is_chosen,
         "follows": follows,
+        "is_joined": is_joined,
     }
     return dataclasses.field(default=default, metadata=declared)
 

@@ -189,8 +189,8 @@ class SubnetObject(Object):
         None, "Address at which the host answers DNS [the gateway].", values.address
     )
     ntp: tuple[str, ...] = option((), "NTP servers.", values.address)
-    domain: str | None = option(None, "Domain of the endpoints' names.", checks.domain)
-    search: tuple[str, ...] = option((), "Search domains.", checks.domain)
+    domain: str | None = option(None, "Domain of the endpoints' names.", spelling.domain)
+    search: tuple[str, ...] = option((), "Search domains.", spelling.domain)
     routes: tuple[str, ...] = option((), "PREFIX=NEXTHOP of routes that endpoints receive.", _route)
     options: tuple[str, ...] = option((), "DHCP options, like 66=text:tftp.example.")
 

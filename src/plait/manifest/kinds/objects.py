@@ -12,6 +12,9 @@ from typing import Any, ClassVar, NamedTuple, Self, TypeVar
 from plait.intent import Intent
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.fields import fields_of
+from plait.model import host_uplink
+
+HOST_UPLINK = f"{host_uplink.PROJECT}/{host_uplink.NAME}"
 
 
 class Key(NamedTuple):
@@ -66,6 +69,11 @@ class Object:
             if each.refers_to and (value := getattr(self, each.attribute)):
                 names = value if each.is_list else (value,)
                 yield from ((Key(each.refers_to, one), name) for one in names if "/" not in one)
+
+    @property
+    def leader(self) -> Key | None:
+        """The object whose statement also describes this one, or deletes it."""
+        return None
 
     def claims(self) -> Iterable[tuple[str, str]]:
         """Return the addresses that it asks for, each behind its network; a VNI is behind ""."""
@@ -156,6 +164,12 @@ class World:
 
     def put(self, thing: Object) -> None:
         self._sections[thing.kind, thing.owner][thing.key.name] = thing
+
+
+def external(network: str, world: World) -> str:
+    """Return the name of an external network. `host` is the host uplink, unless the project has its own."""
+    is_uplink = network == host_uplink.NAME and Key("network", network) not in world
+    return HOST_UPLINK if is_uplink else network
 
 
 def differing(wanted: Mapping[str, Any], present: Mapping[str, Any]) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from plait.intent.services.declarations import is_declared
 from plait.manifest.kinds import values
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.fields import REQUIRED, option
-from plait.manifest.kinds.objects import NamedObject, Object, World
+from plait.manifest.kinds.objects import NamedObject, Object, World, external
 from plait.manifest.kinds.ports import PortObject
 from plait.manifest.kinds.values import NO_LIMITS, Limits
 from plait.model import checks
@@ -57,6 +57,9 @@ class FloatingObject(NamedObject):
                 inside=each.inside,
                 qos=Limits.of(each.qos),
             )
+
+    def identified(self, world: World) -> Iterable[Self]:
+        return (replace(self, network=external(self.network, world)),)
 
     def inheritance(self, wanted: Self, world: World) -> Self:
         if wanted.v6 and ":" not in (self.address or ""):
@@ -165,7 +168,9 @@ class PublishedObject(Object):
         numbers = parse_numbers(self.number)
         if self.name is not None and len(numbers) > 1:
             raise Invalid(f"{self.number} are {len(numbers)} ports, which can't have one name: leave it out")
-        placed = self if self.address is None else self._at_floating(self.address, world)
+        placed = replace(self, network=self.network and external(self.network, world))
+        if self.address is not None:
+            placed = placed._at_floating(self.address, world)
         return (
             replace(placed, number=values.port_mapping(each.number, each.inside, each.protocol))
             for each in numbers

@@ -1,13 +1,18 @@
 """Address groups, groups with their rules, and pairs that are connected or disconnected."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import product
+from math import prod
 from typing import Any, Self
 
 from plait.intent import Intent
 from plait.intent.policy.connections import GROUP, PORT, Pair, pair_policy
 from plait.intent.policy.groups import MEMBERS_RULE
+from plait.intent.policy.labels import effect_text
+from plait.intent.policy.rules import RuleSettings, first_name, make_rule, numbered_name, rule_name
 from plait.manifest.kinds import values
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.fields import REQUIRED, option, stated
@@ -30,6 +35,8 @@ from plait.model.policy import (
 
 MAX_TWINS = 100
 """Equal rules without a name in one group: commands may have made some, and an export has them all."""
+MAX_COMBINATIONS = 1000
+"""Rules that the lists of one rule in a file may stand for."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -83,6 +90,11 @@ class PrefixObject(Object):
         await intent.address_groups.remove(self.owner, [self.prefix])
 
 
+def _logged(text: str) -> Logged | None:
+    truth = values.TRUTHS.get(text.strip().lower())
+    return spelling.choice(Logged, text, "value") if truth is None else Logged.ALL if truth else None
+
+
 @dataclass(frozen=True, kw_only=True)
 class GroupObject(NamedObject):
     """A group of ports with the same rules."""
@@ -94,7 +106,7 @@ class GroupObject(NamedObject):
     ingress: Action = option(Action.DENY, "Treatment of incoming packets that no rule matches.")
     egress: Action = option(Action.ALLOW, "Treatment of outgoing packets that no rule matches.")
     stateful: bool = option(True, "Whether answers pass without rules of their own.")
-    log: Logged | None = option(None, "Packets of its ports that are logged.")
+    log: Logged | None = option(None, "Packets of its ports that are logged.", _logged)
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
@@ -137,7 +149,8 @@ def _family(text: str) -> int:
 
 
 def _ports(text: str) -> str:
-    return _range_text(*spelling.port_range(text))
+    spelling.packets(None, spelling.unambiguous_ports(text))
+    return text
 
 
 def _range_text(first: int, last: int) -> str:
@@ -146,24 +159,32 @@ def _range_text(first: int, last: int) -> str:
 
 @dataclass(frozen=True, kw_only=True)
 class RuleObject(Object):
-    """A rule. Without cidr, group and addresses the other side is everybody."""
+    """A rule. Without cidr, group and addresses the other side is everybody. Lists make several rules."""
 
     kind, section, part_of = "rule", "rules", "group"
     is_whole = True
 
-    name: str | None = option(None, "Name within the group [the id].", values.name)
+    name: str | None = option(None, "Name within the group [the id].", rule_name)
     direction: Direction = option(Direction.INGRESS, "Direction of the packets, as the port sees it.")
     action: Action = option(Action.ALLOW, "Treatment of matching packets.")
     priority: int = option(0, "0 to 1000: the highest matching rule decides; at equal priority deny wins.")
     family: int | None = option(None, "IP version, 4 or 6 [both].", _family)
-    protocol: str = option("any", "tcp, udp, sctp, icmp, any, or another by name or number.")
-    port: str | None = option(None, "Destination PORT[-LAST].", _ports)
+    protocol: str | None = option(
+        None, "tcp, udp, sctp, icmp, any, or another by name or number [any].", is_joined=True
+    )
+    port: str | None = option(None, "Destination PORT[-LAST][/PROTOCOL].", _ports, is_joined=True)
     icmp_type: str | None = option(None, "A name like echo-request, or with a family a number.")
     icmp_code: int | None = option(None, "Code of that ICMP type.")
-    cidr: str | None = option(None, "Prefix that contains the other side.", values.prefix)
-    group: str | None = option(None, "Group that contains the other side.", values.name, refers_to="group")
+    cidr: str | None = option(None, "Prefix that contains the other side.", values.prefix, is_joined=True)
+    group: str | None = option(
+        None, "Group that contains the other side.", values.name, refers_to="group", is_joined=True
+    )
     addresses: str | None = option(
-        None, "Address group that contains the other side.", values.name, refers_to="address group"
+        None,
+        "Address group that contains the other side.",
+        values.name,
+        refers_to="address group",
+        is_joined=True,
     )
     log: bool = option(False, "Whether first packets and denied packets are logged.")
     twins: int = 0
@@ -177,6 +198,27 @@ class RuleObject(Object):
         words = [fields.pop(name, getattr(self, name)) for name in ("direction", "action", "protocol")]
         words += [name if value is True else f"{name}={value}" for name, value in fields.items()]
         return f"({' '.join(words)})" + (f" #{self.twins + 1}" if self.twins else "")
+
+    @property
+    def leader(self) -> Key | None:
+        first = first_name(self.name or "")
+        return Key(self.kind, first, self.owner) if first and first != self.name else None
+
+    @property
+    def other_side(self) -> str | None:
+        """The prefix, group or address group; None is everybody."""
+        return self.cidr or self.group or self.addresses
+
+    @cached_property
+    def record(self) -> Rule:
+        """The rule as the store will have it, but without ids. Raises Invalid."""
+        others = RuleSettings(remote_group=self.group and "other", address_group=self.addresses and "other")
+        return make_rule(self._settings() | others, id="id", name="id", group="id", direction=self.direction)
+
+    @property
+    def effect(self) -> str:
+        """Like "allows tcp 5432 from group web". Raises Invalid."""
+        return effect_text(self.record, {"other": self.other_side or ""})
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
@@ -207,15 +249,42 @@ class RuleObject(Object):
             seen[rule] += 1
 
     def identified(self, world: World) -> Iterable[Self]:
-        known = spelling.protocol(self.protocol)
+        if self.protocol is None and self._allows_all:
+            raise Invalid(
+                "this rule would allow every protocol for everybody: write 'protocol: any' if that is meant, "
+                "or remove the dash that separates it from the rest of the rule"
+            )
+        sides = (self.cidr, self.group, self.addresses)
+        lists: list[Sequence[Any]] = [spelling.packets(self.protocol, self.port)]
+        lists += ([None] if each is None else list(dict.fromkeys(each.split(","))) for each in sides)
+        if (count := prod(map(len, lists))) > MAX_COMBINATIONS:
+            raise Invalid(f"the lists stand for {count:,} rules: use ranges of ports, or an address group")
+        for index, (packets, cidr, group, addresses) in enumerate(product(*lists)):
+            name = self.name and rule_name(numbered_name(self.name, index))
+            rule = replace(self, name=name, cidr=cidr, group=group, addresses=addresses)
+            yield rule._of_packets(packets, world)
+
+    def shortened(self, world: World) -> Self:
+        return (
+            replace(self, protocol=None) if self.protocol == Protocol.ANY and not self._allows_all else self
+        )
+
+    @property
+    def _allows_all(self) -> bool:
+        return self.action is Action.ALLOW and not (self.other_side or self.port or self.icmp_type)
+
+    def _of_packets(self, packets: spelling.Packets, world: World) -> Self:
+        """Return one of the rules of a statement, with its final key. Raises Invalid."""
+        known = packets.known
         family = self.family or known.family
         if known.family not in (None, family):
             raise Invalid(f"protocol {self.protocol} is of IPv{known.family}: leave out the family")
-        rule = replace(self, protocol=str(known.protocol), family=family)
+        port = None if packets.ports is None else _range_text(*packets.ports)
+        rule = replace(self, protocol=str(known.protocol), port=port, family=family)
         if self.icmp_type is not None:
             of_prefix = None if self.cidr is None else checks.prefix(self.cidr).version
             rule = rule._of_icmp(spelling.icmp(self.icmp_type, family or of_prefix))
-        if rule == RuleObject(owner=self.owner, name=MEMBERS_RULE, group=self.owner):
+        if rule == RuleObject(owner=self.owner, name=MEMBERS_RULE, protocol=Protocol.ANY, group=self.owner):
             raise Invalid(
                 f"a group has the rule {MEMBERS_RULE!r} unless it is isolated: write 'isolated: false'"
             )
@@ -223,22 +292,22 @@ class RuleObject(Object):
             if rule.twins == MAX_TWINS:
                 raise Invalid(f"the group has this rule more than {MAX_TWINS} times: once is enough")
             rule = replace(rule, twins=rule.twins + 1)
-        return (rule,)
+        return rule
 
     def _of_icmp(self, icmp: spelling.IcmpType) -> Self:
         family = icmp.family if icmp.v6_number is None else None
         return replace(self, icmp_type=spelling.icmp_text(icmp), family=family)
 
     async def create(self, intent: Intent) -> str:
+        return (await intent.rules.add(self.owner, self.direction, name=self.name, **self._settings())).id
+
+    def _settings(self) -> RuleSettings:
         icmp = None if self.icmp_type is None else spelling.icmp(self.icmp_type, self.family)
-        rule = await intent.rules.add(
-            self.owner,
-            self.direction,
-            name=self.name,
+        return RuleSettings(
             action=self.action,
             priority=self.priority,
             family=self.family if icmp is None else icmp.family,
-            protocol=Protocol(self.protocol),
+            protocol=Protocol(self.protocol or Protocol.ANY),
             ports=None if self.port is None else spelling.port_range(self.port),
             icmp_type=None if icmp is None else icmp.number,
             icmp_code=self.icmp_code,
@@ -248,7 +317,6 @@ class RuleObject(Object):
             address_group=self.addresses,
             log=self.log,
         )
-        return rule.id
 
     async def delete(self, intent: Intent) -> None:
         await intent.rules.remove(self.owner, self.id)

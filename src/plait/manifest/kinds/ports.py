@@ -1,5 +1,6 @@
 """Ports, with the metadata of their guests."""
 
+import re
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -17,13 +18,15 @@ from plait.manifest.kinds.fields import REQUIRED, option
 from plait.manifest.kinds.networks import SubnetObject, canonical_options, find_subnets
 from plait.manifest.kinds.objects import NamedObject, World, differing
 from plait.manifest.kinds.values import NO_LIMITS, Limits
-from plait.model import checks
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import AddressPair, Network, Port
 from plait.model.metadata import Metadata, MetadataSettings, ssh_key
 from plait.model.policy import Group
 from plait.model.topology import span
 from plait.store import keys
+
+_KEY_DATA = re.compile(r"(?:ssh|ecdsa|sk)-\S+\s+AAAA")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -47,7 +50,7 @@ class AddressedObject(NamedObject):
         is_chosen=True,
         follows=("network", "addresses"),
     )
-    aliases: tuple[str, ...] = option((), "More names that others find it by.", checks.domain)
+    aliases: tuple[str, ...] = option((), "More names that others find it by.", spelling.domain)
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return [(self.network, each) for each in self.addresses or ()]
@@ -98,6 +101,8 @@ def _base64(text: str) -> str:
 
 
 def _ssh_key(text: str) -> str:
+    if len(_KEY_DATA.findall(text)) > 1:
+        raise Invalid("these are several keys: begin each with '- ', on a line of its own")
     return ssh_key(text.rstrip("\n"))
 
 
@@ -160,7 +165,7 @@ class PortObject(AddressedObject):
     port_security: bool = option(True, "Whether it may send only from its own addresses.")
     address_pairs: tuple[str, ...] = option((), "PREFIX[,MAC] that it may send from, too.", _pair)
     multicast: tuple[str, ...] = option((), "Multicast groups that it receives.", _multicast)
-    hostname: str | None = option(None, "Host name of the endpoint [the port's name].", checks.domain)
+    hostname: str | None = option(None, "Host name of the endpoint [the port's name].", spelling.domain)
     options: tuple[str, ...] = option((), "DHCP options, like 66=text:tftp.example.")
     parent: str | None = option(None, "Port that it is a subport of.", values.name, refers_to="port")
     vlan: int | None = option(None, "VLAN tag of a subport.", follows=("parent",))

@@ -15,8 +15,8 @@ from plait.manifest.kinds.networks import (
     find_subnets,
     numbered_fields,
 )
-from plait.manifest.kinds.objects import Key, Object, World
-from plait.model import checks
+from plait.manifest.kinds.objects import Key, Object, World, external
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Subnet
 from plait.model.external import V6Way
@@ -183,6 +183,9 @@ class GatewayObject(Object):
                     mac=gateway.mac,
                 )
 
+    def identified(self, world: World) -> Iterable[Self]:
+        return (replace(self, network=external(self.network, world)),)
+
     def inheritance(self, wanted: Self, world: World) -> Self:
         return self if wanted.via_hosts else replace(self, addresses=(), mac=None)
 
@@ -208,13 +211,16 @@ class RouteObject(Object):
     kind, section, part_of = "route", "routes", "router"
     is_whole = True
 
-    prefix: str = option(REQUIRED, "Destination.", values.prefix)
+    prefix: str = option(REQUIRED, "Destination, or default.")
     next_hops: tuple[str, ...] = option((), "Addresses that share the load.", values.address)
     via: str | None = option(None, "Peer that it leads on to: NAME or PROJECT/NAME.", refers_to="router")
 
     @property
     def label(self) -> str:
         return self.prefix
+
+    def identified(self, world: World) -> Iterable[Self]:
+        return (replace(self, prefix=str(spelling.destination(self.prefix, self.next_hops))),)
 
     def leaves_by(self, interface: InterfaceObject) -> bool:
         return self.owner == interface.owner and any(

@@ -11,6 +11,7 @@ from plait.model.topology import span
 
 TITLE = "Title for people, which needs not be unique."
 EXTERNAL = "External network: NAME or PROJECT/NAME."
+TRUTHS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
 
 def address(text: str) -> str:

@@ -1,11 +1,16 @@
 """The difference between actual and desired objects, as people and programs read it."""
 
-from typing import Any, Literal, TypedDict
+from collections.abc import Iterator
+from typing import Any, Literal, NotRequired, TypedDict
 
 from plait.manifest.kinds import RANK
 from plait.manifest.kinds.fields import fields_of, plain, stated
 from plait.manifest.kinds.objects import Key, Object, Objects, World
+from plait.manifest.kinds.policy import RuleObject
+from plait.manifest.kinds.ports import PortObject
 from plait.manifest.plan.desired import Desired
+from plait.manifest.plan.effects import Effects
+from plait.manifest.plan.warnings import warnings
 
 
 class Subject(TypedDict):
@@ -17,17 +22,29 @@ class Subject(TypedDict):
 
 
 class Change(Subject):
-    """The change of one object; `before` and `after` have the fields that differ."""
+    """The change of one object; `before` and `after` have the fields that differ.
+
+    `is_replaced`: the update deletes the object and creates another. `matches`: the effect of a rule. `opens`
+    and `closes`: the ways in which more or fewer packets may pass.
+    """
 
     action: Literal["create", "update", "delete"]
     before: dict[str, Any]
     after: dict[str, Any]
+    is_replaced: NotRequired[bool]
+    matches: NotRequired[str]
+    opens: NotRequired[list[str]]
+    closes: NotRequired[list[str]]
+    lost_addresses: NotRequired[list[str]]
 
 
 class Kept(Subject):
-    """An object that is not removed, although the files do not have it."""
+    """An object that is not removed, or its `field` that is not reset, although the files do not have it."""
 
     reason: str
+    field: NotRequired[str]
+    value: NotRequired[Any]
+    matches: NotRequired[str]
 
 
 class Report(TypedDict):
@@ -35,6 +52,7 @@ class Report(TypedDict):
 
     `disturbance`: a connection that is opened or cut for a moment, because the change needs several commits.
     `unconfirmed`: hosts that did not confirm the new groups of ports in time, so they may have lost packets.
+    `readdressed`: the addresses that ports on hosts lose. `warnings`: statements that are probably slips.
     """
 
     changes: list[Change]
@@ -43,6 +61,8 @@ class Report(TypedDict):
     commits: int
     disturbance: str | None
     unconfirmed: list[str]
+    readdressed: list[str]
+    warnings: list[str]
 
 
 def differing_keys(actual: Objects, wanted: Objects) -> list[Key]:
@@ -55,9 +75,9 @@ def report(actual: Objects, desired: Desired) -> Report:
     """Return the difference, before anything is committed."""
     keys = differing_keys(actual, desired.objects)
     old, new = World(actual.values()), World(desired.objects.values())
-    changes = []
+    changes, effects = [], Effects(old, new)
     for key in keys:
-        change = Change(**_subject(key), action="update", before={}, after={})
+        change = Change(kind=key.kind, name=key.name, owner=key.owner, action="update", before={}, after={})
         before, after = actual.get(key), desired.objects.get(key)
         if before is not None and after is not None:
             change["before"], change["after"] = _unlike(before, after), _unlike(after, before)
@@ -65,19 +85,74 @@ def report(actual: Objects, desired: Desired) -> Report:
             change["action"], change["after"] = "create", stated(after.shortened(new))
         elif before is not None:
             change["action"], change["before"] = "delete", stated(before.shortened(old))
+        _add_effects(change, before, after, effects)
         changes.append(change)
     return Report(
         changes=changes,
-        kept=[Kept(**_subject(key), reason=reason) for key, reason in desired.kept.items()],
+        kept=[*_kept_fields(desired), *(_kept(actual[key], reason) for key, reason in desired.kept.items())],
         unchanged=len(desired.statements.keys() - keys),
         commits=0,
         disturbance=None,
         unconfirmed=[],
+        readdressed=[text for key in keys for text in _readdressed(key, old, desired.objects)],
+        warnings=list(warnings(desired, new)),
     )
 
 
-def _subject(key: Key) -> Subject:
-    return Subject(kind=key.kind, name=key.name, owner=key.owner)
+def is_destructive(change: Change) -> bool:
+    """Whether a change deletes an object, takes an address away, or makes a port anew."""
+    is_new_port = change.get("is_replaced", False) and change["kind"] == PortObject.kind
+    return change["action"] == "delete" or "lost_addresses" in change or is_new_port
+
+
+def key_of(subject: Subject) -> Key:
+    return Key(subject["kind"], subject["name"], subject["owner"])
+
+
+def _add_effects(change: Change, before: Object | None, after: Object | None, effects: Effects) -> None:
+    if before is not None and after is not None and not after.can_update(before):
+        change["is_replaced"] = True
+    if isinstance(rule := after or before, RuleObject):
+        change["matches"] = rule.effect
+    opens, closes = effects.of(before, after)
+    if opens:
+        change["opens"] = opens
+    if closes:
+        change["closes"] = closes
+    if before is not None and (lost := _lost_addresses(before, after)):
+        change["lost_addresses"] = lost
+
+
+def _lost_addresses(before: Object, after: Object | None) -> list[str]:
+    staying = () if after is None else set(after.claims())
+    return [value for network, value in before.claims() if network and (network, value) not in staying]
+
+
+def _readdressed(key: Key, old: World, wanted: Objects) -> Iterator[str]:
+    ports = old.section(PortObject)
+    if key.kind == PortObject.kind and key in wanted and (port := ports.get(key.name)) is not None:
+        host = ports.get(port.parent or "", port).host
+        lost = [each for each in _lost_addresses(port, wanted[key]) if each in (port.addresses or ())]
+        if host is not None and lost:
+            yield f"{key} on host {host} loses {' and '.join(lost)}"
+
+
+def _kept(thing: Object, reason: str) -> Kept:
+    kept = Kept(kind=thing.kind, name=thing.label, owner=thing.owner, reason=reason)
+    if isinstance(thing, RuleObject):
+        kept["matches"] = thing.effect
+    return kept
+
+
+def _kept_fields(desired: Desired) -> Iterator[Kept]:
+    for key, names in desired.kept_fields.items():
+        thing = desired.objects[key]
+        for name in names:
+            reason = f"the files do not have it; '{name}: null' resets it"
+            kept = Kept(kind=key.kind, name=key.name, owner=key.owner, reason=reason, field=name)
+            if name != "metadata":  # User data has secrets, and the output of `apply` goes into logs.
+                kept["value"] = plain(getattr(thing, fields_of(type(thing))[name].attribute))
+            yield kept
 
 
 def _unlike(one: Object, other: Object) -> dict[str, Any]:

@@ -6,16 +6,17 @@ Rule 3: it compares all that its intents compared. After a conflict, the rest is
 """
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cached_property
 from itertools import takewhile
 from typing import NamedTuple
 
 from plait.intent.commit.faults import kind_at
-from plait.manifest.kinds.entities import Entities
+from plait.manifest.kinds.entities import Entities, decoded
 from plait.manifest.kinds.objects import Key
 from plait.manifest.plan.copy import Commit
 from plait.manifest.plan.disturbance import disturbance
-from plait.manifest.plan.traffic import Traffic
+from plait.manifest.plan.scope import Scopes, Writes
 from plait.model.entities import Port
 from plait.model.external import FloatingAddress, Publication
 from plait.model.metadata import Metadata
@@ -87,7 +88,7 @@ async def schedule(
     problem = None
     judge = _Judge(commits, entities)
     start, before_pause = 0, None
-    while (limit := _limit(commits[:pause] if start < pause else commits, start)) < len(commits):
+    while (limit := _limit(commits, start, pause if start < pause else len(commits))) < len(commits):
         ends = [end for end in range(limit, start, -1) if end in stops]
         whole = [end for end in ends if stops[end] is None]
         end = (whole or ends or [limit])[0]
@@ -108,22 +109,30 @@ class _Judge:
 
     def __init__(self, commits: Sequence[Commit], entities: Entities) -> None:
         self._commits = commits
-        self._now = Traffic(entities)
-        self._final = self._after(commits)
+        self._entities = entities
         self._growing_from = len(commits) - len(list(takewhile(_only_adds_endpoints, reversed(commits))))
 
     def choose(self, start: int, ends: Sequence[int]) -> tuple[int, str | None]:
         """Return the first of `ends` that disturbs nothing, or else the very first with a disturbance."""
         found = None
         for end in ends if start < self._growing_from else ():
-            then = self._after(self._commits[start:end])
-            if (found := disturbance(self._now, then, self._final)) is None:
-                self._now = then
+            writes = {key: each for some in self._writes[start:end] for key, each in some.items()}
+            if (found := disturbance(*self._scopes.moments(writes))) is None:
+                self._scopes.advance(writes)
                 return end, None
         return ends[0], found
 
-    def _after(self, commits: Sequence[Commit]) -> Traffic:
-        return Traffic(self._now.entities.after(write for each in commits for write in each.writes))
+    @cached_property
+    def _writes(self) -> Sequence[Writes]:
+        """The entities that each commit changes. Intents write many records again as they are."""
+        return [
+            decoded(write for write, undo in zip(each.writes, each.undo, strict=True) if write != undo)
+            for each in self._commits
+        ]
+
+    @cached_property
+    def _scopes(self) -> Scopes:
+        return Scopes(self._entities, self._writes)
 
 
 def _only_adds_endpoints(commit: Commit) -> bool:
@@ -136,18 +145,26 @@ def _only_adds_endpoints(commit: Commit) -> bool:
     )
 
 
-def _limit(commits: Sequence[Commit], start: int) -> int:
-    """Return the end of the longest run from `start` that fits into one commit."""
+def _limit(commits: Sequence[Commit], start: int, last: int) -> int:
+    """Return the end of the longest run from `start` that fits into one commit, and is at most `last`."""
     merged = Merged(commits[start : start + 1])
-    for end in range(start + 1, len(commits)):
+    for end in range(start + 1, last):
         merged.add(commits[end])
         if not merged.fits:
             return end
-    return len(commits)
+    return last
 
 
-async def commit_all(store: Store, commits: Sequence[Merged], rehearsed_on: Snapshot) -> int:
-    """Make the commits until one conflicts with another writer; return how many were made."""
+async def commit_all(
+    store: Store,
+    commits: Sequence[Merged],
+    rehearsed_on: Snapshot,
+    count: Callable[[int], None] = lambda _: None,
+) -> int:
+    """Make the commits until one conflicts with another writer; return how many were made.
+
+    `count` receives that number before and after each commit.
+    """
     revisions = {key: item.revision for key, item in rehearsed_on.items.items()}
     for done, merged in enumerate(commits):
         compares: list[Compare] = [KeyAt(key, revisions.get(key, ABSENT)) for key in sorted(merged.keys)]
@@ -157,9 +174,11 @@ async def commit_all(store: Store, commits: Sequence[Merged], rehearsed_on: Snap
             if any(revisions.get(key) != item.revision for key, item in found.items.items()):
                 return done
             compares.append(PrefixUnchanged(prefix, found.revision))
+        count(done)
         outcome = await store.commit(compares, list(merged.writes.values()))
         if isinstance(outcome, Conflict):
             return done
+        count(done + 1)
         for key, write in merged.writes.items():
             revisions[key] = outcome.revision if isinstance(write, Put) else ABSENT
     return len(commits)

@@ -3,9 +3,11 @@
 Rule 1: an object, a field or an item of a list that the files leave out stays as it is.
 Rule 2: pruning removes such objects, and gives such fields their defaults. Values that Plait chose stay.
 Rule 3: an object that engines or Neutron manage stays, and so does everything that a remaining one needs.
+Rule 4: everything that stays by rule 1 and that pruning would change is reported as kept.
+Rule 5: a blank removes nothing: where it would, the files are refused.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, auto
 from typing import NamedTuple
@@ -14,11 +16,12 @@ from plait.manifest.kinds import KINDS, PARTS, RANK
 from plait.manifest.kinds.fields import Field, fields_of
 from plait.manifest.kinds.objects import Key, Object, Objects, World
 from plait.manifest.project import Project
-from plait.manifest.text.reading import Statement, suggestion
+from plait.manifest.text.reading import Blank, Statement, suggestion
 from plait.model.checks import Invalid
 
 MAX_OBJECTS = 100_000
 UNLISTED = "the files do not list it; --prune deletes it, and so does --prune-lists"
+LEFT_OUT = "the files do not have it; --prune deletes it"
 _MANAGED = "running endpoints, an engine or Neutron use it"
 
 
@@ -31,39 +34,62 @@ class Prune(Enum):
 
 
 class Desired(NamedTuple):
-    """All objects, the statements of those in the files, and those that are reported as kept, and why."""
+    """All objects, the statements of those in the files, and those that are reported as kept, and why.
+
+    `kept_fields`: the fields of the files' objects that have other values than the files imply.
+    """
 
     objects: Objects
     statements: Mapping[Key, Statement]
     kept: Mapping[Key, str]
+    kept_fields: Mapping[Key, Sequence[str]] = {}
 
 
-def desired(statements: Sequence[Statement], project: Project, *, prune: Prune) -> Desired:
+def desired(statements: Sequence[Statement | Blank], project: Project, *, prune: Prune) -> Desired:
     """Return what the project is to have. Raises Misstated."""
     world = World(project.objects.values())
     stated: dict[Key, Statement] = {}
-    in_lists: list[Key] = []
+    in_lists: set[Key] = set()
+    kept_fields: dict[Key, Sequence[str]] = {}
     for kind in KINDS:
         of_kind = [
             (thing, statement)
             for statement in statements
-            if type(statement.object) is kind
+            if isinstance(statement, Statement) and type(statement.object) is kind
             for thing in _identified(statement, world, stated)
         ]
         for thing, statement in of_kind:
             _refuse_unknown(thing, statement, world)
-            world.put(_completed(thing, statement, world, project, prune=prune))
+            completed, inherited = _completed(thing, statement, world, project, prune=prune)
+            world.put(completed)
+            if inherited:
+                kept_fields[thing.key] = inherited
             for section, part in PARTS[thing.kind].items():
                 if prune is Prune.PROJECT or section in statement.given:
                     items = world.section(part, thing.label)
                     if prune is Prune.NOTHING:
-                        in_lists += (each.key for each in items.values())
+                        in_lists.update(each.key for each in items.values())
                     else:
                         items.clear()
-    objects = {each.key: each for each in world if prune is not Prune.PROJECT or each.key in stated}
-    kept = _kept(objects, project, world) | _unlisted(in_lists, project, world)
-    in_order = {key: objects[key] for key in stated} | objects
-    return Desired(in_order | {key: project.objects[key] for key in kept}, stated, kept)
+    objects = {
+        each.key: each
+        for each in world
+        if each.key in stated or (prune is not Prune.PROJECT and each.leader not in stated)
+    }
+    kept = _kept(objects, project, world) | _left_out(objects, in_lists, project, world)
+    objects = {key: objects[key] for key in stated} | objects | {key: project.objects[key] for key in kept}
+    _refuse_blanks([each for each in statements if isinstance(each, Blank)], project.objects, objects)
+    return Desired(objects, stated, kept, kept_fields)
+
+
+def _refuse_blanks(blanks: Sequence[Blank], actual: Objects, wanted: Objects) -> None:
+    deleted = {(key.kind, key.owner): key for key in actual if key not in wanted} if blanks else {}
+    for blank in blanks:
+        harm = [f"delete {deleted[each]}" for each in blank.sections if each in deleted]
+        if blank.key is not None and blank.key in actual and actual[blank.key] != wanted[blank.key]:
+            harm.append(f"reset {blank.key}")
+        if harm:
+            raise blank.place.error(f"nothing is described here, which would {harm[0]}: {blank.way_out}")
 
 
 def _identified(statement: Statement, world: World, stated: dict[Key, Statement]) -> list[Object]:
@@ -98,9 +124,12 @@ def _refuse_unknown(thing: Object, statement: Statement, world: World) -> None:
 
 def _completed(
     thing: Object, statement: Statement, world: World, project: Project, *, prune: Prune
-) -> Object:
-    """Return an object in canonical form, with the stored values of the fields that stay."""
-    before = project.objects.get(thing.key)
+) -> tuple[Object, list[str]]:
+    """Return an object in canonical form, with the stored values of the fields that stay.
+
+    The names that follow it are those of the fields among these that pruning resets.
+    """
+    before, written, staying = project.objects.get(thing.key), thing, []
     if before is not None:
         resets = thing.is_whole or (prune is Prune.PROJECT and not project.is_tied(before))
         staying = _staying(thing, before, statement, resets=resets)
@@ -108,9 +137,16 @@ def _completed(
         chosen = before.inheritance(thing, world)
         thing = _inheriting(thing, chosen, (each for each in staying if each.is_chosen))
     try:
-        return thing.canonical(world)
+        thing = thing.canonical(world)
     except Invalid as error:
         raise statement.error(error) from None
+    pruned = {each.attribute for each in staying if each.is_pruned}
+    short = thing.shortened(world) if pruned else thing
+    return thing, [
+        name
+        for name, each in fields_of(type(thing)).items()
+        if each.attribute in pruned and getattr(short, each.attribute) != getattr(written, each.attribute)
+    ]
 
 
 def _staying(thing: Object, before: Object, statement: Statement, *, resets: bool) -> list[Field]:
@@ -135,11 +171,19 @@ def _inheriting(thing: Object, before: Object, fields: Iterable[Field]) -> Objec
     )
 
 
-def _unlisted(in_lists: Iterable[Key], project: Project, world: World) -> dict[Key, str]:
-    """Return the stored items that the files' lists lack, each with the reason why it stays."""
-    lacking = [key for key in in_lists if key not in world.stated]
-    managed = project.managed(world.stated) if lacking else ()
-    return {key: _MANAGED if key in managed else UNLISTED for key in lacking}
+def _left_out(objects: Objects, in_lists: Container[Key], project: Project, world: World) -> dict[Key, str]:
+    """Return the objects of rule 4, each with the reason. An object stands for its parts."""
+    lacking = [
+        key
+        for key, each in objects.items()
+        if key not in world.stated and (not key.owner or Key(each.part_of, key.owner) in world.stated)
+    ]
+    needed = _kept({key: objects[key] for key in world.stated}, project, world) if lacking else {}
+    return {
+        key: needed.get(key, UNLISTED) if key in in_lists else LEFT_OUT
+        for key in lacking
+        if key in in_lists or key not in needed
+    }
 
 
 def _kept(objects: Objects, project: Project, world: World) -> dict[Key, str]:
@@ -155,6 +199,7 @@ def _kept(objects: Objects, project: Project, world: World) -> dict[Key, str]:
             each.key
             for part in PARTS[thing.kind].values()
             for each in world.section(part, thing.label).values()
+            if thing.key not in world.stated
         ]
         for key in needed:
             if key not in objects and key not in kept:

@@ -139,7 +139,7 @@ class Traffic:
                 Clause(
                     rule.rank,
                     rule.action is Action.ALLOW,
-                    _matched(rule, version),
+                    matched(rule, version),
                     rule.cidr or rule.remote_set or "",
                 )
                 for rule in rules
@@ -209,7 +209,8 @@ class Traffic:
         return found
 
 
-def _matched(rule: Rule, version: int) -> Packets:
+def matched(rule: Rule, version: int) -> Packets:
+    """Return the packets of an IP version that a rule matches."""
     if rule.exact_protocol is Protocol.ANY:
         return ALL_PACKETS
     first, last = rule.ports or (0, 0xFFFF)

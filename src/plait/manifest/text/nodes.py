@@ -23,11 +23,20 @@ _TAGS = {None, "!", *(f"tag:yaml.org,2002:{name}" for name in ("str", "int", "fl
 _MERGE = "<<"
 _CONTROL = re.compile("[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufffe\uffff]")
 _JSON_ESCAPE = re.compile(r"\\\\|(\\ud[89ab][0-9a-f]{2}\\ud[c-f][0-9a-f]{2})", re.IGNORECASE)
+_TEMPLATE = "the line has a placeholder of a template: fill the template in first"
+_CONFLICT = re.compile(r"^(<{7}|>{7})( |$)")
 _SLIPS = {
     r"^[ -]*\t": "the line is indented by a tab, which YAML forbids: use spaces",
     r"\xa0": "the line has a no-break space, as web pages do: type a plain one",
     r"^```": "the line is a fence of Markdown: remove it",
     r"^\s*/[/*]": "the line is a comment of another language: begin it with #",
+    r"(?<![\"'])(\{\{|\{%)|[\[{,].*\$\{": _TEMPLATE,
+    r"(?:[\[,]\s*|:\s+)(?P<value>::[0-9a-fA-F:./]*)\s*(?:[,\]}]|$)": (
+        r'YAML reads no value that begins with a colon between brackets: write "\g<value>" in quotes'
+    ),
+    r"[\[{,\s](?P<value>[0-9a-fA-F:]+::)\s*(?:[,\]}]|$)": (
+        r'YAML reads no value that ends with a colon: write "\g<value>" in quotes'
+    ),
 }
 """Causes of syntax errors that the parser does not name, and may notice a line later."""
 _LONGEST_MESSAGE = 600
@@ -60,12 +69,18 @@ class Misstated(Invalid):
 
 
 class Node(NamedTuple):
-    """A value. None is `null`, or no value at all if it `is_blank`. `tag` is one of the parser's own."""
+    """A value. None is `null`, or no value at all if it `is_blank`. `tag` is one of the parser's own.
+
+    `is_plain`: a text without quotes, `|` or `>`. `is_folded`: such a text that ends below the line of its
+    key, so YAML has joined its lines, and dropped those that begin with `#`.
+    """
 
     value: "str | list[Node] | dict[str, Node] | None"
     line: int
     is_blank: bool = False
     tag: str = ""
+    is_plain: bool = False
+    is_folded: bool = False
 
 
 class Parser:
@@ -107,7 +122,12 @@ class Parser:
         self._count(1 + len(getattr(event, "value", "")) // _CHARACTERS_OF_A_VALUE, place)
         if isinstance(event, yaml.ScalarEvent):
             is_null = event.implicit[0] and event.value in ("", *_NULLS)
-            node = Node(None, place.line, not event.value) if is_null else Node(event.value, place.line)
+            is_folded = not event.style and event.end_mark is not None and event.end_mark.line >= place.line
+            node = (
+                Node(None, place.line, not event.value)
+                if is_null
+                else Node(event.value, place.line, is_plain=not event.style, is_folded=is_folded)
+            )
         elif isinstance(event, yaml.SequenceStartEvent):
             node = Node(list(self._children(depth)), place.line)
         else:
@@ -127,12 +147,15 @@ class Parser:
         children = self._children(depth)
         for key in children:
             place = Place(self._file, key.line)
+            if isinstance(key.value, dict):
+                raise place.error(_TEMPLATE)
             if not isinstance(key.value, str):
                 raise place.error("the key is no text: write a name before the colon, in quotes if need be")
             if key.value in found:
                 raise place.error(f"{key.value!r} is in line {found[key.value].line} already: write it once")
             value = next(children)
-            found[key.value] = Node(value.value, key.line, value.is_blank, value.tag)
+            is_folded = value.is_folded or (value.is_plain and value.line > key.line)
+            found[key.value] = Node(value.value, key.line, value.is_blank, value.tag, is_folded=is_folded)
         if (merged := found.pop(_MERGE, None)) is not None:
             for each in merged.value if isinstance(merged.value, list) else [merged]:
                 if not isinstance(each.value, dict):
@@ -165,11 +188,17 @@ def _syntax_error(file: str, text: str, error: yaml.MarkedYAMLError) -> Misstate
     lines = text.splitlines() or [""]
     index = min(error.problem_mark.line if error.problem_mark else 0, len(lines) - 1)
     place = Place(file, index + 1)
+    for number, line in enumerate(lines, 1):
+        if _CONFLICT.match(line):
+            return Place(file, number).error(
+                "the line marks a conflict of git: resolve it, and remove the marks"
+            )
     is_json = text.lstrip().startswith("{")  # Between brackets, tabs are allowed.
     for near in (index, max(index - 1, 0)):
         for slip, problem in _SLIPS.items():
-            if re.search(slip, lines[near].lstrip() if is_json else lines[near]):
-                return Place(file, near + 1).error(problem)
+            line = lines[near][:_LONGEST_MESSAGE]
+            if found := re.search(slip, line.lstrip() if is_json else line):
+                return Place(file, near + 1).error(found.expand(problem))
     begun = (
         f" {error.context} from line {error.context_mark.line + 1}"
         if error.context and error.context_mark

@@ -9,7 +9,8 @@ from typing import Any, NamedTuple
 
 from plait.manifest.kinds import PARTS
 from plait.manifest.kinds.fields import REQUIRED, Field, fields_of
-from plait.manifest.kinds.objects import NamedObject, Object
+from plait.manifest.kinds.objects import Key, NamedObject, Object
+from plait.manifest.kinds.values import TRUTHS
 from plait.manifest.text.nodes import Misstated, Node, Parser, Place
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
@@ -18,7 +19,6 @@ IGNORED = re.compile(r"^(x-|\$schema$)")
 """Top-level keys that Plait skips: room for anchors, as in Compose, and the schema of a JSON file."""
 MAX_CHARACTERS = 4096
 """Limit of any value except user data."""
-_TRUTHS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 _WAYS_OUT = {
     "project": "choose the project by --project",
     "members": "name the group in the 'groups' of each port",
@@ -51,7 +51,19 @@ class Statement(NamedTuple):
         return (min(found)[1] if found else self.place).error(problem)
 
 
-def read(files: Iterable[tuple[str, str]], project: str) -> list[Statement]:
+class Blank(NamedTuple):
+    """A key without a value, or a file without a section. A template that failed leaves those.
+
+    It would delete the objects of its `sections`, each a kind and an owner, and reset the object `key`.
+    """
+
+    place: Place
+    sections: Collection[tuple[str, str]]
+    way_out: str
+    key: Key | None = None
+
+
+def read(files: Iterable[tuple[str, str]], project: str) -> list[Statement | Blank]:
     """Return the statements of files, each a name and a text. Raises Misstated."""
     parser, reader = Parser(), _Reader(project)
     for name, text in files:
@@ -61,12 +73,21 @@ def read(files: Iterable[tuple[str, str]], project: str) -> list[Statement]:
             raise Place(name, 1).error("the file is empty: describe something, or write {} for nothing")
         for document in documents:
             reader.document(document, Place(name, document.line))
+        if all(map(_is_ignored, documents)):
+            sections = [(kind.kind, "") for kind in PARTS[""].values()]
+            reader.statements.append(
+                Blank(Place(name, 1), sections, "describe something, or write {} for none")
+            )
     return reader.statements
+
+
+def _is_ignored(document: Node) -> bool:
+    return isinstance(keys := document.value, dict) and bool(keys) and all(map(IGNORED.match, keys))
 
 
 class _Reader:
     def __init__(self, project: str) -> None:
-        self.statements: list[Statement] = []
+        self.statements: list[Statement | Blank] = []
         self._own = f"{project}/"
 
     def document(self, node: Node, place: Place) -> None:
@@ -75,6 +96,9 @@ class _Reader:
             self._section(PARTS[""][name], each, place.below(name, each), "")
 
     def _section(self, kind: type[Object], node: Node, place: Place, owner: str) -> None:
+        if node.is_blank:
+            none = "{}" if issubclass(kind, NamedObject) else "null" if kind.is_single else "[]"
+            self.statements.append(Blank(place, [(kind.kind, owner)], f"write {none} for none"))
         if node.value is None:
             return
         if issubclass(kind, NamedObject):
@@ -85,6 +109,9 @@ class _Reader:
                 except Invalid as error:
                     raise below.error(error) from None
                 self._object(kind, each, below, name=name)
+                if each.is_blank:
+                    parts = [(part.kind, name) for part in PARTS[kind.kind].values()]
+                    self.statements.append(Blank(below, parts, "write {} for none", Key(kind.kind, name)))
             return
         for each, below in [(node, place)] if kind.is_single else _items(node, place):
             self._object(kind, each, below, owner=owner)
@@ -94,7 +121,8 @@ class _Reader:
         if kind.shorthand and isinstance(node.value, str | list):
             nodes, given = {kind.shorthand: node}, {kind.shorthand: place}
         else:
-            nodes = _known(_mapping(node, place), [*fields_of(kind), *parts], place)
+            joined = [name for name, field in fields_of(kind).items() if field.is_joined]
+            nodes = _known(_mapping(node, place), [*fields_of(kind), *parts], place, joined)
             given = {name: place.below(name, each) for name, each in nodes.items()}
         thing = kind(**identity, **self._values(kind, nodes, given, place))
         self.statements.append(Statement(thing, place, given))
@@ -105,7 +133,7 @@ class _Reader:
     def _values(
         self, of: type, nodes: Mapping[str, Node], given: Mapping[str, Place], place: Place
     ) -> dict[str, Any]:
-        values = {}
+        values: dict[str, Any] = {}
         for name, field in fields_of(of).items():
             node = nodes.get(name)
             if node is not None and node.is_blank:
@@ -118,6 +146,13 @@ class _Reader:
                 values[field.attribute] = tuple(
                     self._value(field, *each) for each in _items(node, given[name])
                 )
+            elif field.is_joined:
+                items = [self._value(field, *each) for each in _items(node, given[name])]
+                if not items:
+                    raise given[name].error(
+                        "the list is empty: write a value, or leave the field out for all"
+                    )
+                values[field.attribute] = ",".join(items)
             else:
                 values[field.attribute] = self._value(field, node, given[name])
         return values
@@ -127,6 +162,8 @@ class _Reader:
             nodes = _known(_mapping(node, place), fields_of(field.type), place)
             given = {name: place.below(name, each) for name, each in nodes.items()}
             return field.type(**self._values(field.type, nodes, given, place))
+        if field.attribute == "user_data" and (node.is_folded or not isinstance(node.value, str)):
+            raise place.error("YAML does not keep these lines as they are: begin with 'user-data: |'")
         if not isinstance(node.value, str):
             raise place.error(f"this is {_shape(node)}: write one value")
         try:
@@ -142,9 +179,9 @@ def _scalar(field: Field, text: str) -> Any:
     if field.parse is not None:
         return field.parse(text)
     if field.type is bool:
-        if text.strip().lower() not in _TRUTHS:
+        if text.strip().lower() not in TRUTHS:
             raise Invalid(f"{text!r} is no truth value: write true or false")
-        return _TRUTHS[text.strip().lower()]
+        return TRUTHS[text.strip().lower()]
     if field.type is int:
         number = re.fullmatch(r"\s*([+-]?[0-9]{1,18})(\.0)?\s*", text)
         if number is None:
@@ -167,7 +204,7 @@ def _mapping(node: Node, place: Place) -> Mapping[str, Node]:
 
 
 def _items(node: Node, place: Place) -> Iterator[tuple[Node, Place]]:
-    """Yield the items of a list; a single value is a list of one."""
+    """Yield the items of a list, and of lists that aliases put into it. One value is a list of one."""
     if not isinstance(node.value, list):
         # An empty mapping is meant as no rules, not as one rule that allows everything.
         yield from [] if node.value == {} else [(node, place)]
@@ -175,15 +212,27 @@ def _items(node: Node, place: Place) -> Iterator[tuple[Node, Place]]:
     for index, each in enumerate(node.value):
         if each.value is None:
             raise place.below(index, each).error("the item is empty: write a value, or remove it")
-        yield each, place.below(index, each)
+        if isinstance(each.value, list):
+            yield from _items(each, place.below(index, each))
+        else:
+            yield each, place.below(index, each)
 
 
-def _known(nodes: Mapping[str, Node], known: Collection[str], place: Place) -> dict[str, Node]:
-    """Return the nodes by their proper names. A list may be named in the singular, as its option is."""
+def _known(
+    nodes: Mapping[str, Node], known: Collection[str], place: Place, joined: Collection[str] = ()
+) -> dict[str, Node]:
+    """Return the nodes by their proper names.
+
+    A list may be named in the singular, as its option is, and a `joined` field in the plural.
+    """
     found: dict[str, Node] = {}
     for written, node in nodes.items():
         plain = written.strip().lower().replace("_", "-")
         name = next((each for each in (plain, f"{plain}s", f"{plain}es") if each in known), None)
+        if name is None and plain.removesuffix("s") in joined:
+            name = plain.removesuffix("s")
+        if name is None and node.is_blank and plain[:1].isdigit():
+            raise place.below(written, node).error("a comma ends a value here: write a list like [80, 443]")
         if name is None:
             way_out = _WAYS_OUT.get(plain) or suggestion(plain, known) or f"choose {', '.join(known)}"
             raise place.below(written, node).error(f"there is no such field: {way_out}")

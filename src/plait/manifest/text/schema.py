@@ -58,7 +58,7 @@ def _mapping(of: type) -> Schema:
 
 def _field(field: Field) -> Schema:
     one = _value(field)
-    forms = [{"type": "array", "items": one}, one] if field.is_list else [one]
+    forms = [{"type": "array", "items": one}, one] if field.is_list or field.is_joined else [one]
     if field.default is REQUIRED:
         return {"description": field.help, "anyOf": forms}
     return {"description": field.help, "default": plain(field.default), "anyOf": [*forms, _NULL]}

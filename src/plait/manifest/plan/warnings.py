@@ -1,0 +1,112 @@
+"""Statements that are valid and probably slips: rules that can never decide, and paths as user data."""
+
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from itertools import groupby
+
+from plait.manifest.kinds.objects import Key, World
+from plait.manifest.kinds.policy import GroupObject, RuleObject
+from plait.manifest.kinds.ports import PortObject
+from plait.manifest.plan.desired import Desired
+from plait.manifest.plan.traffic import BITS, matched
+from plait.model.policy import Action
+from plait.model.topology import Span, span
+
+_PATH = re.compile(r"(\.{0,2}/|~/|@|file:)\S+|[\w./-]+\.(ya?ml|sh|cfg|txt|json|ign|ps1)")
+_NAMED_AT_MOST = 3
+
+_Side = Span | tuple[str, str]
+"""The other side of a rule: a prefix, or the field and the name of a group. Everybody is the prefix /0."""
+
+
+def warnings(desired: Desired, world: World) -> Iterator[str]:
+    """Yield the warnings about the objects of the files, each with its place. `world` has all objects."""
+    for key, statement in desired.statements.items():
+        thing = desired.objects[key]
+        if isinstance(thing, GroupObject):
+            for rule, winners in _outranked(world.section(RuleObject, thing.name).values()):
+                place = desired.statements.get(rule.key, statement).place
+                yield f"{place}: {_never_decides(rule, winners)}"
+        guest = statement.object.metadata if isinstance(statement.object, PortObject) else None
+        if guest is not None and _PATH.fullmatch(text := guest.user_data.strip()):
+            yield (
+                f"{statement.given['metadata']}: the guest gets the text {text[:80]!r}, and not that file: "
+                "write the file's content below 'user-data: |'"
+            )
+
+
+def _never_decides(rule: RuleObject, winners: Collection[RuleObject]) -> str:
+    named = [f"rule {each.label} {each.effect}" for each in list(winners)[:_NAMED_AT_MOST]]
+    more = ", and there are more" if len(winners) > len(named) else ""
+    is_tie = any(each.priority == rule.priority for each in winners) and rule.action is Action.ALLOW
+    tie = ", and deny wins at equal priority" if is_tie else ""
+    return (
+        f"{rule.key} can never decide, because {' and '.join(named)}{more}{tie}: give it a priority above "
+        f"{max(each.priority for each in winners)}, or remove it"
+    )
+
+
+def _outranked(rules: Collection[RuleObject]) -> Iterator[tuple[RuleObject, Collection[RuleObject]]]:
+    """Yield the rules of a group whose packets all match higher rules, each with those rules."""
+    if len({(each.priority, each.action) for each in rules}) < 2:
+        return
+    higher = _HigherRules(rules)
+    in_order = sorted(rules, key=lambda each: -each.record.rank)
+    for _, of_rank in groupby(in_order, lambda each: each.record.rank):
+        equals = list(of_rank)
+        yield from ((each, higher.winners(each)) for each in equals if higher.cover(each))
+        for each in equals:
+            higher.add(each)
+
+
+class _HigherRules:
+    """Some rules of a group. A set of packets has a bit for each range that its `rules` distinguish."""
+
+    def __init__(self, rules: Collection[RuleObject]) -> None:
+        ranges = (matched(each.record, version) for each in rules for version in each.record.families)
+        self._index = {edge: at for at, edge in enumerate(sorted({edge for each in ranges for edge in each}))}
+        self._lengths = {0, *(span(each.cidr).bits for each in rules if each.cidr)}
+        self._rules: defaultdict[tuple[str, int, _Side], list[RuleObject]] = defaultdict(list)
+        self._matched: defaultdict[tuple[str, int, _Side], int] = defaultdict(int)
+
+    def add(self, rule: RuleObject) -> None:
+        for version in rule.record.families:
+            place = rule.direction, version, self._sides(rule, version)[0]
+            self._rules[place].append(rule)
+            self._matched[place] |= self._packets(rule, version)
+
+    def cover(self, rule: RuleObject) -> bool:
+        """Whether they match every packet that the rule matches."""
+        for version in rule.record.families:
+            left = self._packets(rule, version)
+            for side in self._sides(rule, version):
+                left &= ~self._matched[rule.direction, version, side]
+            if left:
+                return False
+        return True
+
+    def winners(self, rule: RuleObject) -> Collection[RuleObject]:
+        """Return those that take packets from the rule."""
+        found: dict[Key, RuleObject] = {}
+        for version in rule.record.families:
+            left = self._packets(rule, version)
+            sides = self._sides(rule, version)
+            for each in (one for side in sides for one in self._rules[rule.direction, version, side]):
+                if taken := left & self._packets(each, version):
+                    found[each.key], left = each, left & ~taken
+                if not left:
+                    break
+        return found.values()
+
+    def _packets(self, rule: RuleObject, version: int) -> int:
+        first, end = matched(rule.record, version)
+        return (1 << self._index[end]) - (1 << self._index[first])
+
+    def _sides(self, rule: RuleObject, version: int) -> list[_Side]:
+        """Return the other side of a rule, and then those that contain it."""
+        if rule.group or rule.addresses:
+            return [("group" if rule.group else "addresses", rule.other_side or ""), Span(version, 0, 0)]
+        _, first, bits = span(rule.cidr) if rule.cidr else Span(version, 0, 0)
+        rests = [BITS[version] - each for each in sorted(self._lengths, reverse=True) if each <= bits]
+        return [Span(version, first >> rest << rest, BITS[version] - rest) for rest in rests]
