@@ -7,16 +7,18 @@ store: during writes, an agent's report may exist for a moment longer than its p
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+import msgspec
+
 from plait.intent.commit import records
-from plait.model.chains import Chain, Function, MemberHealth
+from plait.model.chains import Chain, Function, MemberHealth, Step
 from plait.model.checks import Invalid
-from plait.model.codec import decode
+from plait.model.codec import decode, encode
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Entity, Host, Network, Port, Subnet
+from plait.model.entities import AddressPair, Entity, Host, Network, Port, Subnet
 from plait.model.external import Exit, FloatingAddress, Publication
 from plait.model.mesh import MeshHost
 from plait.model.metadata import Metadata
-from plait.model.mirrors import Mirror
+from plait.model.mirrors import Mirror, Mirroring
 from plait.model.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.pool import AgentlessHost, Controller
 from plait.model.routers import Peering, Router, RouterInterface
@@ -55,20 +57,38 @@ def find_faults(stored: Mapping[str, Item]) -> Iterator[str]:
         except Invalid as error:
             yield f"{key} is unreadable: {error}"
     expected: dict[str, bytes] = {}
+    kinds: dict[str, type[Entity]] = {}
     for thing in things:
         for key, value in _records(thing).items():
             if expected.get(key, value) != value:  # a router's interfaces may share its claim of a MAC
                 yield f"{key} is claimed twice: by {expected[key].decode()} and by {value.decode()}"
-            expected[key] = value
+            expected[key], kinds[key] = value, type(thing)
     for key, value in expected.items():
         if key not in stored:
             yield f"{key} is missing"
-        elif stored[key].value != value:
+        elif stored[key].value != value and _rewritten(key, stored[key].value, kinds[key]) != value:
             yield f"{key} is {stored[key].value.decode(errors='replace')} but should be {value.decode()}"
     for key in stored:
         if (key.startswith(_FOLLOWING) or _is_projection(key)) and key not in expected:
             yield f"{key} belongs to nothing that exists"
     yield from _orphans(stored, things)
+
+
+def _rewritten(key: str, value: bytes, owner: type[Entity]) -> bytes:
+    """Return a record of a thing of kind `owner` as this version would write it.
+
+    An earlier version wrote other bytes for the same value, because it lacked fields that now have defaults.
+    """
+    try:
+        if key.startswith(keys.PAIRS):
+            return msgspec.json.encode(msgspec.json.decode(value, type=tuple[AddressPair, ...]))
+        return encode(decode(kind_at(key) or _COPIED_AS.get(owner, owner), value))
+    except (Invalid, msgspec.DecodeError, UnicodeDecodeError):
+        return value
+
+
+_COPIED_AS: dict[type[Entity], type[Entity]] = {Function: Step, Mirror: Mirroring}
+"""The kinds whose copies are of another kind."""
 
 
 def _orphans(stored: Mapping[str, Item], things: list[Entity]) -> Iterator[str]:

@@ -1,0 +1,107 @@
+"""The names that Plait offers to scripts and programs, one a line.
+
+This file runs with the source of every release, so it imports only modules that all of them have.
+"""
+
+import ast
+import inspect
+from collections.abc import Iterator
+from functools import cached_property
+from importlib import import_module
+from importlib.util import find_spec
+from types import ModuleType
+from typing import get_args
+
+import click
+
+import plait.intent
+from plait.cli.main import cli
+from plait.store.memory import MemoryStore
+
+STORE_MODULES = ("api", "url", "limits", "interest", "remote", "remote.connection", "remote.store")
+STORE_MODULES += ("remote.arguments", "remote.servers", "ordered", "ordered.log", "ordered.connection")
+STORE_MODULES += ("ordered.pulses",)
+"""The modules that drivers of other packages may import."""
+_FIELDS = ("__dataclass_fields__", "__struct_fields__", "_fields", "__members__")
+
+
+def surface() -> list[str]:
+    """Return the commands with their flags, the routes with their fields, and the public Python names."""
+    return sorted({*_commands(cli, "plait"), *_routes(), *_intent(), *_store()})
+
+
+def _commands(command: click.Command, path: str) -> Iterator[str]:
+    yield f"command {path}"
+    context = click.Context(command)
+    for param in command.params:
+        is_option = isinstance(param, click.Option)
+        for flag in (*param.opts, *param.secondary_opts) if is_option else ():
+            yield f"command {path} {flag}"
+    if isinstance(command, click.Group):
+        for name in {*command.list_commands(context), *getattr(command, "lazy", ())}:
+            yield from _commands(command.get_command(context, name), f"{path} {name}")
+
+
+def _routes() -> Iterator[str]:
+    if find_spec("plait.api") is None:
+        return
+    operation = import_module("plait.api.rest.operations").Operation
+    for resource in import_module("plait.api.resources").RESOURCES:
+        route = f"route {resource.method} {resource.path.replace(':path', '')}"
+        yield route
+        yield from (f"{route} {field}" for field in operation(resource).fields)
+
+
+def _intent() -> Iterator[str]:
+    for name in plait.intent.__all__:
+        yield from _described(f"plait.intent.{name}", getattr(plait.intent, name))
+    intent = plait.intent.Intent(MemoryStore())
+    for name in dir(intent):
+        part = getattr(intent, name)
+        if not name.startswith("_") and type(part).__module__.startswith("plait.intent."):
+            yield f"python plait.intent.Intent.{name}"
+            yield from _members(f"plait.intent.Intent.{name}", type(part))
+
+
+def _store() -> Iterator[str]:
+    # A release without drivers of other packages documents only the contract.
+    for name in STORE_MODULES if find_spec("plait.store.remote") else ("api",):
+        module = import_module(f"plait.store.{name}")
+        yield f"python {module.__name__}"
+        for each in _defined(module):
+            yield from _described(f"{module.__name__}.{each}", getattr(module, each))
+
+
+def _defined(module: ModuleType) -> Iterator[str]:
+    """Yield the public names that a module defines, without those that it only imports."""
+    for node in ast.parse(inspect.getsource(module)).body:
+        targets = getattr(node, "targets", None) or [getattr(node, "target", node)]
+        for name in (getattr(each, "id", None) or getattr(each, "name", "_") for each in targets):
+            if not name.startswith("_"):
+                yield name
+
+
+def _described(path: str, thing: object) -> Iterator[str]:
+    yield f"python {path}"
+    if inspect.isclass(thing):
+        yield from _members(path, thing)
+        fields = (name for each in _FIELDS for name in getattr(thing, each, ()))
+        yield from (f"python {path}.{name}" for name in fields if not name.startswith("_"))
+    elif inspect.isfunction(thing):
+        for name, parameter in inspect.signature(thing).parameters.items():
+            if parameter.kind is parameter.KEYWORD_ONLY:
+                yield f"python {path}({name}=)"
+            elif parameter.kind is parameter.VAR_KEYWORD:
+                for settings in get_args(parameter.annotation):  # Unpack[a TypedDict]
+                    yield from (f"python {path}({each}=)" for each in settings.__annotations__)
+
+
+def _members(path: str, kind: type) -> Iterator[str]:
+    for name, member in inspect.getmembers(kind):
+        is_method = inspect.isfunction(member) or isinstance(member, property | cached_property)
+        if is_method and not name.startswith("_"):
+            yield from _described(f"{path}.{name}", member)
+
+
+if __name__ == "__main__":
+    print("\n".join(surface()))
