@@ -49,7 +49,7 @@ def inside(lens: Lens, station: Station, address: str, external: Network) -> Ins
     if ofport is None or ofport > LAST_PORT or network is None or filter is None or gateway is None:
         return None
     if filter != UNFILTERED:
-        filter = filter._replace(domain=external.vni)
+        filter = filter._replace(domain=0)
     return Inside(station.mac_of(address), ofport, network, gateway, filter)
 
 

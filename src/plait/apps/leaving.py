@@ -16,7 +16,7 @@ from itertools import chain
 
 from plait.apps.entering import Inside, delivered, entered, inside
 from plait.apps.exit import answered, leaving
-from plait.apps.external import here_too
+from plait.apps.external import from_beside, here_too
 from plait.apps.way_out import NEW, Outside, Way, of_address, outside, way_out
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
@@ -33,7 +33,7 @@ from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import apply, ct, goto, nat
 from plait.wire.openflow.oxm import Value, match
 
-_KNOWN: dict[str, Value] = {"ct_state": (State.TRACKED, State.TRACKED | State.NEW)}
+_KNOWN: dict[str, Value] = {"ct_state": (State.TRACKED, State.TRACKED | State.NEW | State.INVALID)}
 
 
 def station(lens: Lens, id: str) -> Iterator[Flow]:
@@ -98,6 +98,7 @@ def _routed(lens: Lens, here: Outside, to: Inside, address: str, only_by: Router
     external, mac = here.network, mac_number(here.exit.mac)
     yield from answered(external.vni, address, mac)
     yield here_too(external, of_address(address, "dst"), mac)
+    yield from from_beside(lens, external, of_address(address, "dst"), mac)
     receiver = {"eth_dst": mac, **of_address(address, "dst")}
     yield flow(Table.ENTER, 100, match(**NETWORK.is_(external.vni), **receiver), entered(lens, to.network))
     inside = {**NETWORK.is_(to.network.vni), **receiver}
@@ -110,6 +111,6 @@ def _routed(lens: Lens, here: Outside, to: Inside, address: str, only_by: Router
         from_ours = match(**{**inside, **prefix_match(prefix, "src")})
         yield flow(Table.ENTER_FIT, 110, from_ours, delivered(to, b""))
     sender = {**NETWORK.is_(external.vni), "in_port": to.ofport, **of_address(address, "src")}
-    for which in ({},) if only_by is None else ({**ROUTER.is_(only_by.vni), **NEW}, _KNOWN):
+    for which in ({},) if only_by is None else (ROUTER.is_(only_by.vni), _KNOWN):
         yield flow(Table.EXIT_NEW, 100, match(**sender, **which), goto(Table.LEAVE))
     yield leaving(sender, mac)

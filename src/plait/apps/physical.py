@@ -85,6 +85,10 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
     if lens.gateways_to(network.id):
         for address in station.ips:
             yield here_too(network, of_address(address, "dst"), mac_number(station.mac_of(address)))
+        # The answer of a published port may have come by a tunnel.
+        for own in dict.fromkeys(map(station.mac_of, station.ips)):
+            came_back = match(**NETWORK.is_(network.vni), eth_dst=mac_number(own))
+            yield flow(Table.ENTER, 11, came_back, goto(Table.L2))
 
 
 def interface(lens: Lens, id: str) -> Iterator[Flow]:
