@@ -285,6 +285,7 @@ class World:
             if floating := await self._request(f"floating address of {port}", request):
                 self.targets += [(floating.address, None, PORT)] * 3
         shared = await self._request("shared floating address", intent.floating.create(external))
+        self.targets += [(each, Protocol.ICMP, 0) for each in self.stage.fronts]
         for number in NUMBERS:
             wanted = PortNumber(number, PORT, chance.choice((Protocol.TCP, Protocol.UDP)))
             to = chance.choice([{"service": SERVICE}, *({"port": each} for each in inside)])

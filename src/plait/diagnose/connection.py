@@ -14,10 +14,10 @@ from functools import cached_property
 
 import msgspec
 
-from plait.diagnose.to_outside import Leaving, leave, leave_directly
+from plait.diagnose.to_outside import Leaving, comes_back_in, is_of_own_host, leave, leave_directly
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
-from plait.model.policy import Direction
+from plait.model.policy import Direction, Protocol
 from plait.model.topology import Topology
 from plait.model.verdict import Attempt, Judgement, Sets, judge
 from plait.model.view.way import FirstHop, Way, first_hop, way
@@ -95,7 +95,14 @@ class ConnectionCheck:
     def answer(self, answerer: Port, attempt: Attempt) -> Passage:
         """Follow the answer of `answerer`."""
         places = self.places(answerer, attempt.target, attempt.source)
-        return self._passage(answerer, attempt, places, attempt.target, Direction.INGRESS)
+        back = self._passage(answerer, attempt, places, attempt.target, Direction.INGRESS)
+        left = back.leaving
+        if left is None or comes_back_in(self._stored, left, attempt.target, attempt.source):
+            return back
+        reason = (
+            f"router {left.router!r} has no route to {attempt.source}: it leaves for network {left.network!r}"
+        )
+        return msgspec.structs.replace(back, reason=reason)
 
     def arrive(self, port: Port, attempt: Attempt) -> Arrival:
         """Judge the first packet from an outside client, which is in no group, at the receiver."""
@@ -182,8 +189,8 @@ class ConnectionCheck:
         is_answer = outward is Direction.INGRESS
         judgement = self._judge(sender, outward, attempt, is_answer=is_answer)
         hop, taken = places
-        if not is_answer and self._leaves_directly(sender, hop, taken):
-            taken = Way(is_outside=True)
+        if not is_answer:
+            taken = self._of_request(sender, attempt, hop, taken)
         passage = Passage(
             sender=sender, is_sender_up=sender.id not in self._unready, outward=judgement, hop=hop, way=taken
         )
@@ -207,11 +214,20 @@ class ConnectionCheck:
         arrivals = (self._arrive(sender, port, inward, attempt) for port in ready)
         return msgspec.structs.replace(passage, arrivals=tuple(arrivals))
 
-    def _leaves_directly(self, sender: Port, hop: FirstHop, taken: Way) -> bool:
-        """Whether a packet is on a physical network, and for no endpoint of it."""
+    def _of_request(self, sender: Port, attempt: Attempt, hop: FirstHop, taken: Way) -> Way:
+        """Return the way of a first packet where routes alone don't decide it.
+
+        On a physical network, a packet for no endpoint goes onto the wire. A host answers its endpoints'
+        pings of its own address outside.
+        """
         network = self._stored.networks.get(sender.network)
         is_physical = network is not None and network.physical is not None
-        return is_physical and not hop.reason and hop.gateway is None and not self.holders(taken.hops)
+        if is_physical and not hop.reason and hop.gateway is None and not self.holders(taken.hops):
+            return Way(is_outside=True)
+        router = taken.router if taken.is_outside and attempt.protocol is Protocol.ICMP else None
+        if router is not None and is_of_own_host(self._stored, router, sender, attempt.target):
+            return Way(router=router, is_answered=True)
+        return taken
 
     def _arrive(self, sender: Port, port: Port, inward: Direction, attempt: Attempt) -> Arrival:
         judgement = self._judge(port, inward, attempt, is_answer=inward is Direction.EGRESS)

@@ -65,7 +65,8 @@ def leave(
     elif ":" in source and gateway.v6_way(source) is V6Way.ROUTED and _is_ours(stored, external, target):
         way = _by_own_host(stored, sender, external, source)
     elif ":" in source and gateway.v6_way(source) is V6Way.ROUTED:
-        way = (sender.host or "", source, "its own address, which is routed outside", "")
+        whose = "its own address, which is routed outside"
+        way = (sender.host or "", source, whose, _unannounced(stored, sender, source))
         leaving = msgspec.structs.replace(leaving, condition=route_back(stored, router, sender, source))
         if is_unique_local(source):
             leaving = msgspec.structs.replace(leaving, note=_no_route_back(source, router, external))
@@ -79,8 +80,6 @@ def leave(
         way = _by_own_host(stored, sender, external, source)
     host, seen_as, whose, reason = way
     next_hop, missing = _next_hop(stored, router, external, target)
-    if floating is None:
-        reason = reason or _forwarded(stored, router, sender, source)
     return msgspec.structs.replace(
         leaving,
         host=host,
@@ -130,24 +129,36 @@ def route_back(stored: Stored, router: Router, port: Port, address: str) -> str:
     return f"{condition}: packets that they route to {of_router} of router {router.name!r} are dropped"
 
 
-def _forwarded(stored: Stored, router: Router, sender: Port, source: str) -> str:
-    """Return why a source that is not the sender's own address gets no answers from outside; "" if it does.
-
-    Only a host's own SNAT finds the port of an answer by its connection.
-    """
-    gateway = router.gateway
-    assert gateway is not None
-    if ":" in source and gateway.v6_way(source) is V6Way.ROUTED:
-        announced = (each.ips for each in stored.claims if each.port == sender.id)
-        if source in stored.ips_of(sender) or any(source in each for each in announced):
-            return ""
-        return f"{source} is no address of port {sender.name!r}, so its host does not answer for it outside"
-    own = (each.prefix for each in stored.interfaces if each.router == router.id)
-    if not gateway.hosts or any(span(each).covers(span(source)) for each in own):
-        return ""
-    return (
-        f"the gateway hosts of router {router.name!r} translate only its own subnets, and {source} is in none"
+def comes_back_in(stored: Stored, leaving: Leaving, source: str, target: str) -> bool:
+    """Whether an answer that leaves returns to its client inside: only between addresses that are routed."""
+    interfaces = (each for each in stored.interfaces if span(each.prefix).covers(span(target)))
+    gateways = (
+        router.gateway for each in interfaces if (router := stored.routers.get(each.router)) is not None
     )
+    return (
+        leaving.source == source
+        and ":" in target
+        and any(
+            each.v6_way(target) is V6Way.ROUTED and stored.name_of("network", each.network) == leaving.network
+            for each in gateways
+            if each is not None
+        )
+    )
+
+
+def is_of_own_host(stored: Stored, router: Router, sender: Port, address: str) -> bool:
+    """Whether the sender's host has an address on the router's external network."""
+    network = None if router.gateway is None else router.gateway.network
+    exits = (each for each in stored.exits if (each.host, each.network) == (sender.host, network))
+    return any(fixed.address == address for each in exits for fixed in each.addresses)
+
+
+def _unannounced(stored: Stored, sender: Port, source: str) -> str:
+    """Return why the outside can't find an untranslated source; "" if the sender's host answers for it."""
+    announced = (each.ips for each in stored.claims if each.port == sender.id)
+    if source in stored.ips_of(sender) or any(source in each for each in announced):
+        return ""
+    return f"{source} is no address of port {sender.name!r}, so its host does not answer for it outside"
 
 
 def no_uplink(stored: Stored, external: Network, host: str) -> str:
@@ -243,6 +254,11 @@ def _by_gateway_host(
     if living is None:
         reason = f"host {here!r} hears of no gateway host of router {router.name!r} ({called})"
         return "", "", "", f"{reason}: are their switches running, and does the underlay lead there?"
+    if not any(
+        span(each.prefix).covers(span(source)) for each in stored.interfaces if each.router == router.id
+    ):
+        reason = f"the gateway hosts of router {router.name!r} translate only its own subnets"
+        return living, "", "", f"{reason}, and {source} is in none"
     address = _of_family(gateway.addresses, source)
     if address is None:
         return living, "", "", f"router {router.name!r} has no address of that family outside"

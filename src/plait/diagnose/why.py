@@ -19,6 +19,7 @@ from plait.diagnose.question import QuestionRecords
 from plait.diagnose.reported import Reports
 from plait.diagnose.service import Served, ServiceCheck
 from plait.diagnose.targets import Target
+from plait.diagnose.to_outside import Leaving
 from plait.intent.errors import IntentError
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored
@@ -73,16 +74,20 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def conditions(self) -> tuple[str, ...]:
         """What routers outside must do for it to pass, which Plait can't see."""
+        if not self.passes and not self.is_only_down:
+            return ()
         leaving, entering = None if self.there is None else self.there.leaving, self.entering
-        found = [each.condition for each in (leaving, entering) if each is not None]
-        if (
-            leaving is not None
-            and entering is not None
-            and leaving.network != entering.network
-            and not entering.on_link
-        ):
-            found.append(f"routers outside join the networks {leaving.network!r} and {entering.network!r}")
-        return tuple(filter(None, found)) if self.passes or self.is_only_down else ()
+        backs = self.back, *(each.back for each in (self.served.choices if self.served else ()))
+        answering = (each.leaving for each in backs if each is not None)
+        found = [each.condition for each in (leaving, entering, *answering) if each is not None]
+        if leaving is not None and entering is not None:
+            if leaving.router and _stays_in_switch(leaving, entering):
+                return ()
+            if leaving.network != entering.network and entering.on_link is None:
+                found.append(
+                    f"routers outside join the networks {leaving.network!r} and {entering.network!r}"
+                )
+        return tuple(dict.fromkeys(filter(None, found)))
 
     @property
     def way_out(self) -> str:
@@ -283,6 +288,9 @@ async def _entering_again(store: Store, records: QuestionRecords, answer: Answer
         return msgspec.structs.replace(answer, reason=reason, stored=stored)
     if entering is None or not (is_ours or receiver is not None or entering.on_link is not None):
         return answer
+    if not entering.reason and entering.attempt is None and _stays_in_switch(leaving, entering):
+        reason = f"host {entering.host!r} answers pings of {attempt.target} only if they come by its uplink"
+        entering = msgspec.structs.replace(entering, reason=f"{reason}, and this one leaves by that host")
     notes = answer.notes
     if (
         entering.arrival is not None
@@ -293,6 +301,11 @@ async def _entering_again(store: Store, records: QuestionRecords, answer: Answer
     return msgspec.structs.replace(
         answer, entering=entering, reason=entering.reason, notes=notes, stored=stored
     )
+
+
+def _stays_in_switch(leaving: Leaving, entering: Entering) -> bool:
+    """Whether a connection comes in where it would leave, so that it never reaches the uplink."""
+    return (leaving.host, leaving.network) == (entering.host, entering.network)
 
 
 def _shares_group(sender: Port, entering: Entering, stored: Stored) -> bool:

@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from functools import partial
 
 import pytest
+from tests.lab.outside.north_south import forget_sizes
 from tests.lab.outside.ways import lead_out
 from tests.lab.random_worlds import ROUTED_V6, SEEDS, Machine, Stage, judge, stage
 
@@ -73,6 +74,8 @@ def test_why_agrees_with_packets_by_uplinks(staged: Stage, seed: int) -> None:
     for each in staged.machines:
         netns.ip_batch(["neigh flush all"], namespace=each.namespace)
     outside.forget_neighbours()
+    # The gateway's redirects are in the same cache.
+    forget_sizes(staged.ends["p0"].namespace)
     with ExitStack() as stack:
         for prefix in ROUTED_V6 if has_routes_back else ():
             outside.add_on_link(prefix)

@@ -149,3 +149,20 @@ def test_a_port_of_a_provider_network_reaches_machines_outside(provider) -> None
     for target, next_hop in ((CLIENT, "10.161.0.1"), ("10.161.0.200", "10.161.0.200")):
         assert passes(provider, "p1", target)[0]["there"]["outside"]["next_hop"] == next_hop
     assert "has no route to 'b'" in fails(provider, "p1", "b")[0]["reason"]
+
+
+def test_an_answer_is_lost_when_another_router_sends_it_outside(world) -> None:
+    world.ok("router", "create", "far")
+    world.ok("router", "interface", "add", "far", "other4")
+    world.ok("router", "set-gateway", "far", "wan")
+    world.ok("router", "interface", "add", "r", "other4", "--address", "10.0.2.99")
+    answer, _ = fails(world, "a", "o")
+    assert answer["reason"].startswith("its answer does not come back: router 'far' has no route to 10.0.0.2")
+
+
+def test_a_routers_address_answers_pings_from_outside_only(world) -> None:
+    set_gateway(world, "--via-host", "h1")
+    router = world.ok("router", "show", "r", "-o", "json").json["gateway"]["addresses"][0]
+    passes(world, "--from-outside", CLIENT, router)
+    assert "only if they come by its uplink" in fails(world, "b", router)[0]["reason"]
+    assert passes(world, "a", "203.0.113.101")[0]["there"]["outside"] is None
