@@ -287,7 +287,7 @@ def test_why_names_the_deciding_rule_and_follows_changes(show, site):
     site.shop(lambda shop: shop.groups.delete("mute"))
     site.shop(lambda shop: shop.rules.remove("mail", "open"))
     with site.failing("web-2"):
-        expect_way(page, "!web-2 allowed edge mail-1")
+        expect_way(page, "!web-2 allowed edge denied mail-1")
 
 
 @thorough

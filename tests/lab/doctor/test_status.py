@@ -10,12 +10,14 @@ from tests.lab.doctor.conftest import healthy, long
 
 from plait.diagnose.problems import line_of
 from plait.diagnose.status import settled_overview
+from plait.diagnose.why import Question, why
 from plait.intent.cluster.host_states import read_host
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab.host import PHYSICAL, LabHost
 from plait.lab.lab import Lab
 from plait.lab.outside import BRIDGE as OUTSIDE
+from plait.lab.outside import FAR_V4
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.entities import Transport
 from plait.model.policy import Protocol
@@ -214,6 +216,8 @@ def test_status_names_a_silent_gateway_and_a_closed_firewall_until_they_are_fixe
         wait_until(lambda: not verdict(lab), "all is well")
         take(lab, (break_both, "h1: gateway 203.0.113.1 of network 'office' does not answer"))
         wait_until(lambda: is_named(lab, f"{PATH}vxlan tunnels carry no packets"), "the path is named")
+        answer = lab.frontend.run(lambda intent: why(intent.store, "default", "on-h1", FAR_V4, Question()))
+        assert answer.reason.startswith("on host 'h1', gateway 203.0.113.1 of network 'office' does not")
         lab.outside.run("ip", "link", "set", OUTSIDE, "arp", "on")
         m.in_fabric(lab, "nft", "delete", "table", "bridge", "mistake")
         wait_until(lambda: not verdict(lab), "all is well again", timeout_s=40, every_s=0.3)

@@ -12,7 +12,7 @@ from plait.agent.engine import Engine
 from plait.agent.punts.punted import Punted
 from plait.agent.punts.router_advertisements import Send
 from plait.model.entities import Problem, Subnet
-from plait.model.external import Exit
+from plait.model.external import Exit, silent_gateway
 from plait.model.host_uplink import is_host_uplink
 from plait.model.view.facets import Withheld
 from plait.model.view.lens import Lens
@@ -89,6 +89,6 @@ class GatewayProbes:
 
     def _problem(self, gateway: _Gateway, probe: _Probe) -> Problem:
         return self._engine.faults.problem(
-            f"gateway {gateway.address} of network {probe.network!r} does not answer {probe.sender.address}: "
+            f"{silent_gateway(gateway.address, probe.network)} {probe.sender.address}: "
             "check the uplink and its VLAN; if the provider drops unknown MACs, use the host uplink instead"
         )
