@@ -16,7 +16,7 @@ A connection is marked with its slot, because hashing alone would move connectio
 Answers pass the same zone, because a tracker that sees only one side gives up after 64 KiB or 30 s.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 from typing import NamedTuple
 
@@ -27,6 +27,7 @@ from plait.apps.external import ANSWERED_MAC
 from plait.apps.fragments import FRAGMENT
 from plait.apps.fronts import front_of
 from plait.apps.published import PROTOCOLS, asked, came_by_tunnel, errors, forwarded, mark_of
+from plait.apps.refusals import BALANCED, MARK_ACCEPTED, SYN_ACK
 from plait.apps.router_rules import QUOTED_BYTES
 from plait.apps.way_out import NEW, of_address
 from plait.flows.address_numbers import mac_number
@@ -37,14 +38,14 @@ from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, SERVICE
 from plait.flows.vtep import tunnel_to
 from plait.model.entities import Network
 from plait.model.external import Publication
+from plait.model.policy import Protocol
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
 from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import apply, clone, ct, goto, instructions, move, nat, set_field
 from plait.wire.openflow.oxm import Value, match
 
-_IS_CHOSEN = 1 << 16
-_CHOSEN = {"ct_mark": (_IS_CHOSEN, _IS_CHOSEN)}
+_CHOSEN = {"ct_mark": (BALANCED, BALANCED)}
 """The lower half of the mark is a slot of the connection's backend."""
 
 
@@ -103,10 +104,14 @@ def _at_this_host(lens: Lens, published: _Published, version: int) -> Iterator[F
     port = {"ip_proto": PROTOCOLS[publication.protocol], f"{publication.protocol}_src": publication.number}
     seen = apply(ct(zone=zone, table=Table.LEAVE))
     from_tunnel = {**of_external, **FROM_TUNNEL.is_(1), "eth_dst": ANSWERED_MAC}
-    for which in (port, FRAGMENT):
+    answers: list[tuple[int, Mapping[str, Value], bytes]] = [(210, port, seen), (210, FRAGMENT, seen)]
+    if publication.protocol is Protocol.TCP:
+        accepted = apply(ct(MARK_ACCEPTED, commit=True, zone=zone, table=Table.LEAVE))
+        answers.append((211, port | SYN_ACK, accepted))
+    for priority, which, looked_up in answers:
         back = {**of_address(front.address, "src"), **which}
-        yield flow(Table.EXIT, 210, match(**from_tunnel, **back), seen)
-        yield flow(Table.EXIT_NEW, 210, match(**of_external, **ANSWERING, **back), seen)
+        yield flow(Table.EXIT, priority, match(**from_tunnel, **back), looked_up)
+        yield flow(Table.EXIT_NEW, priority, match(**of_external, **ANSWERING, **back), looked_up)
     yield from _chosen(lens, published, backends, front.address, zone)
 
 
@@ -135,7 +140,7 @@ def _chosen(
     ways: dict[str, bytes | None] = {}
     for backend, target in _targets(backends, address):
         # Not the slot that a hash came to: that may be one that is dealt out to others for a while.
-        remembered = set_field("ct_mark", _IS_CHOSEN | backend.slots[0])
+        remembered = set_field("ct_mark", BALANCED | backend.slots[0], BALANCED | 0xFFFF)
         ways[target] = _way(lens, published, backend, target, ct(remembered, commit=True, zone=zone))
         keeps_connections = backend.is_draining or is_living(lens, published.service, backend)
         for slot in backend.slots:

@@ -1,6 +1,6 @@
 """Answers of a service's backend: a client of this host gets them from the service's address.
 
-RESTORE    from a backend's address and port   --> the client's connections
+RESTORE    from a backend's address and port   --> the client's connections (TCP: by `refusals.py`)
            any fragment from the address       --> the same: a tracker has to see all of them
 
 Packets that belong to no translated connection stay as they are, so the flows need not check the sender.
@@ -15,6 +15,7 @@ from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import Table
 from plait.model.policy import Protocol
 from plait.model.view.lens import Lens
+from plait.wire.openflow.actions import goto
 from plait.wire.openflow.oxm import match
 
 
@@ -32,5 +33,6 @@ def port(lens: Lens, id: str) -> Iterator[Flow]:
         source = prefix_match(address, "src")
         for protocol, target in ports:
             number = {"ip_proto": protocol.number, f"{protocol}_src": target}
-            yield flow(Table.RESTORE, 100, match(**source, **number), RESTORED)
+            onward = goto(Table.HANDSHAKE) if protocol is Protocol.TCP else RESTORED
+            yield flow(Table.RESTORE, 100, match(**source, **number), onward)
         yield flow(Table.RESTORE, 110, match(**source, ip_frag=(1, 1)), RESTORED)

@@ -54,7 +54,7 @@ _JUDGED = (
 _AFTER_TRACKERS = (
     *(Table.EGRESS_RULES, Table.GATEWAY, Table.BACKEND, Table.HAIRPIN, Table.INGRESS_RULES, Table.RESTORE),
     *(Table.UNTRACKED, Table.DELIVER, Table.LEAVE, Table.EXIT_NEW, Table.ENTER_BACKEND, Table.ENTER_FIT),
-    *(Table.L2, Table.TRANSPORT, Table.LOCAL),
+    *(Table.L2, Table.TRANSPORT, Table.LOCAL, Table.REFUSAL),
 )
 _HOLDING_PRIORITY = 64000
 """Above everything that these tables do with other packets."""

@@ -48,7 +48,8 @@ EGRESS_RULES, and UNTRACKED to INGRESS_RULES.
 SERVICE puts a backend's address in place of a service's, RESTORE the service's in place of the backend's:
 both on the client's host, in the zone that the client's port has for translated connections. A client that is
 its own backend gets its packets back from HAIRPIN, and what it answers from BACKEND. EXIT and ENTER
-do the same with addresses of external networks, on the host of the endpoint.
+do the same with addresses of external networks, on the host of the endpoint. A backend's TCP passes HANDSHAKE
+between RESTORE and DELIVER, and its resets REFUSAL (`apps/refusals.py`).
 The agent gets packets that a router can't forward (ROUTE, NEIGHBOUR, LOCAL) or that are too large for their
 next link (EXIT, NEIGHBOUR, ENTER_FIT, ENCAPSULATE), and informs the sender. A route with one next hop leads
 to NEIGHBOUR at once.
@@ -121,6 +122,8 @@ class Table(IntEnum):
     DIRECT = 54
     TRANSPORT = 55
     ENCAPSULATE = 56
+    HANDSHAKE = 57
+    REFUSAL = 58
     DELIVER = 60
     OBSERVE = 70
     OBSERVED_SENDER = 71
@@ -349,14 +352,15 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.EXIT,
         "out of its networks, or back from another host: by its connection",
-        f"reg0 reg2 reg9 metadata in_port tun_id eth_dst ip_frag {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
+        f"reg0 reg2 reg9 metadata in_port tun_id eth_dst ip_frag tcp_flags"
+        f" {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.EXIT_NEW, Table.LEAVE, Table.ENTER, Table.ENTER_BACKEND, Table.TRANSPORT),
         "drop: there is no way out",
     ),
     _declare(
         Table.EXIT_NEW,
         "the way back of what came in by another host; the address of a new connection",
-        "ct_state ct_zone ct_label ct_mark reg0 reg2 reg9 in_port ip_frag "
+        "ct_state ct_zone ct_label ct_mark reg0 reg2 reg9 in_port ip_frag tcp_flags "
         f"{_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.LEAVE, Table.TRANSPORT),
         "drop: it belongs to no connection",
@@ -364,7 +368,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.LEAVE,
         "as whom? Nothing leaves with an address that is not its own outside",
-        f"ct_state reg0 reg9 in_port icmpv4_type icmpv6_type {_ADDRESSES} {_IP_FIELDS}",
+        f"ct_state ct_mark reg0 reg9 in_port tcp_flags icmpv4_type icmpv6_type {_ADDRESSES} {_IP_FIELDS}",
         (Table.OUTSIDE,),
         "drop: its address is none that it could have outside",
     ),
@@ -492,7 +496,7 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.RESTORE,
         "is it from a backend? Then the receiver may have asked the service",
         f"ct_state reg2 ip_frag {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
-        (Table.DELIVER,),
+        (Table.HANDSHAKE, Table.DELIVER),
         "on to DELIVER",
     ),
     _declare(
@@ -522,6 +526,20 @@ PIPELINE: tuple[Declaration, ...] = (
         "reg2 reg3 tun_dst tun_ipv6_dst eth_type",
         (),
         "output to the tunnel",
+    ),
+    _declare(
+        Table.HANDSHAKE,
+        "does a backend accept or reset a TCP connection?",
+        f"tcp_flags {_IP_FIELDS}",
+        (Table.REFUSAL, Table.DELIVER),
+        "drop: it is not IP",
+    ),
+    _declare(
+        Table.REFUSAL,
+        "is the reset a backend's refusal of a new connection? Then the agent gets it",
+        "ct_state ct_mark",
+        (Table.DELIVER,),
+        "on to DELIVER",
     ),
     _declare(
         Table.DELIVER,

@@ -45,6 +45,7 @@ class Punt(IntEnum):
     SAMPLE = 24
     TUNNEL_PROBE = 25
     MISSED = 26
+    BACKEND_REFUSAL = 27
     ASK = 30
     HINT = 31
     NAME = 40
@@ -70,6 +71,7 @@ _PACKETS_PER_S = {
     Punt.NEIGHBOUR: 1000,
     Punt.FRAGMENT: 3000,
     Punt.TUNNEL_PROBE: 1000,
+    Punt.BACKEND_REFUSAL: 1000,
     Punt.DIRECT_OPENING: 2000,
     Punt.DIRECT_NUMBER: 2000,
     Punt.DIRECT_MESSAGE: 2000,

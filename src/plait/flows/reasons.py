@@ -61,6 +61,7 @@ _OF_PUNT: dict[int, str] = {
     Punt.UNANSWERED: "no endpoint of this network has the address that is asked for;"
     " if one gets it within 3 s, the sender gets the answer",
     Punt.MISSED: "the switch is still being filled; its host sends the flows for the receiver next",
+    Punt.BACKEND_REFUSAL: "a backend refuses the connection: the client gets the refusal at its second try",
     Punt.REFUSED: "not the port's own addresses",
     Punt.NEW_SENDER: "its sender's address is not known yet: its host takes note",
     Punt.FRAGMENT: "it is a fragment, of which only the first has a port: its host finds out which",

@@ -45,13 +45,7 @@ class Conversation(msgspec.Struct, frozen=True, gc=False):
 
 def decode_conversation(frame: bytes) -> Conversation:
     """Read an Ethernet frame, or its beginning. Raises MalformedMessage where no IP header is whole."""
-    ethertype = int.from_bytes(frame[12:14], "big")
-    if ethertype == ETH_IPV4:
-        source, destination, protocol, at = _v4(frame)
-    elif ethertype == ETH_IPV6:
-        source, destination, protocol, at = _v6(frame)
-    else:
-        raise MalformedMessage("ethertype", 12, f"{ethertype:#06x} is not IP")
+    source, destination, protocol, at = _ip(frame)
     name = _NAMES.get(protocol, str(protocol))
     start = b"" if at is None else frame[at : at + 4]
     if protocol in _WITH_PORTS and len(start) == 4:
@@ -61,6 +55,14 @@ def decode_conversation(frame: bytes) -> Conversation:
     if protocol in (PROTO_ICMP, PROTO_ICMPV6) and len(start) == 4:
         return Conversation(source, destination, name, icmp_type=start[0], icmp_code=start[1])
     return Conversation(source, destination, name)
+
+
+def decode_tcp_numbers(frame: bytes) -> tuple[int, int]:
+    """Return the sequence and acknowledgment numbers of a TCP segment. Raises MalformedMessage."""
+    _, _, protocol, at = _ip(frame)
+    if protocol != PROTO_TCP or at is None or len(frame) < at + 12:
+        raise MalformedMessage("tcp", at or ETHERNET_HEADER_BYTES, "no header")
+    return int.from_bytes(frame[at + 4 : at + 8], "big"), int.from_bytes(frame[at + 8 : at + 12], "big")
 
 
 def decode_any(frame: bytes) -> Conversation:
@@ -81,8 +83,15 @@ def decode_any(frame: bytes) -> Conversation:
     return found
 
 
-def _v4(frame: bytes) -> tuple[str, str, int, int | None]:
+def _ip(frame: bytes) -> tuple[str, str, int, int | None]:
     """Return source, destination, protocol, and the payload's offset; None if it is not in this fragment."""
+    ethertype = int.from_bytes(frame[12:14], "big")
+    if ethertype not in (ETH_IPV4, ETH_IPV6):
+        raise MalformedMessage("ethertype", 12, f"{ethertype:#06x} is not IP")
+    return _v4(frame) if ethertype == ETH_IPV4 else _v6(frame)
+
+
+def _v4(frame: bytes) -> tuple[str, str, int, int | None]:
     header = frame[ETHERNET_HEADER_BYTES : ETHERNET_HEADER_BYTES + 20]
     length = (header[0] & 15) * 4 if header else 0
     if len(header) < 20 or header[0] >> 4 != 4 or length < 20:

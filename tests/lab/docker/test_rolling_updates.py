@@ -26,6 +26,9 @@ ALL = os.environ.get("PLAIT_ALL_UPDATES") == "yes"
 UPDATES = 20 if ALL else 2
 SERVER = "sleep 1; httpd -f -h / -p 80 & trap 'sleep 1; kill $!; sleep 1; exit' TERM; wait"
 """Listens from 1 s after its start until 1 s after SIGTERM, and ends another second later."""
+ABRUPT = "sleep 1; httpd -f -h / -p 80 & trap 'kill $!; sleep 2; exit' TERM; wait"
+"""Closes its port at SIGTERM. Its kernel then resets the connections that it had not accepted yet, and on a
+busy machine there may be one: so `make test` leaves this server out."""
 CHECKED = ("--health-cmd=wget -qO- http://127.0.0.1/", "--health-interval=500ms", "--health-retries=100")
 SERVED = ("plait.service=shop:80", "plait.publish=8080:80", "plait.health=tcp")
 
@@ -56,8 +59,11 @@ def address_of(lab: Lab, service: str) -> str:
     return lab.frontend.run(lambda intent: intent.services.get(service)).ips[0]
 
 
+@pytest.mark.parametrize(
+    "server", [ABRUPT, SERVER] if ALL else [SERVER], ids={ABRUPT: "abrupt", SERVER: "late"}.get
+)
 def test_rolling_updates_lose_no_request(
-    lab: Lab, engines: Engines, network: MakeNetwork, internet: Network
+    lab: Lab, engines: Engines, network: MakeNetwork, internet: Network, server: str
 ) -> None:
     web = network("--opt", f"plait.external={internet.name}")
     hosts = engines["h1"], engines["h2"]
@@ -65,7 +71,7 @@ def test_rolling_updates_lose_no_request(
     def release(number: int) -> None:
         engine, name = hosts[number % 2], f"v{number}"
         options = (*CHECKED, "--stop-signal=TERM", *(f"--label={each}" for each in SERVED))
-        start(engine, web, name, *options, command=("sh", "-c", SERVER))
+        start(engine, web, name, *options, command=("sh", "-c", server))
         wait_until(
             lambda: engine.ask("GET", f"/containers/{name}/json")["State"]["Health"]["Status"] == "healthy",
             f"{name} is healthy",

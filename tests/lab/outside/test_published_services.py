@@ -1,8 +1,9 @@
 """A published service at every host: backends see the client outside, and answer by the host it came to."""
 
 import os
+import socket
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from typing import NamedTuple
 
@@ -17,11 +18,13 @@ from tests.lab.outside.north_south import (
 )
 from tests.lab.outside.north_south import published as published_port
 from tests.lab.outside.ways import Inside, exit_of, wait_leads_out
+from tests.lab.services.handshakes import Handshake, resets_sent
 
 from plait.intent import Intent
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec
-from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, Client, Storm, ask, connect
+from plait.lab import netns
+from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, Client, Storm, ask, connect, family_of
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.switch import run
@@ -31,6 +34,7 @@ from plait.model.entities import Network
 from plait.model.policy import Action, Protocol
 from plait.model.services import ServicePort
 from plait.net.netlink import has_kernel_datapath
+from plait.wire.internet import TCP_ACK, TCP_SYN
 
 both = pytest.mark.parametrize("version", [4, 6])
 STREAM_PORT = 5001
@@ -231,6 +235,51 @@ def test_streams_go_on_while_their_backend_drains_and_no_connection_fails(
     for storm in storms:
         storm.stop()
         assert storm.failed == []
+
+
+@both
+def test_a_refused_client_gets_another_backend_or_the_refusal_when_it_repeats_its_syn(
+    lab: Lab, internet: Network, published: str, backends: list[Endpoint], version: int
+) -> None:
+    client, (first, second) = Somebody(lab.outside.far), backends
+
+    def only(end: Endpoint | None) -> None:
+        for each in sorted(backends, key=lambda each: each is not end):
+            port, drains = each.record.port or "", end not in (None, each)
+            lab.frontend.run(
+                lambda intent, port=port, drains=drains: intent.backends.drain(
+                    published, port, draining=drains
+                )
+            )
+        names = {each.name for each in backends if end in (None, each)}
+        for address in at:
+            wait_until(
+                lambda address=address: {connect(client, address, 8088) for _ in range(TRIES)} == names,
+                f"{names} answer",
+            )
+
+    at = addresses(lab, internet, version)
+    for address in at:
+        wait_until(lambda address=address: opens(client, address), f"{address} answers")
+    only(first)
+    before = resets_sent(first)
+    with ExitStack() as stack:
+        stack.callback(only, None)
+        for address in at:
+            with pytest.raises(ConnectionRefusedError):
+                connect(client, address, 5501)
+        assert resets_sent(first) == before + 2 * len(at)
+        openings = [stack.enter_context(closing(Handshake(client, address, 5501))) for address in at]
+        for each in openings:
+            each.send_syn()
+        wait_until(lambda: resets_sent(first) == before + 3 * len(at), "the backend refuses")
+        own = second.v6 if version == 6 else second.v4
+        listen = partial(socket.create_server, (own, STREAM_PORT), family=family_of(own))
+        stack.enter_context(netns.inside(second.namespace, listen))
+        only(second)
+        for each in openings:
+            each.send_syn()
+            assert each.next_flags() == TCP_SYN | TCP_ACK
 
 
 def test_connection_is_flushed_on_its_entry_host_and_at_the_backend(

@@ -1,5 +1,6 @@
 """Every client of a service reaches one of its backends, wherever both are."""
 
+from concurrent.futures import ThreadPoolExecutor
 from ipaddress import ip_address
 
 import pytest
@@ -114,10 +115,12 @@ def test_service_refuses_connections_that_its_backends_refuse(
 ) -> None:
     closed = ServicePort(Protocol.TCP, 80, 9), ServicePort(Protocol.UDP, 53, 9)
     asked = address(service(*place.backends, ports=closed), version)
-    for client in (place.near, place.far, place.backends[0]):
-        for _ in range(5):
-            with pytest.raises(ConnectionRefusedError):
-                connect(client, asked)
+    clients = place.near, place.far, place.backends[0]
+    # All at once, because each is refused at its second try, after a second.
+    with ThreadPoolExecutor(15) as pool:
+        tries = [pool.submit(connect, client, asked) for client in clients for _ in range(5)]
+    assert {type(each.exception()) for each in tries} == {ConnectionRefusedError}
+    for client in clients:
         # An endpoint's kernel tells of few datagrams in a second.
         wait_until(lambda client=client: refused(client, asked), f"{client.name} is refused")
 

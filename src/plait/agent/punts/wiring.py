@@ -30,6 +30,7 @@ from plait.agent.punts.policy_log import PolicyLog
 from plait.agent.punts.port_security import RefusedSenders
 from plait.agent.punts.published_errors import PublishedErrors
 from plait.agent.punts.punted import Onward, Punted, Service
+from plait.agent.punts.refusals import BackendRefusals
 from plait.agent.punts.repeated_requests import RepeatedRequests
 from plait.agent.punts.router_advertisements import RouterAdvertisements
 from plait.agent.punts.tunnel_probes import answer_probe
@@ -223,5 +224,6 @@ def _services(
         Punt.MISSED: MissedFlows(engine, repeated_requests).hasten,
         Punt.REFUSED: RefusedSenders(engine, learning).answer,
         Punt.NEW_SENDER: NewSenders(engine, claims, learning).note,
+        Punt.BACKEND_REFUSAL: BackendRefusals().forward,
         Punt.FRAGMENT: Fragments().forward,
     }
