@@ -274,8 +274,32 @@ static __always_inline int passes_guard(struct __sk_buff *skb) {
     return !is_leased(now) || is_within_share(skb, now, 0);
 }
 
+/* Most frames are whole TCP segments that open no connection, and cost nothing. This reads one in place, without the
+   calls that `summarize` needs. Returns its source address in IPv4, or in IPv6; else 0. */
+static __always_inline __u32 *source_of_segment(struct __sk_buff *skb) {
+    void *end = (void *)(long)skb->data_end;
+    struct ethhdr *eth = (void *)(long)skb->data;
+    struct iphdr *ip = (void *)(eth + 1);
+    struct ipv6hdr *ip6 = (void *)(eth + 1);
+    __u8 *tcp = (void *)(ip + 1), *tcp6 = (void *)(ip6 + 1);
+    if ((void *)tcp + 14 > end) return 0;
+    if (skb->protocol == bpf_htons(ETH_P_IP))
+        return ip->protocol == IPPROTO_TCP && ip->ihl == 5 && !(ip->frag_off & bpf_htons(0x3fff)) && tcp[13] & TCP_ACK
+            ? &ip->saddr : 0;
+    if (skb->protocol != bpf_htons(ETH_P_IPV6) || (void *)tcp6 + 14 > end) return 0;
+    return ip6->nexthdr == IPPROTO_TCP && tcp6[13] & TCP_ACK ? ip6->saddr.in6_u.u6_addr32 : 0;
+}
+
+static __always_inline int is_own_segment(struct __sk_buff *skb) {
+    __u32 *address = source_of_segment(skb);
+    if (!address) return 0;
+    struct source source = {8 * (sizeof source - sizeof source.bits), skb->ifindex, {0, 0, bpf_htonl(0xffff), *address}};
+    if (skb->protocol == bpf_htons(ETH_P_IPV6)) __builtin_memcpy(source.address, address, sizeof source.address);
+    return !!bpf_map_lookup_elem(&sources, &source);
+}
+
 SEC("tc") int guard(struct __sk_buff *skb) {
-    return passes_guard(skb) ? TC_ACT_UNSPEC : TC_ACT_SHOT;
+    return is_own_segment(skb) || passes_guard(skb) ? TC_ACT_UNSPEC : TC_ACT_SHOT;
 }
 
 /* It replaces the switch's own filter, which leaves out the frames that the switch has sent. */
@@ -285,6 +309,6 @@ SEC("socket") int guard_socket(struct __sk_buff *skb) {
 
 /* The next agent finds the lease by this program, which both datapaths have. */
 SEC("tc") int guard_answers(struct __sk_buff *skb) {
-    if (is_leased(bpf_ktime_get_ns())) expect_answer(skb, skb->ifindex);
+    if (!source_of_segment(skb) && is_leased(bpf_ktime_get_ns())) expect_answer(skb, skb->ifindex);
     return TC_ACT_UNSPEC;
 }

@@ -116,12 +116,13 @@ class Ruleset:
             yield f"{ip} saddr {exit} masquerade"
 
     def _egress(self) -> Iterator[str]:
+        # Every packet of the host meets these rules, so each begins with the match that fails soonest.
         opening = f"{_IN} ct direction original"
-        yield f"{_IN} meta l4proto gre drop"
+        yield f"meta l4proto gre {_IN} drop"
         if self.tunnel_ports:
-            yield f"{opening} udp dport {_set(self.tunnel_ports)} drop"
+            yield f"udp dport {_set(self.tunnel_ports)} {opening} drop"
         if self.mesh is not None:
-            yield f"{opening} ip daddr {self.mesh} drop"
+            yield f"ip daddr {self.mesh} {opening} drop"
 
     def _forward(self) -> Iterator[str]:
         yield "ct state established,related accept"
