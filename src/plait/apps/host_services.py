@@ -101,11 +101,12 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
             continue
         yield from_services(station, station.ofport, address, alias)
         if services.has_names:
-            asked = instructions(meter(_meter_of_names(lens, id)), to_services(services, alias), _TO_DELIVER)
+            onward = apply(to_services(services, alias))
+            asked = instructions(meter(meter_of_names(lens, id)), onward, _TO_DELIVER)
             yield from _names(lens, station, address, asked, (_BY_UDP, _BY_TCP))
 
 
-def _meter_of_names(lens: Lens, port: str) -> int:
+def meter_of_names(lens: Lens, port: str) -> int:
     """Return the meter of all ports' queries, or a flooding port's own."""
     restraint = lens.restraint(port)
     own = () if restraint is None else restraint.meters
@@ -133,7 +134,7 @@ def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     own = packets_per_s(CHECK_METERS[station.ofport], round(_PACKETS_OF_CHECK * max(checks_per_s, 1)))
     yield own
     for address, alias in aliases(station):
-        way = instructions(meter(own.id), to_services(services, alias), _TO_DELIVER)
+        way = instructions(meter(own.id), apply(to_services(services, alias)), _TO_DELIVER)
         checked = {
             (checked_from(address, network, lens.subnets(network.id), service), _protocol(service))
             for backend, service, network in behind
@@ -157,17 +158,22 @@ def aliases(station: Station) -> Iterator[tuple[str, str]]:
 def to_services(services: HostServices, alias: str) -> bytes:
     """Send a packet to the services as coming from `alias`: the actions before DELIVER."""
     to_services = set_field("eth_dst", mac_number(services.mac)) + set_field(*_source(alias))
-    return apply(to_services, OUT_PORT.set(services.ofport))
+    return to_services + OUT_PORT.set(services.ofport)
 
 
 def _sent(ofport: int, address: str) -> dict[str, Any]:
     return {"in_port": ofport, **_match(address, "src")}
 
 
+def to_endpoint(station: Station, ofport: int, address: str) -> bytes:
+    """Send a packet of the services to an endpoint's own address: the actions before DELIVER."""
+    mac = mac_number(station.mac_of(address))
+    return set_field(*_destination(address)) + set_field("eth_dst", mac) + OUT_PORT.set(ofport)
+
+
 def from_services(station: Station, ofport: int, address: str, alias: str) -> Flow:
     """The flow by which packets to `alias` reach an endpoint at its own address."""
-    mac = mac_number(station.mac_of(address))
-    way = apply(set_field(*_destination(address)), set_field("eth_dst", mac), OUT_PORT.set(ofport))
+    way = apply(to_endpoint(station, ofport, address))
     return flow(Table.HOST, 100, match(**_match(alias, "dst")), instructions(way, _TO_DELIVER))
 
 

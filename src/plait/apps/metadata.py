@@ -55,7 +55,8 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
         yield flow(Table.RESOLVE, HOST_PRIORITY, asked, answer)
     beside = tuple(_link_local(station, ofport))
     for own, alias in (*aliases(station), *beside):
-        way = instructions(meter(meter_of_reader(ofport).id), to_services(services, alias), _TO_DELIVER)
+        onward = apply(to_services(services, alias))
+        way = instructions(meter(meter_of_reader(ofport).id), onward, _TO_DELIVER)
         for address in services.metadata:
             if (":" in address) == (":" in own):
                 sent = {"in_port": ofport, **prefix_match(own, "src"), **prefix_match(address, "dst")}

@@ -38,12 +38,13 @@ class Answer(msgspec.Struct, frozen=True, tag="answer"):
 
 
 class Waiting(NamedTuple):
-    """A query, as `Resolver.ask` got it."""
+    """A query, as `Resolver.ask` got it. `own_answer`: the answer to it by the client's own server."""
 
     client: int
     data: bytes
     token: object
     by_tcp: bool
+    own_answer: bytes | None = None
 
 
 class Asking:

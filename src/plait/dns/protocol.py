@@ -32,7 +32,7 @@ PORTION = 1000
 _LENGTH_BYTES = 4
 
 
-FORMAT = 3
+FORMAT = 4
 """Rises with what a resolver has to understand, so that an earlier build of the same version is replaced."""
 
 

@@ -16,7 +16,7 @@ from plait.dns.output import Output, Reply
 from plait.dns.resolv_conf import Server, ServerOptions
 from plait.dns.upstream import Bits
 from plait.model.entities import OtherNames
-from plait.wire.dns import Code, decode_query, refusal
+from plait.wire.dns import Code, decode_query, query_of, refusal
 from plait.wire.errors import MalformedMessage
 
 
@@ -112,61 +112,69 @@ class Resolver:
         if scope is None or not self.limits.admits(client, now):
             self.counts.dropped += 1
             return None
-        if not scope.is_asked:
-            return self._answer(scope, client, data, token, now=now, by_tcp=by_tcp)
+        return self._start(scope, Waiting(client, data, token, by_tcp), now)
+
+    def amend(self, client: int, answer: bytes, *, token: object, now: float) -> bytes | Later:
+        """Return the answer of a client's own server, or ours in its place if the name is Plait's."""
+        scope = self.book.client(client)
+        if scope is None or scope.other_names is OtherNames.FORWARD:
+            return answer
         try:
-            missing = self.asking.missing(scope.questions(decode_query(data).labels), now)
+            data = query_of(answer)
+        except MalformedMessage:
+            return answer
+        if data is None or not self.limits.admits(client, now):
+            return answer
+        return self._start(scope, Waiting(client, data, token, False, answer), now) or answer
+
+    def _start(self, scope: Scope, query: Waiting, now: float) -> bytes | Later | None:
+        """Answer a query, unless it has to wait until the agent has looked its name up."""
+        if not scope.is_asked:
+            return self._answer(scope, query, now)
+        try:
+            missing = self.asking.missing(scope.questions(decode_query(query.data).labels), now)
         except MalformedMessage:
             missing = ()
-        if missing and self.asking.hold(missing, Waiting(client, data, token, by_tcp), now):
+        if missing and self.asking.hold(missing, query, now):
             return LATER
-        failure = self._failure(scope, data) if missing else None
-        return failure or self._answer(scope, client, data, token, now=now, by_tcp=by_tcp)
+        failure = self._failure(scope, query) if missing else None
+        return failure or self._answer(scope, query, now)
 
     def _go_on(self, query: Waiting, now: float, *, is_whole: bool, may_wait: bool = True) -> None:
         """Answer a query that has waited."""
-        client, data, token, by_tcp = query
-        scope = self.book.client(client)
+        scope = self.book.client(query.client)
         if scope is None:
             self.counts.dropped += 1
             return
-        failure = None if is_whole else self._failure(scope, data)
-        answer = failure or self._answer(
-            scope, client, data, token, now=now, by_tcp=by_tcp, may_wait=may_wait
-        )
+        failure = None if is_whole else self._failure(scope, query)
+        answer = failure or self._answer(scope, query, now, may_wait=may_wait)
         if isinstance(answer, bytes):
-            self._replies.append(Reply(token, answer))
+            self._replies.append(Reply(query.token, answer))
 
     def _is_held(self, client: int) -> bool:
         scope = self.book.client(client)
         return scope is not None and scope.other_names is OtherNames.HOLD
 
-    def _failure(self, scope: Scope, data: bytes) -> bytes | None:
+    def _failure(self, scope: Scope, waiting: Waiting) -> bytes | None:
         """Return SERVFAIL for a name of ours that is not known, and could not be asked for: it may exist."""
-        query = decode_query(data)
+        query = decode_query(waiting.data)
         found = scope.find(query.labels)
         if not isinstance(found, Found) or found.node is not None:
             return None
         self.counts.answered += 1
-        return refusal(query, Code.SERVFAIL)
+        return waiting.own_answer or refusal(query, Code.SERVFAIL)
 
     def _answer(
-        self,
-        scope: Scope,
-        client: int,
-        data: bytes,
-        token: object,
-        *,
-        now: float,
-        by_tcp: bool,
-        may_wait: bool = True,
+        self, scope: Scope, query: Waiting, now: float, *, may_wait: bool = True
     ) -> bytes | Later | None:
+        client, data, token, by_tcp, own_answer = query
         answer = self._answering.answer(scope, data, by_tcp=by_tcp)
+        if isinstance(answer, Forward) and own_answer is not None:
+            return own_answer
         if isinstance(answer, Forward) and scope.other_names is OtherNames.REFUSE:
             answer = refusal(answer.query, Code.REFUSED)
         if isinstance(answer, Forward):
-            is_early = may_wait and scope.other_names is OtherNames.HOLD
-            if is_early and self._early.hold(Waiting(client, data, token, by_tcp), now):
+            if may_wait and scope.other_names is OtherNames.HOLD and self._early.hold(query, now):
                 return LATER
             self.counts.forwarded += 1
             cached = self.forwarding.ask(

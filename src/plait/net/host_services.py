@@ -20,12 +20,17 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from plait.flows.alias import ALIASES_V4, ALIASES_V6, FIRST_CHECK_PORT, LAST_CHECK_PORT, SERVICES_MAC
+from plait.flows.alias import (
+    ALIASES_V4,
+    ALIASES_V6,
+    FIRST_CHECK_PORT,
+    LAST_CHECK_PORT,
+    SERVICES_MAC,
+    SERVICES_MTU_BYTES,
+)
 from plait.net.namespaces import NamespaceUnusable, exists, inside, make, run
 from plait.net.offloads import checksum_offload_off
 
-MTU_BYTES = 1280
-"""The MTU that every endpoint supports (RFC 8200, 5)."""
 INNER = "eth0"
 """The veth's end in the namespace."""
 
@@ -110,8 +115,8 @@ def _join(place: Place) -> None:
         run("ip", "link", "del", place.device)
     if inside(place.namespace, lambda: _has_device(INNER)):
         run("ip", "-n", place.namespace, "link", "del", INNER)
-    inner = f"peer name {INNER} netns {place.namespace} address {SERVICES_MAC} mtu {MTU_BYTES}"
-    run("ip", "link", "add", *f"{place.device} mtu {MTU_BYTES} type veth {inner}".split())
+    inner = f"peer name {INNER} netns {place.namespace} address {SERVICES_MAC} mtu {SERVICES_MTU_BYTES}"
+    run("ip", "link", "add", *f"{place.device} mtu {SERVICES_MTU_BYTES} type veth {inner}".split())
 
 
 def _set_up(place: Place) -> None:
@@ -184,7 +189,7 @@ def _faults_inside() -> Iterator[str]:
             except OSError as error:
                 yield f"no way from {own[0]} to {destination}: {error.strerror}"
             else:
-                if (mtu_bytes == MTU_BYTES) != is_outside:
+                if (mtu_bytes == SERVICES_MTU_BYTES) != is_outside:
                     yield f"{destination} is not by way of {INNER if is_outside else 'lo'}"
 
 

@@ -1,18 +1,11 @@
 """Names of other hosts' containers: beside a container's own DNS server, by IPv6, on a physical network."""
 
 import re
-import socket
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
-from pathlib import Path
 
-import dns.message
-import dns.rcode
-import dns.rrset
 import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
 from tests.lab.docker.containers import address, says, start
+from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
 
 from plait.frontends.docker.dns_servers import COMPONENT
 from plait.lab.daemons.engine import Engine
@@ -22,9 +15,6 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 from plait.model.host_address import LINK_LOCAL_V4
-from plait.net import namespaces
-
-OWN_NAMES, OWN_ANSWER = ("mail.corp.example.", "printer."), "192.0.2.25"
 
 
 def found(engine: Engine, container: str, name: str, type: str = "A") -> set[str]:
@@ -38,34 +28,6 @@ def answers(output: str) -> set[str]:
 
 def problems(lab: Lab, host: str) -> str:
     return str(lab.host(host).ask("status")["components"].get(COMPONENT, "ok"))
-
-
-@contextmanager
-def dns_server(namespace: Path) -> Iterator[set[str]]:
-    """Answer for `OWN_NAMES` in a container's network namespace; yields the addresses of the clients."""
-    server = namespaces.inside(namespace, lambda: socket.socket(type=socket.SOCK_DGRAM))
-    server.bind(("", 53))
-    clients: set[str] = set()
-
-    def serve() -> None:
-        while (received := server.recvfrom(2048))[0]:
-            clients.add(received[1][0])
-            response = dns.message.make_response(dns.message.from_wire(received[0]))
-            name = response.question[0].name
-            if name.to_text() in OWN_NAMES:
-                response.answer.append(dns.rrset.from_text(name, 5, "IN", "A", OWN_ANSWER))
-            else:
-                response.set_rcode(dns.rcode.NXDOMAIN)
-            server.sendto(response.to_wire(), received[1])
-
-    thread = threading.Thread(target=serve)
-    thread.start()
-    try:
-        yield clients
-    finally:
-        server.sendto(b"", ("127.0.0.1", 53))
-        thread.join()
-        server.close()
 
 
 def test_a_container_finds_other_hosts_names_and_those_of_its_own_server(
@@ -86,12 +48,31 @@ def test_a_container_finds_other_hosts_names_and_those_of_its_own_server(
         assert answers(first) == {OWN_ANSWER}
 
 
+def test_a_container_that_asks_only_its_own_server_finds_other_hosts_names_too(
+    engines: Engines, network: MakeNetwork
+) -> None:
+    web, h1, h2 = network(hosts=("h1", "h2")), engines["h1"], engines["h2"]
+    server = start(h2, web, "unbound")
+    with dns_server(h2.namespaces()["unbound"]) as clients:
+        client = start(h1, web, "postfix", "--dns", server)
+        wait_until(lambda: found(h1, "postfix", "unbound") == {server}, "the other host's name is found")
+        for name in OWN_NAMES:
+            assert found(h1, "postfix", name) == {OWN_ANSWER}
+        assert found(h1, "postfix", "nobody") == set()
+        assert clients == {client}
+        lookup = ("nslookup", "-type=A", "unbound.")
+        assert answers(h1.docker("run", "--rm", "--network", web, "--dns", server, IMAGE, *lookup)) == {
+            server
+        }
+
+
 def test_status_names_a_container_that_finds_no_names_of_other_hosts(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
     web, h1, h2 = network(hosts=("h1", "h2")), engines["h1"], engines["h2"]
-    server = start(h1, web, "unbound")
-    start(h1, web, "postfix", "--dns", server)
+    server = "127.0.0.1"
+    start(h1, web, "postfix", "--dns", start(h1, web, "unbound"))
+    start(h1, web, "pihole", "--dns", server)
     start(h1, web, "dotted", "--dns-option", "ndots:2")
     start(h1, web, "searching", "--dns-option", "ndots:2", "--dns-search", "plait.internal")
     wait_until(

@@ -17,6 +17,7 @@ from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
 
+from tests.lab.docker.dns_server import dns_server
 from tests.lab.host_uplink.servers import ask, serving
 
 from plait.lab.answering import family_of
@@ -114,6 +115,10 @@ def observe(lab: Lab, project: dict, places: Mapping[str, Engine]) -> Observed:
         stack.enter_context(serving(lab.provider.far, "far", _SERVED))
         for host in lab.hosts.values():
             stack.enter_context(serving(host.namespace, "host", _SERVED))
+        servers = {address for each in project["services"].values() for address in each.get("dns", ())}
+        for each in containers.values():
+            if each.addresses & servers:
+                stack.enter_context(dns_server(each.namespace))
         return {
             **dict(_states(project, containers)),
             **dict(_names(project, containers)),

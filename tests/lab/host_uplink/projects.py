@@ -39,6 +39,7 @@ SHOP = {
         ),
         "db": service({"data": {"ipv4_address": "10.77.1.200"}}, container_name="postgres"),
         "metrics": service({"admin": None}, port(9100)),
+        "backup": service({"data": None}, dns=["10.77.1.200"]),
     },
     "networks": {
         "front": {"driver_opts": {"com.docker.network.bridge.name": "br-shop"}},

@@ -91,9 +91,10 @@ def test_a_project_means_what_it_means_on_docker_s_bridge(
     together = dict.fromkeys(project["services"], engines["h1"])
     spread = dict(zip(project["services"], cycle(engines.values())))
     expected = on_the_bridge(lab, project, together, tmp_path)
-    for places in (together, spread) if IS_LONG else (spread,):
-        # Docker asks a container's own DNS server for the names of other hosts, unless Plait's comes first.
-        is_overridden = places is spread and any("dns" in each for each in project["services"].values())
+    runs = [(spread, False), (together, False)] if IS_LONG else [(spread, False)]
+    if IS_LONG and any("dns" in each for each in project["services"].values()):
+        runs.append((spread, True))
+    for places, is_overridden in runs:
         ours = project if is_overridden else judge.with_stanza(project)
         with judge.running(ours, places, tmp_path, is_overridden=is_overridden):
             assert judged(lab, project, places, expected) == []

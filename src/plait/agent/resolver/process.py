@@ -27,9 +27,11 @@ from plait.agent.resolver.tcp import Connection, TcpServer
 from plait.agent.resolver.udp import Token, UdpServer, open_tcp, open_udp
 from plait.dns.protocol import FORMAT, Hello
 from plait.dns.resolver import Resolver
+from plait.flows.alias import DNS_ANSWERS_PORT
 from plait.net import namespaces
 from plait.net.process_id import ProcessId
 from plait.net.unix_socket import SocketUnusable, bound_at, sole_owner
+from plait.wire.dns import PORT
 
 log = structlog.get_logger("plait.names")
 
@@ -110,7 +112,8 @@ class _Parts:
 
 def _open() -> tuple[list[socket.socket], list[socket.socket]]:
     families = [family for family in _FAMILIES if family == socket.AF_INET or _has_ipv6()]
-    return [open_udp(family) for family in families], [open_tcp(family) for family in families]
+    udp = [open_udp(family, port) for family in families for port in (PORT, DNS_ANSWERS_PORT)]
+    return udp, [open_tcp(family) for family in families]
 
 
 def _has_ipv6() -> bool:

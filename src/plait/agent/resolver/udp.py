@@ -1,7 +1,8 @@
 """Questions of endpoints by UDP: from the socket to the resolver, and back from the address that was asked.
 
 The source address is the endpoint's alias (flows/alias.py), which identifies its port. The endpoint may have
-asked any address: the answer is sent from the same one, by the kernel's IP_PKTINFO.
+asked any address: the answer is sent from the same one, by the kernel's IP_PKTINFO. Answers of an
+endpoint's own DNS server arrive in the same form, at a second port (`apps/dns_answers.py`).
 """
 
 import asyncio
@@ -29,7 +30,7 @@ Asker = tuple[Any, ...]
 Token = tuple[socket.socket, Ways, Asker]
 
 
-def open_udp(family: int) -> socket.socket:
+def open_udp(family: int, port: int) -> socket.socket:
     """A socket for questions to every address. Raises OSError."""
     opened = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     if family == socket.AF_INET6:
@@ -38,7 +39,7 @@ def open_udp(family: int) -> socket.socket:
     else:
         opened.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
     opened.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
-    opened.bind(("", PORT))
+    opened.bind(("", port))
     return opened
 
 
@@ -63,14 +64,14 @@ class UdpServer:
 
     def serve(self, opened: socket.socket) -> None:
         """Answer what comes by this socket, from now on."""
-        asyncio.get_running_loop().add_reader(opened, self._take, opened)
+        asyncio.get_running_loop().add_reader(opened, self._take, opened, opened.getsockname()[1] == PORT)
 
     def reply(self, token: Token, data: bytes) -> None:
         """Answer a question whose answer was not there at once."""
         opened, ways, asker = token
         _send(opened, data, ways, asker)
 
-    def _take(self, opened: socket.socket) -> None:
+    def _take(self, opened: socket.socket, has_queries: bool) -> None:
         now = monotonic()
         for _ in range(AT_ONCE):
             try:
@@ -83,7 +84,10 @@ class UdpServer:
             if client is None or flags & socket.MSG_TRUNC:
                 continue
             token = (opened, ways, asker)
-            answer = self._resolver.ask(client, data, token=token, now=now, by_tcp=False)
+            if has_queries:
+                answer = self._resolver.ask(client, data, token=token, now=now, by_tcp=False)
+            else:
+                answer = self._resolver.amend(client, data, token=token, now=now)
             if isinstance(answer, bytes):
                 _send(opened, answer, ways, asker)
         self._on_turn()

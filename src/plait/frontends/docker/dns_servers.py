@@ -1,7 +1,8 @@
 """Containers with DNS servers of their own (`--dns`), which replace those of daemon.json.
 
     Plait's resolver, then others    it refuses names that are not Plait's, and Docker asks the next server
-    another server first             names of other hosts are not found: the host's status has the remedy
+    another server first             its answers pass Plait's resolver (`apps/dns_answers.py`)
+    a server at a loopback address   names of other hosts are not found: the host's status has the remedy
 
 Docker asks the next server after REFUSED or SERVFAIL, and takes NXDOMAIN as final. With the option `ndots` it
 passes on no name without a dot. Source: moby 20.10 to 29, libnetwork/resolver.go.
@@ -42,10 +43,8 @@ class DnsServers:
     async def follow(self, container: str, settings: DnsSettings, ports: Sequence[Port]) -> None:
         """Apply the settings of a container to all its ports. Raises NotFound, StoreError."""
         ours = self._resolvers(ports)
-        asks_us_first = not settings.servers or settings.servers[0] in ours
-        has_own = asks_us_first and not ours.issuperset(settings.servers)
-        wanted = OtherNames.REFUSE if has_own else OtherNames.FORWARD
-        reason = self._ndots(settings) if asks_us_first else _other_server(settings, ports)
+        wanted = OtherNames.FORWARD if ours.issuperset(settings.servers) else OtherNames.REFUSE
+        reason = _loopback_server(settings, ports) or self._ndots(settings)
         for port in ports:
             if port.other_names is not wanted:
                 await self._site.intent(port.project).ports.set(port.id, other_names=wanted)
@@ -92,7 +91,10 @@ class DnsServers:
         return any(isinstance(each, Endpoint) and each.host != view.host for each in members)
 
 
-def _other_server(settings: DnsSettings, ports: Sequence[Port]) -> str:
+def _loopback_server(settings: DnsSettings, ports: Sequence[Port]) -> str:
+    """Return the problem of a container whose queries pass no port."""
+    if not settings.servers or not settings.servers[0].startswith(("127.", "::1")):
+        return ""
     has_v4 = any(":" not in address for port in ports for address in port.ips)
     ours, first = any_resolver(version=4 if has_v4 else 6), settings.servers[0]
     return f"because it asks {first} first: start it with '--dns {ours} --dns {first}' (Compose's dns)"
