@@ -2,11 +2,14 @@
 
 import asyncio
 import re
+from functools import partial
 
 import pytest
 
-from plait.lab.daemons.etcd import ServerTls
-from plait.store.api import StoreError, StoreUnavailable
+from plait.lab.daemons.etcd import ServerTls, free_ports
+from plait.lab.databases import recipes
+from plait.lab.databases.deployment import Server
+from plait.store.api import Put, StoreError, StoreUnavailable
 from plait.store.open import open_store
 
 from .workload import working
@@ -50,3 +53,33 @@ async def test_a_wrong_or_missing_password_is_refused_and_not_shown(deploy, open
             await opened(open_store(re.sub("//.*@", login, database.url))).get(["a"])
         assert not isinstance(caught.value, StoreUnavailable)
         assert "mistyped" not in str(caught.value)
+
+
+@pytest.mark.databases("redis", "valkey", quick=True)
+async def test_a_sentinel_needs_one_right_and_its_refusal_names_it(
+    deploy, kind, opened, tmp_path, monkeypatch
+):
+    master = deploy(password=PASSWORD)
+    member = recipes.Member(tmp_path / "sentinel", "127.0.0.1", (tuple(free_ports(1)),), password=PASSWORD)
+    at = master.servers[0].member.address
+    master.sentinels.append(Server(member, partial(recipes.sentinel, name=f"{kind}-server", master=at)))
+    url = master.url.replace(str(at), str(member.address)) + "?sentinel=plait"
+    master.sentinels[0].start()
+    await opened(open_store(url)).get(["a"])
+
+    master.sentinels[0].kill()
+    monkeypatch.setattr(recipes, "SENTINEL_RIGHTS", recipes.REDIS_RIGHTS)
+    master.sentinels[0].start()
+    with pytest.raises(StoreError, match=re.escape("the right +sentinel|get-master-addr-by-name")):
+        await opened(open_store(url)).get(["a"])
+
+
+@pytest.mark.databases("nats")
+@pytest.mark.parametrize("subject", ["$JS.API.>", "_INBOX.>", "plait.plait"])
+async def test_a_missing_right_in_nats_is_named(deploy, opened, monkeypatch, subject):
+    database = deploy(password=PASSWORD)
+    database.kill()
+    monkeypatch.setattr(recipes, "NATS_RIGHTS", recipes.NATS_RIGHTS.replace(f'"{subject}"', '"other"'))
+    database.servers[0].start()
+    with pytest.raises(StoreError, match=r"(?i)permissions violation.*let the user publish to plait\.plait,"):
+        await opened(open_store(database.url)).commit([], [Put("a", b"")])

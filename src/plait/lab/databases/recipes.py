@@ -16,6 +16,8 @@ from plait.store.url import Address
 
 USER = "plait"
 REDIS_RIGHTS = "~plait:* &plait:* +@all -@dangerous +info"
+SENTINEL_RIGHTS = "+ping +sentinel|get-master-addr-by-name"
+NATS_RIGHTS = 'publish: ["plait.plait", "plait.plait.*", "$JS.API.>", "$JS.FC.>"], subscribe: ["_INBOX.>"]'
 
 _ZOOKEEPER = Path("/usr/share/java/zookeeper.jar")
 _NOT_ROOT = ("unshare", "--user", "--map-user=65534", "--map-group=65534", "--ipc", "--")
@@ -87,6 +89,8 @@ def sentinel(member: Member, name: str, master: Address) -> list[str]:
     lines = [f"bind {member.host}", f"port {member.address.port}"]
     lines += [f"sentinel monitor plait {master.host} {master.port} 1"]
     lines += ["sentinel down-after-milliseconds plait 3000", "sentinel failover-timeout plait 5000"]
+    if member.password:
+        lines += ["user default off", f"user {USER} on >{member.password} {SENTINEL_RIGHTS}"]
     return [program(name), member.write("sentinel.conf", *lines), "--sentinel"]
 
 
@@ -175,7 +179,8 @@ def nats(member: Member) -> list[str]:
         files = f'cert_file: "{tls.cert}", key_file: "{tls.key}", ca_file: "{tls.client_ca}"'
         lines.append(f"tls {{ {files}, verify: true }}")
     if member.password:
-        lines.append(f'authorization {{ user: {USER}, password: "{member.password}" }}')
+        user = f'user: {USER}, password: "{member.password}", permissions: {{ {NATS_RIGHTS} }}'
+        lines.append(f"authorization {{ users: [{{ {user} }}] }}")
     if len(member.ports) > 1:
         peers = [Address(member.host, ports[1]) for ports in member.ports]
         routes = json.dumps([f"nats://{peer}" for peer in peers])

@@ -7,7 +7,7 @@ keeps the last message of each subject `plait.<stream>.<lease>`. A password with
 import asyncio
 import re
 from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 
 from nats import errors
 from nats.aio.client import Client
@@ -56,10 +56,16 @@ class NatsLog:
         self._jetstream = self._client.jetstream(timeout=ANSWER_TIMEOUT_S)
         self._subscription: Subscription | None = None
         self._last_error: Exception | None = None
+        self._violation = ""
+        self._requests: dict[asyncio.Timeout, str] = {}
 
     async def open(self) -> None:
         """Connect, and create the stream if it does not exist."""
         await self._log_in()
+        async with self._permitted():
+            await self._ensure_stream()
+
+    async def _ensure_stream(self) -> None:
         try:
             config = (await self._jetstream.stream_info(self._stream)).config
         except NotFoundError:
@@ -77,13 +83,16 @@ class NatsLog:
             raise StoreError(f"stream {self._stream} is another program's: name a new one in the store's URL")
 
     async def append(self, entry: bytes) -> None:
-        with _refusals():
-            await self._jetstream.publish(self._subject, entry)
+        # Another request's violation must not end this one, which the server may have stored.
+        async with self._permitted(f'"{self._subject}"'):
+            with _refusals():
+                await self._jetstream.publish(self._subject, entry)
 
     async def entries(self) -> AsyncIterator[tuple[int, bytes]]:
-        subscription = self._subscription = await self._jetstream.subscribe(
-            self._subject, stream=self._stream, ordered_consumer=True
-        )
+        async with self._permitted():
+            subscription = self._subscription = await self._jetstream.subscribe(
+                self._subject, stream=self._stream, ordered_consumer=True
+            )
         while True:
             message = await subscription.next_msg(timeout=None)
             yield message.metadata.sequence.stream, message.data
@@ -95,29 +104,32 @@ class NatsLog:
         return info.state.last_seq
 
     async def trim(self, up_to: int) -> None:
-        with _refusals():
-            await self._jetstream.purge_stream(self._stream, seq=up_to + 1)
+        async with self._permitted():
+            with _refusals():
+                await self._jetstream.purge_stream(self._stream, seq=up_to + 1)
 
     async def write_pulse(self, lease: LeaseId, pulse: int) -> None:
         subject, data = f"{self._subject}.{lease}", b"%d" % pulse
-        with _refusals():
-            try:
-                await self._jetstream.publish(subject, data)
-            except NoStreamResponseError:
-                await self._create_pulses()
-                await self._jetstream.publish(subject, data)
+        async with self._permitted():
+            with _refusals():
+                try:
+                    await self._jetstream.publish(subject, data)
+                except NoStreamResponseError:
+                    await self._create_pulses()
+                    await self._jetstream.publish(subject, data)
 
     async def read_pulse(self, lease: LeaseId) -> int:
         try:
-            return int(
-                (await self._jetstream.get_last_msg(self._pulses, f"{self._subject}.{lease}")).data or 0
-            )
+            async with self._permitted():
+                pulse = await self._jetstream.get_last_msg(self._pulses, f"{self._subject}.{lease}")
+            return int(pulse.data or 0)
         except NotFoundError:
             return 0
 
     async def remove_pulse(self, lease: LeaseId) -> None:
         with suppress(NotFoundError):
-            await self._jetstream.purge_stream(self._pulses, subject=f"{self._subject}.{lease}")
+            async with self._permitted():
+                await self._jetstream.purge_stream(self._pulses, subject=f"{self._subject}.{lease}")
 
     async def problems(self) -> list[str]:
         info = await self._jetstream.stream_info(self._stream)
@@ -173,6 +185,32 @@ class NatsLog:
 
     async def _on_error(self, error: Exception) -> None:
         self._last_error = error
+        if "permissions violation" in str(error).lower():
+            self._violation = reason_of(error).removeprefix("nats: ")
+            for request, subject in self._requests.items():
+                if subject.lower() in self._violation.lower() and not request.expired():
+                    request.reschedule(0)
+
+    @asynccontextmanager
+    async def _permitted(self, subject: str = "") -> AsyncIterator[None]:
+        """Raise StoreError when the server reports a missing right to `subject`, or to any subject.
+
+        The server never answers such a request.
+        """
+        try:
+            async with asyncio.timeout(None) as request:
+                self._requests[request] = subject
+                try:
+                    yield
+                finally:
+                    del self._requests[request]
+        except TimeoutError:
+            if not request.expired():
+                raise
+            raise StoreError(
+                f"{self._violation}: let the user publish to {self._subject}, {self._subject}.*, $JS.API.> "
+                "and $JS.FC.>, and subscribe to _INBOX.>"
+            ) from None
 
 
 @contextmanager

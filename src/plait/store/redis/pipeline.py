@@ -22,6 +22,7 @@ _WAYS_OUT = {
     "NOREPLICAS": "start its replicas, or lower min-replicas-to-write",
     "MISCONF": "free space on its disk",
     "DAMAGED": "set maxmemory-policy noeviction, and load a backup into an empty database",
+    "'sentinel": "give the Sentinels' user the right +sentinel|get-master-addr-by-name",
     "permissions": "give the user the rights that docs/reference/stores.md lists",
     "DB index": "correct the number in the store's URL",
 }
