@@ -1,5 +1,6 @@
 """One member of a lab's etcd: a process in the fabric, with ports of its own at the fabric's address."""
 
+import socket
 from pathlib import Path
 
 from plait.lab.errors import LabError
@@ -29,7 +30,6 @@ class EtcdMember:
         self._settings = settings
         self._journal = journal
         self._log = directory / f"{self.name}.log"
-        self._log_begins_at = 0
 
     @property
     def process(self) -> Process | None:
@@ -39,7 +39,6 @@ class EtcdMember:
         """Start it with its earlier data; it serves once most members run."""
         # A killed etcd leaves its socket behind, and the next one does not replace it.
         self.socket.unlink(missing_ok=True)
-        self._log_begins_at = self._log.stat().st_size if self._log.exists() else 0
         peers = [
             (f"lab{each or ''}", f"http://127.0.0.1:{CLIENT_PORT + 2 * each + 1}")
             for each in range(self._settings.members)
@@ -67,6 +66,17 @@ class EtcdMember:
         def serves() -> bool:
             if self.process is None:
                 raise LabError(f"etcd has ended, see {self._log}")
-            return b"serving insecure client" in self._log.read_bytes()[self._log_begins_at :]
+            return self._answers()
 
         wait_until(serves, f"etcd serves clients, see {self._log}", timeout_s=30)
+
+    def _answers(self) -> bool:
+        """Whether etcd answers a request. It accepts connections earlier, before most members run."""
+        try:
+            with socket.socket(socket.AF_UNIX) as connection:
+                connection.settimeout(1)
+                connection.connect(str(self.socket))
+                connection.sendall(b"GET /version HTTP/1.0\r\n\r\n")
+                return connection.recv(4) == b"HTTP"
+        except OSError:
+            return False
