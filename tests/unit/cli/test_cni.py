@@ -5,6 +5,9 @@ import os
 import subprocess
 from pathlib import Path
 
+import pytest
+
+from plait.cli.cluster import cni
 from plait.frontends.cni.request import read, spec_of
 
 from .conftest import Cli
@@ -56,3 +59,22 @@ def test_the_plugin_is_installed_to_be_run_and_says_when_there_is_no_agent(
     refused = plait("cni", "install", str(tmp_path / "file"))
     assert refused.code == 1
     assert "name another directory" in refused.err
+
+
+@pytest.mark.parametrize(
+    "setting",
+    ['[plugins."io.containerd.grpc.v1.cri".cni]\nbin_dir = "%s"', '[plugins.cri.cni]\nbin_dirs = ["%s"]'],
+)
+def test_the_plugin_is_installed_where_containerd_and_the_distribution_look(
+    plait: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str
+) -> None:
+    monkeypatch.setattr(cni, "FOLDERS", [tmp_path / each for each in ("opt", "debian", "fedora")])
+    monkeypatch.setattr(cni, "CONTAINERD", tmp_path / "config.toml")
+    (tmp_path / "debian").mkdir()
+    cni.CONTAINERD.write_text(setting % (tmp_path / "own"))
+    done = plait("cni", "install")
+    assert sorted(each.parent.name for each in tmp_path.glob("*/plait-cni")) == ["debian", "opt", "own"]
+    assert "containernetworking-plugins" in done.err
+
+    cni.CONTAINERD.write_text("[plugins")
+    assert "config.toml can't be read" in plait("cni", "install").err

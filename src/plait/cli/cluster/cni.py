@@ -8,10 +8,14 @@ import click
 
 from plait.cli.complete import names_of
 from plait.cli.declare import examples
+from plait.cli.rendering.output import remark
 from plait.cli.session import Session, shared_options
 
 PLUGIN = "plait-cni"
 CAPABILITIES = ("ips", "mac", "aliases", "bandwidth")
+FOLDERS = (Path("/opt/cni/bin"), Path("/usr/lib/cni"), Path("/usr/libexec/cni"))
+"""The usual folders of plugins: upstream's, Debian's and Fedora's."""
+CONTAINERD = Path("/etc/containerd/config.toml")
 
 
 def put_plugin(file: Path) -> Path:
@@ -37,12 +41,40 @@ def cni() -> None:
 
 @cni.command(epilog=examples("plait cni install"))
 @shared_options
-@click.argument("directory", type=click.Path(path_type=Path), default=Path("/opt/cni/bin"))
+@click.argument("directory", type=click.Path(path_type=Path), required=False)
 @click.pass_obj
-def install(session: Session, directory: Path) -> None:
-    """Put the CNI plugin where the container runtime looks for it [default: /opt/cni/bin]."""
-    file = str(put_plugin(directory / PLUGIN))
-    session.printer.answer({"file": file}, [file], of="file")
+def install(session: Session, directory: Path | None) -> None:
+    """Put the CNI plugin where container runtimes look for it.
+
+    Without DIRECTORY: into /opt/cni/bin, into /usr/lib/cni and /usr/libexec/cni if they exist, and into the
+    folders that containerd's configuration names.
+    """
+    configured = [] if directory else _folders_of_containerd()
+    usual = [FOLDERS[0], *(each for each in FOLDERS[1:] if each.is_dir()), *configured]
+    written = [str(put_plugin(each / PLUGIN)) for each in dict.fromkeys([directory] if directory else usual)]
+    session.printer.answer({"file": written[0], "files": written}, written, of="file")
+    if configured and not any((each / "loopback").exists() for each in configured):
+        remark(
+            f"containerd also needs the plugin 'loopback' in {configured[0]} for pods: "
+            "install containernetworking-plugins"
+        )
+
+
+def _folders_of_containerd() -> list[Path]:
+    """Return the folders of plugins in containerd's configuration. Raises ClickException."""
+    import tomllib
+
+    try:
+        plugins = tomllib.loads(CONTAINERD.read_text()).get("plugins", {})
+        # The name of the CRI plugin depends on the file's version; containerd 2.1 has added `bin_dirs`.
+        tables = [each.get("cni", {}) for each in plugins.values()]
+        return [
+            Path(name) for each in tables for name in (each.get("bin_dir"), *each.get("bin_dirs", ())) if name
+        ]
+    except FileNotFoundError:
+        return []
+    except (OSError, ValueError, AttributeError, TypeError) as error:
+        raise click.ClickException(f"{CONTAINERD} can't be read ({error}): name the directory") from None
 
 
 @cni.command(epilog=examples("plait cni config web --group web > /etc/cni/net.d/10-plait.conflist"))
