@@ -2,7 +2,7 @@
 
 fastpath.bpf.c  the programs, and how they work
 shares.bpf.h    their part that ends an endpoint's floods, also without the fast path
-fastpath.bpf.o  both, compiled by scripts/fastpath for all kernels
+fastpath.bpf.o  both, compiled by scripts/fastpath for Linux 5.12 and newer
 libbpf          loads programs, attaches them to devices, and reads and writes their maps
 programs        these programs and their maps, as the agent uses them
 entries         entries of their maps

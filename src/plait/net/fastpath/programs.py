@@ -61,11 +61,25 @@ class Way(msgspec.Struct, frozen=True, kw_only=True):
     bytes: int
 
 
+OLDEST_KERNEL = (5, 12)
+"""The first with an atomic addition that returns the former value (BPF_FETCH)."""
+
+
+def too_old(release: str) -> str:
+    """Return why a kernel, such as "5.10.0-28-amd64", can't load the programs; "" if it is new enough."""
+    if tuple(map(int, re.findall(r"\d+", release)[:2])) >= OLDEST_KERNEL:
+        return ""
+    return f"it needs Linux {'.'.join(map(str, OLDEST_KERNEL))} or newer, and this host has {release}"
+
+
 class Programs:
     """The programs, loaded anew: an earlier agent's go on until their devices get these."""
 
     def __init__(self, path: Path = OBJECT) -> None:
-        self._object = BpfObject(path)
+        try:
+            self._object = BpfObject(path)
+        except OSError as error:
+            raise OSError(error.errno, too_old(os.uname().release) or error.strerror or str(error)) from None
         self._ways, self._ports = self._object.map("ways"), self._object.map("ports")
         self._settings, self._counts = self._object.map("settings"), self._object.map("counts")
         self._openings = self._object.map("openings")
