@@ -11,6 +11,7 @@ event.
 
 import asyncio
 import errno
+import logging
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import aclosing
@@ -155,9 +156,9 @@ class GossipReach:
                 )
             except OSError as error:
                 reason, port = error.strerror or str(error), self._options.port
-                log.log(
-                    retry.level, "gossip can't listen, trying again", address=self._address, reason=reason
-                )
+                # After a boot the address in the mesh comes a moment later. The state has the reason anyway.
+                level = min(retry.level, logging.INFO) if error.errno == errno.EADDRNOTAVAIL else retry.level
+                log.log(level, "gossip can't listen, trying again", address=self._address, reason=reason)
                 way_out = "another program has the port: choose another one on all hosts (option gossip_port)"
                 is_taken = error.errno == errno.EADDRINUSE
                 self._set_state(
