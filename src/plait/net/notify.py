@@ -25,6 +25,10 @@ class Notifier:
         """One line for `systemctl status`."""
         self._send("", status)
 
+    def waiting(self, status: str) -> None:
+        """Send a sign of life with a status, from outside of the event loop."""
+        self._send("WATCHDOG=1", status)
+
     def stopping(self) -> None:
         self._send("STOPPING=1", "")
 

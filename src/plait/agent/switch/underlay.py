@@ -11,7 +11,6 @@ import socket
 import subprocess
 from collections.abc import Iterable
 from contextlib import suppress
-from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 import msgspec
@@ -21,6 +20,7 @@ from plait.agent.engine import Engine
 from plait.model.entities import LiveHost
 from plait.model.view.facets import Key, RemotePrefix
 from plait.model.view.mirrored import collectors
+from plait.net.source_address import ANY_HOST, source_towards
 from plait.net.threads import to_its_end
 
 log = structlog.get_logger("plait.underlay")
@@ -158,20 +158,17 @@ def underlay_address(configured: str | None, store: str) -> str:
     """
     if configured is not None:
         return configured
-    hosts = [
-        _host_of(endpoint) for endpoint in urlsplit(store).netloc.rpartition("@")[2].split(",") if endpoint
-    ]
-    for target in (*hosts, "192.0.2.1", "2001:db8::1"):
-        with suppress(OSError):
-            family, _, _, _, address = socket.getaddrinfo(target, DISCARD_PORT, type=socket.SOCK_DGRAM)[0]
-            # Connecting a datagram socket sends nothing; it only asks the routing table.
-            with socket.socket(family, socket.SOCK_DGRAM) as probe:
-                probe.connect(address)
-                own = str(probe.getsockname()[0])
-                if not ip_address(own).is_loopback:
-                    return own
+    defaults = filter(None, map(source_towards, ANY_HOST))
+    if own := source_towards_store(store) or next(defaults, None):
+        return own
     way_out = "set underlay_address to the address for tunnels"
     raise OSError(f"no underlay address: this host has no route to others; {way_out}")
+
+
+def source_towards_store(store: str) -> str | None:
+    """Return the address from which this host reaches the store; None if it is here, or has no route."""
+    endpoints = filter(None, urlsplit(store).netloc.rpartition("@")[2].split(","))
+    return next(filter(None, (source_towards(_host_of(each)) for each in endpoints)), None)
 
 
 def _host_of(endpoint: str) -> str:

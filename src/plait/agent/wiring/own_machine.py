@@ -30,6 +30,7 @@ from plait.agent.switch.cached_flows import CachedFlows
 from plait.agent.switch.fast_path import FastPath
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.agent.switch.kernel_packets import KernelPackets
+from plait.agent.switch.own_address import OwnAddress
 from plait.agent.switch.packet_sockets import SwitchSockets
 from plait.agent.switch.underlay import UnderlayNeighbours
 from plait.agent.wiring.driver import Driver
@@ -74,6 +75,9 @@ class OwnMachine(Machine):
             on_addresses=driver.appear_again,
         )
         self._parts.append(self._host_uplink)
+        if driver.config.underlay_address is None:
+            outside = driver.address if entered is None else entered.settings.outside
+            self._parts.append(OwnAddress(outside, driver.config.store, driver.restart))
         if entered is not None:
             self._wire_mesh(entered)
         if driver.config.host_services:

@@ -5,6 +5,7 @@ import dataclasses
 import gc
 import os
 import sys
+import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
     from plait.agent.frontend import Frontends, MakeFrontends, Site
 
 OPTIONS = declared(Config)
+ADDRESS_WITHIN_S = 60.0
+"""How long an agent that systemd starts waits for DHCP. Docker waits for the agent meanwhile."""
 
 
 @click.pass_obj
@@ -42,7 +45,6 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     # The imports below are heavy: a wrong option is reported before them.
     from plait.agent import log
     from plait.agent.agent import run
-    from plait.agent.switch.underlay import underlay_address
     from plait.net.unix_socket import SocketUnusable
     from plait.store.api import StoreError
 
@@ -51,7 +53,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     gc.freeze()  # Modules stay for ever: full collections need not visit them.
     gc.set_threshold(5000)  # The view has few cycles, and bulk work would have it searched again and again.
     try:
-        address = underlay_address(config.underlay_address, config.store)
+        address = _own_address(config)
         begins_anew = asyncio.run(run(config, address, frontends))
     except* (StoreError, OSError, SocketUnusable) as group:
         _refuse("; ".join(str(error) for error in group.exceptions), code=1)
@@ -73,6 +75,23 @@ def _frontends(config: Config, load_again: Callable[[], Config]) -> "MakeFronten
         return dataclasses.replace(made, parts=(*made.parts, SelfChecks(site, load_again)))
 
     return with_self_checks
+
+
+def _own_address(config: Config) -> str:
+    """Return the underlay address. Raises OSError."""
+    from plait.agent.switch.underlay import underlay_address
+    from plait.net.notify import Notifier
+
+    deadline = time.monotonic() + (ADDRESS_WITHIN_S if os.environ.get("NOTIFY_SOCKET") else 0)
+    while True:
+        try:
+            return underlay_address(config.underlay_address, config.store)
+        except OSError:
+            if time.monotonic() >= deadline:
+                raise
+        # After a restart in the same process the watchdog already runs.
+        Notifier().waiting("waiting for an address of this host")
+        time.sleep(0.2)
 
 
 def _check(session: Session, config: Config) -> None:
