@@ -6,13 +6,23 @@ import time
 
 import pytest
 
-from plait.cluster import certificates, conversation, joining, options, renewing, services
+from plait.cluster import (
+    addresses,
+    certificates,
+    conversation,
+    joining,
+    managing,
+    options,
+    renewing,
+    services,
+)
 from plait.cluster.conversation import Admitted, AskForAuthority, AskToRenew, Authority, NotAdmitted
 from plait.cluster.files import Files
 from plait.intent.cluster.encryption import switch_on
 from plait.model.mesh import Encryption
 from plait.store import keys
 from plait.store.api import Delete, StoreUnavailable
+from plait.store.etcd_admin import EtcdAdmin
 
 DAY_S = 86400.0
 
@@ -129,3 +139,20 @@ async def test_garbage_costs_the_manager_nothing(cluster):
         assert answer == b"" or b"refused" in answer
         writer.close()
     assert await conversation.authority(await cluster.token())
+
+
+async def test_a_new_manager_is_compared_with_the_oldest_etcd(cluster, monkeypatch):
+    versions = iter(["3.5.16", "3.4.23", "3.10.0"])
+
+    async def version(_: EtcdAdmin) -> str:
+        return next(versions)
+
+    monkeypatch.setattr(EtcdAdmin, "version", version)
+    assert await managing._oldest_version(cluster.files, [cluster.server.endpoint] * 3) == "3.4.23"
+
+
+async def test_a_renewal_adds_the_source_of_a_new_route_to_the_certificate(cluster, restarted, monkeypatch):
+    monkeypatch.setattr(addresses, "source_towards", {"127.0.0.1": "192.0.2.7"}.get)
+    await renewing.renew(cluster.files, time.time())
+    assert certificates.addresses(cluster.files.server.read().certificate) == ["127.0.0.1", "192.0.2.7"]
+    assert services.ETCD not in restarted

@@ -12,6 +12,7 @@ import gc
 import os
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 
 import click
 
@@ -19,7 +20,7 @@ from plait.cli import interrupts
 from plait.cli.declare import examples
 from plait.cli.lazy import LazyGroup
 from plait.cli.rendering.table import printable
-from plait.cli.session import Session, shared_options
+from plait.cli.session import CLUSTER_FILE, Session, shared_options
 
 FAILED, WRONG_USAGE, INTERRUPTED = 1, 2, 130
 
@@ -129,10 +130,24 @@ def cli() -> None:
 def main() -> None:
     """The entry point of `plait`."""
     interrupts.listen()
+    _report_membership(sys.argv[1:])
     code = run(sys.argv[1:])
     # Otherwise the interpreter visits each object several times before it ends: a sixth of a listing's time.
     gc.freeze()
     sys.exit(code)
+
+
+def _report_membership(args: Sequence[str]) -> None:
+    """Print the faults of this host's membership in a cluster, except before the commands that fix them."""
+    folder = Path(CLUSTER_FILE).parent
+    if not any(os.path.exists(folder / each) for each in ("unfinished", "etcd.env", "cluster.toml")):
+        return
+    is_fix = args[:1] == ["cluster"] and args[1:2] not in (["status"], ["token"])
+    if args and not is_fix and args[0] != "doctor":
+        from plait.cluster.condition import faults
+
+        for problem, remedy in faults(folder):
+            click.echo(f"plait: warning: {problem}: {remedy}", err=True)
 
 
 def run(args: Sequence[str]) -> int:

@@ -169,6 +169,12 @@ async def is_manager(store: Store, host: str) -> bool:
     return bool(found) and _member(found, host).is_manager
 
 
+async def managers(store: Store) -> list[Admission]:
+    """Return the managers' records, also of those whose promotion has not finished."""
+    members = (decode(Admission, item.value) for item in (await store.snapshot(keys.ADMITTED)).items.values())
+    return [each for each in members if each.is_manager]
+
+
 async def joined_as_manager(store: Store, host: str, secret: str) -> bool:
     """Whether a member was admitted by this token, and that is one for managers. Raises NotPermitted."""
     place = keys.permit(tokens.digest(secret))

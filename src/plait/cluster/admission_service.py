@@ -13,7 +13,7 @@ from typing import assert_never
 import msgspec
 import structlog
 
-from plait.cluster import admission, certificates, conversation
+from plait.cluster import admission, certificates, conversation, learners
 from plait.cluster.certificates import Identity
 from plait.cluster.conversation import (
     Admitted,
@@ -70,6 +70,7 @@ class Manager:
         async with server, asyncio.TaskGroup() as tasks:
             tasks.create_task(self._users.run(), name="users")
             tasks.create_task(Reports(self._store).run(), name="reports")
+            tasks.create_task(learners.remove_abandoned(self._store, self._admin), name="learners")
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections += 1

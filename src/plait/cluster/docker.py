@@ -235,18 +235,31 @@ def _started_before(file: Path) -> bool:
         return False
 
 
+def own_networks() -> list[str]:
+    """Return the names of Docker's networks that have Plait's driver; none if Docker does not run."""
+    # A connection to the socket would start a Docker that was stopped.
+    found = None if _arguments() is None else _get("/networks")
+    return (
+        sorted(each["Name"] for each in found if each["Driver"] == "plait") if isinstance(found, list) else []
+    )
+
+
 def _info() -> dict[str, Any] | None:
-    """Return the answer to `GET /info` of the Engine API; None without one."""
+    info = _get("/info")
+    return info if isinstance(info, dict) and "ContainersRunning" in info else None
+
+
+def _get(path: str) -> Any:
+    """Return the answer to a GET of the Engine API; None without one."""
     try:
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(_TIMEOUT_S)
             connection.connect(str(_SOCKET))
-            connection.sendall(b"GET /info HTTP/1.0\r\n\r\n")
+            connection.sendall(f"GET {path} HTTP/1.0\r\n\r\n".encode())
             with connection.makefile("rb") as answer:
-                info = json.loads(answer.read().partition(b"\r\n\r\n")[2])
+                return json.loads(answer.read().partition(b"\r\n\r\n")[2])
     except (OSError, ValueError):
         return None
-    return info if isinstance(info, dict) and "ContainersRunning" in info else None
 
 
 def _answers_containers(server: str) -> bool:

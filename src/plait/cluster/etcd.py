@@ -3,11 +3,11 @@
 import asyncio
 import os
 import shutil
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from plait.cluster import options, services
+from plait.cluster import condition, options, services
 from plait.cluster.files import Files, write
 from plait.cluster.services import MachineError
 from plait.model.mesh import endpoint_text
@@ -27,9 +27,21 @@ LOCAL = f"127.0.0.1:{ETCD_PORT}"
 _ONLY_MANAGERS = "ETCD_PEER_CERT_ALLOWED_HOSTNAME=127.0.0.1\n"
 """Roles don't apply between etcd's members. Only the managers' certificates name this address."""
 _UNIT = """\
-# Written by 'plait cluster'.
+# Written by 'plait cluster', which renews it. Put your own settings into another file of this folder.
+[Unit]
+# etcd listens at this host's address, which DHCP may bring late, and fails without it.
+Wants=network-online.target
+After=network-online.target
+StartLimitIntervalSec=0
+# So etcd stops last at a shutdown, when the containers have released their ports.
+Before=plait-agent.service plait-api.service plait-manager.service
+
 [Service]
 EnvironmentFile=-{settings}
+# With Debian's Type=notify, the boot and upgrades of etcd would wait until most managers run.
+Type=exec
+Restart=always
+RestartSec=2
 """
 
 
@@ -107,14 +119,46 @@ def give_keys(files: Files) -> None:
     shutil.chown(files.server.key, "etcd")
 
 
+def unit(files: Files) -> str:
+    """Return the drop-in for Debian's unit."""
+    return _UNIT.format(settings=files.etcd_settings)
+
+
 def start(files: Files, text: str) -> None:
     """Have Debian's unit run etcd with these settings, from now on and at each boot."""
     give_keys(files)
     # First, so that a running etcd with these settings on disk has read them, after any interruption.
     services.disable(services.ETCD)
-    services.override(services.ETCD, _UNIT.format(settings=files.etcd_settings))
+    services.override(services.ETCD, unit(files))
     write(files.etcd_settings, text.encode())
     services.enable(services.ETCD)
+
+
+def update_unit(files: Files) -> None:
+    """Replace the drop-in of an earlier version. A running etcd is not restarted."""
+    if files.etcd_settings.exists() and services.is_overridden_otherwise(services.ETCD, unit(files)):
+        services.override(services.ETCD, unit(files))
+        services.start_if_failed(services.ETCD)
+
+
+def change_address(files: Files, address: str) -> None:
+    """Restart etcd at another address of this host, with its data."""
+    former = f"https://{endpoint(condition.etcd_address(files.folder) or address).rpartition(':')[0]}:"
+    text = files.etcd_settings.read_text()
+    start(files, text.replace(former, url(address, ETCD_PORT).removesuffix(str(ETCD_PORT))))
+
+
+def has_earlier_data(files: Files) -> bool:
+    """Whether this host's etcd was taken over, and so has its data in another folder than `DATA`."""
+    return files.etcd_settings.exists() and "ETCD_DATA_DIR=" not in files.etcd_settings.read_text()
+
+
+def switch_off(files: Files) -> None:
+    """Undo `start`, and leave etcd off. Its data stays."""
+    services.disable(services.ETCD)
+    services.override(services.ETCD, None)
+    for file in (files.etcd_settings, files.etcd_authorities):
+        file.unlink(missing_ok=True)
 
 
 def stop() -> None:
@@ -122,6 +166,12 @@ def stop() -> None:
     services.disable(services.ETCD)
     services.override(services.ETCD, None)
     shutil.rmtree(DATA, ignore_errors=True)
+
+
+def etcdctl(files: Files) -> list[str]:
+    """Return the command by which `etcdctl` reaches this manager's etcd as its administrator."""
+    own = files.administrator
+    return ["etcdctl", f"--cacert={files.authorities}", f"--cert={own.certificate}", f"--key={own.key}"]
 
 
 @asynccontextmanager
@@ -159,8 +209,16 @@ async def voters(admin: EtcdAdmin) -> list[str]:
     return sorted(url.removeprefix("https://") for url in urls)
 
 
-async def until_ready(admin: EtcdAdmin) -> None:
-    """Raises MachineError if it does not answer."""
+async def announce(admin: EtcdAdmin, address: str) -> None:
+    """Have the other members reach the one that answers clients at `address` there, too."""
+    peer = url(address, PEER_PORT)
+    for each in await admin.members():
+        if url(address, ETCD_PORT) in each.client_urls and each.peer_urls != (peer,):
+            await admin.move(each.id, peer)
+
+
+async def until_ready(admin: EtcdAdmin, has_ended: Callable[[], bool] = lambda: False) -> None:
+    """Raises MachineError if etcd does not answer in time, or `has_ended`."""
     deadline = asyncio.get_running_loop().time() + _READY_WITHIN_S
     while True:
         try:
@@ -168,6 +226,6 @@ async def until_ready(admin: EtcdAdmin) -> None:
             await admin.version()
             return
         except StoreError as error:
-            if asyncio.get_running_loop().time() > deadline:
+            if asyncio.get_running_loop().time() > deadline or has_ended():
                 raise MachineError(f"{error}; 'journalctl -u etcd' says more") from None
         await asyncio.sleep(0.2)

@@ -7,6 +7,7 @@ pki/ca.key              managers only, as all below: the authority itself
 pki/root.crt, .key      etcd's administrator
 pki/etcd/server.crt, .key, ca.crt   etcd's own, which its user can read
 etcd.env                etcd's settings
+unfinished              the command that has begun to change these files (`condition.py`)
 """
 
 import fcntl

@@ -4,9 +4,10 @@ import time
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from plait.cluster import certificates, etcd, roles, starting
+from plait.cluster import certificates, etcd, options, roles, services, starting
 from plait.cluster.admission import check_name
 from plait.cluster.files import Files
+from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.cluster.users import set_shared_roles
 from plait.intent.egress import enable_host_uplink
@@ -37,13 +38,13 @@ class Founder:
         check_name(self.host)
 
     def steps(self) -> list[Step]:
-        managers = [etcd.endpoint(self.address)]
+        managers = [etcd.endpoint(each) for each in options.managers(self.files) or [self.address]]
         return [
-            *starting.before_etcd(self.files),
+            *starting.before_etcd(self.files, self.address),
             Step("make the cluster's authority and certificates", self._has_keys, self._make_keys),
             Step(
-                f"start etcd with TLS at {managers[0]}",
-                lambda: starting.has_etcd(self.files),
+                f"start etcd with TLS at {etcd.endpoint(self.address)}",
+                lambda: starting.has_etcd(self.files, self.address),
                 self._start_etcd,
             ),
             Step("let members in, and nobody else", lambda: self.files.is_member, self._close),
@@ -52,7 +53,9 @@ class Founder:
         ]
 
     def _has_keys(self) -> bool:
-        return starting.has_keys(self.files) and self.files.host.certificate.exists()
+        own = self.files.host.certificate
+        is_own = own.exists() and certificates.common_name(own.read_bytes()) == certificates.HOST + self.host
+        return is_own and starting.has_keys(self.files, self.address)
 
     async def _make_keys(self) -> None:
         authority = self.files.authority
@@ -63,21 +66,30 @@ class Founder:
         self.files.host.write(certificates.issue(authority.read(), name, now=time.time()))
 
     async def _start_etcd(self) -> None:
+        if self.files.is_member and self.files.etcd_settings.exists():
+            await starting.start_etcd(self.files, self.files.etcd_settings.read_text())
+            return
         members = {self.host: etcd.url(self.address, etcd.PEER_PORT)}
         text = etcd.settings(
             self.files, self.host, self.address, members=members, is_first=True, keeps_data=self.takes_over
         )
-        await starting.start_etcd(self.files, text)
+        try:
+            await starting.start_etcd(self.files, text)
+        except MachineError:
+            # Otherwise systemd would restart it for ever.
+            etcd.switch_off(self.files)
+            if self.takes_over:
+                services.enable(services.ETCD)
+            raise
 
     async def _close(self) -> None:
+        await starting.until_etcd_answers(self.files)
         if self.takes_over:
             async with etcd.store(self.files) as store:
                 await _keep_hosts_alive(store)
         async with etcd.administration(self.files) as admin:
-            if self.takes_over:
-                # Its first start decided that the others reach it by loopback.
-                (member,) = await admin.members()
-                await admin.move(member.id, etcd.url(self.address, etcd.PEER_PORT))
+            # Its first start decided on loopback, or on the address of an earlier attempt.
+            await etcd.announce(admin, self.address)
             await admit_first(admin, self.host)
         permit = "0" * 64  # No token admitted this host.
         key = certificates.key_of(certificates.request(self.files.host.key.read_bytes()))

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 
-from plait.cluster import admission, certificates, etcd, joining, managing, options, services
+from plait.cluster import admission, condition, etcd, joining, managing, options, services
 from plait.cluster.conversation import AskToDelete, Deleted, NotAdmitted
 from plait.cluster.files import Files
 from plait.cluster.services import MachineError
@@ -48,10 +48,11 @@ class Leaver:
                 )
 
     async def _resign(self) -> None:
-        own = etcd.endpoint(certificates.addresses(self.files.server.certificate.read_bytes())[0])
+        managing.ensure_administrator(self.files)
+        own = condition.etcd_address(self.files.folder)
         with self._unless_forced():
             async with etcd.administration(self.files) as admin:
-                self._was_last = await etcd.voters(admin) == [own]
+                self._was_last = own is not None and await etcd.voters(admin) == [etcd.endpoint(own)]
             if not self._was_last:
                 await managing.demote(self.files, self.host)
             elif not self.is_forced:
@@ -60,6 +61,10 @@ class Leaver:
                     "or end the cluster by --force"
                 )
             managing.resign(self.files)
+        if self.files.is_manager:
+            # The leave was forced without the store. The data stays, because it may be the only copy.
+            services.disable(services.MANAGER)
+            etcd.switch_off(self.files)
 
     async def _stop(self) -> None:
         services.disable(services.AGENT, services.RENEWAL)
@@ -102,6 +107,25 @@ class Leaver:
         except (StoreError, admission.NotPermitted) as error:
             if not self.is_forced:
                 raise MachineError(f"{error}; '--force' leaves without telling the others") from None
+
+
+def undo_steps(files: Files, *, is_forced: bool) -> list[Step]:
+    """Return the steps that undo an `init` or `join` which ended before this host was a member."""
+
+    async def undo() -> None:
+        takes_over = etcd.has_earlier_data(files)
+        if takes_over and not is_forced:
+            raise MachineError(
+                "'plait cluster init' has begun to take over this host's etcd, which may refuse clients "
+                "without a certificate by now: repeat that command, or leave by --force"
+            )
+        if files.etcd_settings.exists():
+            etcd.switch_off(files)
+        if takes_over:
+            services.enable(services.ETCD)
+        files.remove()
+
+    return [Step("stop the etcd of the unfinished command, and remove its certificates", lambda: False, undo)]
 
 
 async def delete_by_manager(files: Files, host: str) -> None:

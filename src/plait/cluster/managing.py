@@ -7,16 +7,28 @@ import asyncio
 import re
 import shutil
 import subprocess
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar
 
-from plait.cluster import admission, etcd, joining, options, services, starting
+from plait.cluster import (
+    admission,
+    certificates,
+    condition,
+    etcd,
+    joining,
+    learners,
+    options,
+    services,
+    starting,
+)
 from plait.cluster.conversation import AskForAuthority, Authority
 from plait.cluster.files import Files, write
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
+from plait.net.netlink import device_with_address
 from plait.store.api import StoreDenied, StoreError, StoreUnavailable
 from plait.store.etcd_admin import EtcdAdmin, Member
 from plait.store.open import open_store
@@ -46,36 +58,77 @@ class NewManager:
 
     def steps(self) -> list[Step]:
         return [
-            *starting.before_etcd(self.files),
-            Step("get the authority's key", lambda: starting.has_keys(self.files), self._get_keys),
+            *starting.before_etcd(self.files, self.address),
+            Step("get the authority's key", lambda: False, self._get_key),
+            starting.sign_certificates(self.files, self.host, self.address),
             Step(
                 f"start etcd with TLS at {etcd.endpoint(self.address)}",
-                lambda: starting.has_etcd(self.files),
-                self._start_etcd,
+                lambda: starting.has_etcd(self.files, self.address),
+                lambda: self._or_withdraw(self._start_etcd),
             ),
-            Step("take part in etcd's votes", lambda: False, self._vote),
+            Step("take part in etcd's votes", lambda: False, lambda: self._or_withdraw(self._vote)),
             starting.as_manager(),
         ]
 
-    async def _get_keys(self) -> None:
+    async def _get_key(self) -> None:
+        # Also if the key is here: the host may have been demoted since, and has to be recorded as a manager.
         told = await joining.ask_any(self.files, AskForAuthority(self.secret), Authority)
         write(self.files.authority.key, told.key.encode(), mode=0o600)
-        starting.issue_for_manager(self.files, self.host, self.address)
+
+    async def _or_withdraw(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Do `work`. If that fails, remove this host's learner, which would block other promotions."""
+        try:
+            await work()
+        except (MachineError, StoreError):
+            with suppress(MachineError, StoreError):
+                async with etcd.administration(self.files, *self._others()) as admin:
+                    own = await self._own_members(admin)
+                    if all(each.is_learner for each in own):
+                        etcd.switch_off(self.files)
+                        for each in own:
+                            await _remove(admin, each)
+            raise
+
+    async def _own_members(self, admin: EtcdAdmin) -> list[Member]:
+        """Return this host's members of etcd, also the learner of an attempt at another address."""
+
+        def is_own(member: Member) -> bool:
+            at = learners.address_of(member)
+            is_here = member.name == self.host or device_with_address(at) is not None
+            return at == self.address or (member.is_learner and is_here)
+
+        return [each for each in await admin.members() if is_own(each)]
 
     async def _start_etcd(self) -> None:
-        own = etcd.url(self.address, etcd.PEER_PORT)
+        _check_version(await _oldest_version(self.files, self._others()))
         async with etcd.administration(self.files, *self._others()) as admin:
-            _check_version(await admin.version())
-            for each in await admin.members():
-                if own in each.peer_urls:
-                    # An earlier attempt was interrupted. Its data may lack what the others think that it has.
-                    await _remove(admin, each)
-            members = await _when_possible(lambda: admin.add_learner(own))
+            for each in await self._own_members(admin):
+                # An earlier attempt was interrupted. Its data may lack what the others think that it has.
+                await _remove(admin, each)
+            members = await self._add_learner(admin)
         services.disable(services.ETCD)
         shutil.rmtree(etcd.DATA, ignore_errors=True)
         peers = {each.name or self.host: each.peer_urls[0] for each in members}
         text = etcd.settings(self.files, self.host, self.address, members=peers, is_first=False)
-        await starting.start_etcd(self.files, text)
+        try:
+            await starting.start_etcd(self.files, text)
+        except MachineError:
+            raise MachineError(
+                f"etcd has not joined the other managers ('journalctl -u etcd' says why): let TCP "
+                f"{etcd.PEER_PORT} pass between all managers, then repeat this"
+            ) from None
+
+    async def _add_learner(self, admin: EtcdAdmin) -> list[Member]:
+        own = etcd.url(self.address, etcd.PEER_PORT)
+        try:
+            return await _when_possible(lambda: admin.add_learner(own), _LEARNS_WITHIN_S)
+        except StoreError:
+            if not (waiting := await unfinished_promotions(self.files, besides=self.host)):
+                raise
+        raise MachineError(
+            f"the promotion of {waiting[0]} has not finished, and etcd allows one at a time: "
+            f"repeat it there, or run 'plait cluster demote {waiting[0]}' on a manager"
+        )
 
     async def _vote(self) -> None:
         # Only the leader promotes: with users by certificate, a request to a follower gets no answer (3.4).
@@ -86,11 +139,12 @@ class NewManager:
         return await self._vote_by(last)
 
     async def _vote_by(self, manager: str) -> None:
-        own = etcd.url(self.address, etcd.PEER_PORT)
         async with etcd.administration(self.files, manager) as admin:
-            (member,) = (each for each in await admin.members() if own in each.peer_urls)
+            own = (each for each in await admin.members() if learners.address_of(each) == self.address)
+            if (member := next(own, None)) is None:
+                raise MachineError("another manager has removed this host's etcd meanwhile: repeat this")
             if member.is_learner:
-                await _when_possible(lambda: admin.promote(member.id))
+                await _when_possible(lambda: admin.promote(member.id), _LEARNS_WITHIN_S)
             url = options.store_url(self.files, await etcd.voters(admin))
         options.change(self.files, {"store": url})
         services.restart(services.AGENT)
@@ -100,25 +154,52 @@ class NewManager:
         return [etcd.endpoint(each) for each in options.managers(self.files) if each != self.address]
 
 
-async def demote(files: Files, name: str) -> None:
-    """Take a manager's etcd out of the cluster, whether it lives or not. Raises MachineError."""
+async def unfinished_promotions(files: Files, *, besides: str = "") -> list[str]:
+    """Return the hosts that have a learner in etcd, by name or else by address. Raises StoreError.
+
+    `besides`: a host that is known to have none.
+    """
     async with etcd.store(files) as store, etcd.administration(files) as admin:
-        members = await admin.members()
-        found = [each for each in members if each.name == name]
-        if found and len(members) == 1:
+        members, managers = await admin.members(), await admission.managers(store)
+    others = [each for each in managers if each.host != besides]
+    return [learners.host_of(each, members, others) for each in members if each.is_learner]
+
+
+def ensure_administrator(files: Files) -> None:
+    """Sign the certificate of etcd's administrator, if a promotion was interrupted before that."""
+    if not files.administrator.certificate.exists():
+        authority = files.authority.read()
+        files.administrator.write(certificates.issue(authority, certificates.ADMINISTRATOR, now=time.time()))
+
+
+async def demote(files: Files, name: str) -> None:
+    """Take a manager's etcd out of the cluster, whether it lives or not. Raises MachineError.
+
+    `name` may also be the address of its etcd.
+    """
+    ensure_administrator(files)
+    async with etcd.store(files) as store, etcd.administration(files) as admin:
+        members, managers = await admin.members(), await admission.managers(store)
+        hosts = {each: learners.host_of(each, members, managers) for each in members}
+        is_own = name == options.read(files)["host"]
+        names = {name, condition.etcd_address(files.folder)} if is_own else {name}
+        found = [each for each in members if names & {hosts[each], learners.address_of(each)}]
+        staying = [each for each in await etcd.voters(admin) if each not in _clients(found)]
+        if not staying:
             raise MachineError(f"host {name!r} is the last manager: promote another host first")
         # An earlier attempt may have removed its etcd already.
-        if not (found or name == options.read(files)["host"] or await admission.is_manager(store, name)):
-            known = ", ".join(sorted(each.name for each in members))
-            raise MachineError(f"host {name!r} is no manager: managers are {known}")
-        staying = [each for each in await etcd.voters(admin) if each not in _clients(found)]
+        if not (found or is_own or any(each.host == name for each in managers)):
+            raise MachineError(
+                f"host {name!r} is no manager: managers are {', '.join(sorted(hosts.values()))}"
+            )
     # By the others, because a member that removes itself stops before it answers.
     async with etcd.administration(files, *staying) as admin:
         for each in found:
             await _remove(admin, each)
     options.change(files, {"store": options.store_url(files, staying)})
     async with etcd.store(files) as store:
-        await admission.resigned(store, name)
+        for host in {name, *map(hosts.__getitem__, found)} & {each.host for each in managers}:
+            await admission.resigned(store, host)
 
 
 async def _remove(admin: EtcdAdmin, member: Member) -> None:
@@ -162,15 +243,29 @@ def resign(files: Files) -> None:
     services.disable(services.MANAGER)
     etcd.stop()
     files.etcd_settings.unlink(missing_ok=True)
-    for key in (files.next_authority, files.authority.key):
-        key.unlink(missing_ok=True)
     files.administrator.remove()
     shutil.rmtree(files.etcd, ignore_errors=True)
+    # The authority's key goes last, because a repeated command knows a manager by it.
+    for key in (files.next_authority, files.authority.key):
+        key.unlink(missing_ok=True)
 
 
 def _clients(members: Sequence[Member]) -> set[str]:
     """Return where these members answer clients, as `address:port`."""
     return {url.removeprefix("https://") for each in members for url in each.client_urls}
+
+
+async def _oldest_version(files: Files, managers: Sequence[str]) -> str:
+    """Return the cluster's version, which is that of its oldest member. Raises StoreError if none answers."""
+    versions = []
+    for manager in managers:
+        with suppress(StoreUnavailable):
+            async with etcd.administration(files, manager) as admin:
+                versions.append(await admin.version())
+    if not versions:
+        async with etcd.administration(files, *managers) as admin:
+            versions.append(await admin.version())
+    return min(versions, key=_minor)
 
 
 def _check_version(of_cluster: str) -> None:
@@ -187,7 +282,7 @@ def _minor(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split(".")[:2])
 
 
-async def _when_possible(work: Callable[[], Awaitable[T]], within_s: float = _LEARNS_WITHIN_S) -> T:
+async def _when_possible(work: Callable[[], Awaitable[T]], within_s: float) -> T:
     """Repeat a change of members while etcd says that it is too early. Raises StoreError."""
     deadline = asyncio.get_running_loop().time() + within_s
     while True:

@@ -25,6 +25,7 @@ _RESTARTS_WITHIN_S = 60.0
 
 async def renew(files: Files, now: float) -> None:
     """Do what is due on this member. Raises NotAdmitted if no manager answers."""
+    etcd.update_unit(files)
     question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True)
     told = await joining.ask_any(files, question, Admitted)
     signing = certificates.each_of(told.authorities)[0].encode()
@@ -59,7 +60,7 @@ async def _renew_manager(files: Files, signing: bytes, now: float, *, is_new: bo
     if not certificates.is_key_of(files.authority.key.read_bytes(), signing):
         await _fetch_key(files, signing)
     server = files.server.read()
-    is_due = certificates.needs_renewal(server.certificate, signing, now)
+    is_due = certificates.needs_renewal(server.certificate, signing, now) or not starting.names_sources(files)
     if is_due and certificates.is_key_of(files.authority.key.read_bytes(), signing):
         # etcd reads certificate and key one after the other, for each connection. So its key changes only
         # with the authority, when etcd restarts anyway.

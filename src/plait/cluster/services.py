@@ -3,7 +3,10 @@
 import shutil
 import subprocess
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
+
+from plait.cluster.files import write
 
 AGENT = "plait-agent.service"
 API = "plait-api.service"
@@ -21,6 +24,12 @@ def enable(*units: str) -> None:
     """Start services now and at each boot; returns when they are ready."""
     _systemctl("enable", "--quiet", *units)
     _systemctl("start", *units)
+
+
+def enable_anew(*units: str) -> None:
+    """As `enable`, but those that run are restarted."""
+    _systemctl("enable", "--quiet", *units)
+    _systemctl("restart", *units)
 
 
 def disable(*units: str) -> None:
@@ -48,10 +57,23 @@ def override(unit: str, text: str | None) -> None:
     file = _DROP_INS / f"{unit}.d" / "plait.conf"
     if text is None:
         file.unlink(missing_ok=True)
+        with suppress(OSError):  # The operator has other settings there.
+            file.parent.rmdir()
     else:
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(text)
+        write(file, text.encode())
     _systemctl("daemon-reload")
+
+
+def is_overridden_otherwise(unit: str, text: str) -> bool:
+    """Whether `override` has written other settings than these."""
+    file = _DROP_INS / f"{unit}.d" / "plait.conf"
+    return file.exists() and file.read_text() != text
+
+
+def start_if_failed(unit: str) -> None:
+    """Start a service that has ended with an error; one that the operator has stopped stays so."""
+    if subprocess.run(["systemctl", "is-failed", "--quiet", unit], check=False).returncode == 0:
+        _systemctl("start", unit)
 
 
 def missing(packages: Mapping[str, str]) -> list[str]:

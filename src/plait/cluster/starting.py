@@ -4,10 +4,11 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from plait.cluster import certificates, docker, etcd, options, services
+from plait.cluster import addresses, certificates, condition, docker, etcd, options, services
 from plait.cluster.files import Files
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
+from plait.net.netlink import device_with_address
 
 OFF, MIGRATE, WIREGUARD = "off", "migrate", "wireguard"
 """The values of the agent's option `encryption`."""
@@ -15,15 +16,25 @@ REACH = ("watch", "gossip")
 """The members' reach planes: by gossip, endpoints come and go while all managers are away."""
 
 
-def before_etcd(files: Files) -> list[Step]:
-    """A manager's first steps. The check comes first, so that a refusal leaves nothing behind."""
+def before_etcd(files: Files, address: str) -> list[Step]:
+    """A manager's first steps. The checks come first, so that a refusal leaves nothing behind."""
 
     async def check() -> None:
         if lack := etcd.lack_of_room():
             raise MachineError(f"{lack}: make room")
 
     room = Step("check that etcd has room", files.etcd_settings.exists, check)
-    return [room, _install("etcd", {"etcd-server": "etcd"})]
+    return [check_address(address), room, _install("etcd", {"etcd-server": "etcd"})]
+
+
+def check_address(address: str) -> Step:
+    async def check() -> None:
+        if device_with_address(address) is None:
+            raise MachineError(
+                f"no device of this host has the address {address}: name one that 'ip address' shows"
+            )
+
+    return Step(f"check that this host has the address {address}", lambda: False, check)
 
 
 def install_wireguard() -> Step:
@@ -40,33 +51,51 @@ def _install(what: str, packages: Mapping[str, str]) -> Step:
     return Step(f"install {what}", lambda: not services.missing(packages), install)
 
 
-def has_keys(files: Files) -> bool:
-    """Whether this host has all that a manager needs besides what each member has."""
+def has_keys(files: Files, address: str) -> bool:
+    """Whether this host has all that a manager at `address` needs besides what each member has."""
     own = (files.authority, files.administrator, files.server)
-    return all(each.certificate.exists() and each.key.exists() for each in own)
+    if not all(each.certificate.exists() and each.key.exists() for each in own):
+        return False
+    return certificates.addresses(files.server.certificate.read_bytes())[0] == address and names_sources(
+        files
+    )
+
+
+def names_sources(files: Files) -> bool:
+    """Whether this manager's certificate names the sources of its connections to the other managers."""
+    named = certificates.addresses(files.server.certificate.read_bytes())
+    return set(addresses.sources(options.managers(files))) <= set(named)
+
+
+def sign_certificates(files: Files, host: str, address: str) -> Step:
+    async def sign() -> None:
+        issue_for_manager(files, host, address)
+
+    return Step(f"sign a manager's certificates for {address}", lambda: has_keys(files, address), sign)
 
 
 def issue_for_manager(files: Files, host: str, address: str, *, server_key: bytes | None = None) -> None:
     """Sign a manager's certificates by the authority's key, which it has. `server_key` None: a new one."""
     authority, now = files.authority.read(), time.time()
     files.administrator.write(certificates.issue(authority, certificates.ADMINISTRATOR, now=now))
-    name, at = certificates.MANAGER + host, [address, "127.0.0.1"]
+    name, at = certificates.MANAGER + host, addresses.of_manager(address, options.managers(files))
     files.server.write(certificates.issue(authority, name, now=now, addresses=at, key=server_key))
 
 
-def has_etcd(files: Files) -> bool:
-    return files.etcd_settings.exists() and services.is_active(services.ETCD)
+def has_etcd(files: Files, address: str) -> bool:
+    return condition.etcd_address(files.folder) == address and services.is_active(services.ETCD)
 
 
 async def start_etcd(files: Files, settings: str) -> None:
-    """Start etcd, and wait until it answers. If it does not, remove its settings again."""
-    try:
-        etcd.start(files, settings)
-        async with etcd.administration(files, etcd.LOCAL) as admin:
-            await etcd.until_ready(admin)
-    except BaseException:
-        files.etcd_settings.unlink(missing_ok=True)
-        raise
+    """Start etcd, and wait until it answers. Raises MachineError."""
+    etcd.start(files, settings)
+    await until_etcd_answers(files)
+
+
+async def until_etcd_answers(files: Files) -> None:
+    """Raises MachineError."""
+    async with etcd.administration(files, etcd.LOCAL) as admin:
+        await etcd.until_ready(admin, has_ended=lambda: not services.is_active(services.ETCD))
 
 
 def as_member(
@@ -98,8 +127,7 @@ def start_agent() -> Step:
 
     async def start() -> None:
         services.enable(services.RENEWAL)
-        services.enable(services.AGENT)
-        services.restart(services.AGENT)
+        services.enable_anew(services.AGENT)
 
     return Step("start the agent", lambda: False, start)
 

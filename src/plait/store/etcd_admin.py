@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from plait.store.api import StoreError, StoreUnavailable
-from plait.store.etcd_client import STATUS, USERS, EtcdClient, Message, Method, Tls
+from plait.store.etcd_client import MEMBERS, STATUS, USERS, EtcdClient, Message, Method, Tls
 from plait.store.etcd_pb import etcd_pb2 as pb
 
 Q = TypeVar("Q", bound=Message)
@@ -17,7 +17,6 @@ A = TypeVar("A", bound=Message)
 ROOT = "root"
 """The user, and its role, that etcd wants before it has any others."""
 
-_LIST = Method("/etcdserverpb.Cluster/MemberList", pb.MemberListRequest, pb.MembersResponse)
 _ADD = Method("/etcdserverpb.Cluster/MemberAdd", pb.MemberAddRequest, pb.MemberAddResponse)
 _UPDATE = Method("/etcdserverpb.Cluster/MemberUpdate", pb.MemberUpdateRequest, pb.MembersResponse)
 _REMOVE = Method("/etcdserverpb.Cluster/MemberRemove", pb.MemberRemoveRequest, pb.MembersResponse)
@@ -64,7 +63,7 @@ class EtcdAdmin:
         self._client = EtcdClient(endpoints, tls=tls, login=None, timeout_s=timeout_s)
 
     async def members(self) -> list[Member]:
-        return _members((await self._client.ask(_LIST, pb.MemberListRequest())).members)
+        return _members((await self._client.ask(MEMBERS, pb.MemberListRequest())).members)
 
     async def version(self) -> str:
         """Return the version of one of the servers."""

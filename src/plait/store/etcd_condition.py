@@ -6,12 +6,13 @@ again. Only defragmentation makes the file smaller, and it blocks the member: so
 
 import asyncio
 from contextlib import suppress
+from urllib.parse import urlsplit
 
 import msgspec
 
 from plait.store.api import StoreError, StoreUnavailable
-from plait.store.etcd_client import ALARM, STATUS, EtcdClient
-from plait.store.etcd_errors import FULL
+from plait.store.etcd_client import ALARM, MEMBERS, STATUS, EtcdClient
+from plait.store.etcd_errors import FULL, ON_MANAGERS
 from plait.store.etcd_pb import etcd_pb2 as pb
 
 DEFAULT_QUOTA_BYTES = 2 << 30
@@ -51,7 +52,7 @@ class Database(msgspec.Struct, frozen=True):
         if self.in_use_bytes > NEARLY_FULL * self.quota_bytes:
             return f"{size}: start it with a larger --quota-backend-bytes"
         if self.size_bytes > _LARGEST * self.quota_bytes:
-            return f"{size}, {used}: run `etcdctl defrag`, which blocks it for a moment"
+            return f"{size}, {used}: run `etcdctl defrag`, which blocks it for a moment ({ON_MANAGERS})"
         return None
 
 
@@ -66,7 +67,23 @@ class EtcdCondition:
         """One line for each thing that is wrong, with the way out. Raises StoreUnavailable."""
         members = self._client.members(timeout_s=TIMEOUT_S)
         found = await asyncio.gather(*map(self._problem, members))
-        return (*await self._alarms(), *(problem for problem in found if problem is not None))
+        return (*await self._alarms(), *filter(None, found), *await self._never_started())
+
+    async def _never_started(self) -> list[str]:
+        """Return a problem for each member that was announced, and has no name because it has not started."""
+        try:
+            members = (await self._client.ask(MEMBERS, pb.MemberListRequest())).members
+        except StoreUnavailable:
+            raise
+        except StoreError:
+            return []  # Only administrators may ask this server.
+        return [
+            f"etcd member {each.ID:x} at {each.peerURLs[0]} has never started, and blocks new members: "
+            "start it, or remove it "
+            f"(on a manager: `plait cluster demote {urlsplit(each.peerURLs[0]).hostname}`)"
+            for each in members
+            if not each.name
+        ]
 
     async def _alarms(self) -> list[str]:
         try:

@@ -33,7 +33,11 @@ _REASONS = (
     (r"(?i)connection reset|EOF|GOAWAY|closed", "the connection was lost"),
 )
 
-FULL = "has used up its quota and refuses writes: compact and defragment it, then run `etcdctl alarm disarm`"
+ON_MANAGERS = "on a manager, `plait cluster etcdctl` adds the certificates"
+FULL = (
+    "has used up its quota and refuses writes: compact and defragment it, then run `etcdctl alarm disarm` "
+    f"({ON_MANAGERS})"
+)
 
 WAY_OUT = "check that etcd runs and that the store URL is right"
 

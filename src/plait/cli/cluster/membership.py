@@ -4,7 +4,8 @@ import errno
 import os
 import socket
 import time
-from collections.abc import Coroutine, Sequence
+from collections.abc import Coroutine, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict, TypeVar
 
@@ -119,8 +120,10 @@ def init(
     if files.is_member and not files.is_manager:
         raise click.ClickException("this host is a member of a cluster: 'plait cluster leave' comes first")
     _check_machine()
-    own = _own_address(address, session.store_url)
+    own = _manager_address(files, address, session.store_url)
     before = options.read(files)
+    if name and name != before.get("host", name):
+        raise click.ClickException(f"this host is the manager {before['host']!r}: leave out --name {name}")
     takes_over = not files.is_member and has_store(session.store_url, own)
     if encryption == WIREGUARD and ((takes_over and ":" not in own) or before.get("encryption") == MIGRATE):
         encryption = MIGRATE  # Hosts that have not joined yet still need plain tunnels.
@@ -131,9 +134,10 @@ def init(
         encryption=encryption or str(before.get("encryption") or (OFF if takes_over else WIREGUARD)),
         takes_over=takes_over,
     )
-    _carry_out(founder.steps(), is_dry=is_dry)
-    if not leaves_docker:
-        _carry_out(docker.setup_steps(_say), is_dry=is_dry)
+    with _running(files, "init", is_dry=is_dry):
+        _carry_out(founder.steps(), is_dry=is_dry)
+        if not leaves_docker:
+            _carry_out(docker.setup_steps(_say), is_dry=is_dry)
     if is_dry:
         _say_ports(founder.encryption)
     else:
@@ -151,10 +155,14 @@ def init(
 def join(
     session: Session, token: str, name: str | None, address: str | None, leaves_docker: bool, is_dry: bool
 ) -> None:
-    """Make this host a member of the cluster that TOKEN is for ('plait cluster token' on a manager)."""
+    """Make this host a member of the cluster that TOKEN is for ('plait cluster token' on a manager).
+
+    A member learns the managers' addresses from TOKEN, after 'plait cluster set-address' on the only one.
+    """
     from plait.cluster import docker, joining, options, starting, tokens
     from plait.cluster.files import Files
     from plait.cluster.managing import NewManager, is_promotion_due
+    from plait.cluster.readdressing import follow_managers
 
     address = address and str(checks.ip(address))
     files, host, read = Files(), name or _hostname(), tokens.parse(token)
@@ -162,23 +170,30 @@ def join(
         raise click.ClickException(
             "this host is a member of another cluster: 'plait cluster leave' comes first"
         )
+    if files.is_manager and not files.is_member:
+        raise click.ClickException(
+            "'plait cluster init' has not finished on this host: 'plait cluster leave' comes first"
+        )
     _check_machine()
-    if files.is_member:
-        host, may_manage = _member_name(files), _run(is_promotion_due(files, read.secret))
-        _carry_out([starting.start_agent()], is_dry=is_dry)
-    else:
-        _say(f"{'would ' if is_dry else ''}ask {read.address} to let host {host!r} in")
-        if is_dry:
-            return
-        admitted = _run(joining.join(files, read, host))
-        may_manage = admitted.may_manage
-        _carry_out(starting.as_member(files, host, admitted.managers, admitted.encryption, address))
-    if not leaves_docker:
-        _carry_out(docker.setup_steps(_say), is_dry=is_dry)
-    _say_ports(options.read(files)["encryption"])
-    if may_manage:
-        own = _own_address(address, options.read(files)["store"])
-        _carry_out(NewManager(files, host, own, read.secret).steps(), is_dry=is_dry)
+    with _running(files, "join", is_dry=is_dry):
+        if files.is_member:
+            if not is_dry:
+                _run(follow_managers(files, read))
+            host, may_manage = _member_name(files), _run(is_promotion_due(files, read.secret))
+            _carry_out([starting.start_agent()], is_dry=is_dry)
+        else:
+            _say(f"{'would ' if is_dry else ''}ask {read.address} to let host {host!r} in")
+            if is_dry:
+                return
+            admitted = _run(joining.join(files, read, host))
+            may_manage = admitted.may_manage
+            _carry_out(starting.as_member(files, host, admitted.managers, admitted.encryption, address))
+        if not leaves_docker:
+            _carry_out(docker.setup_steps(_say), is_dry=is_dry)
+        _say_ports(options.read(files)["encryption"])
+        if may_manage:
+            own = _manager_address(files, address, options.read(files)["store"])
+            _carry_out(NewManager(files, host, own, read.secret).steps(), is_dry=is_dry)
     session.printer.name({"name": host})
 
 
@@ -210,7 +225,7 @@ def token(
     address: str | None,
 ) -> None:
     """Print the command by which other machines join. On a manager."""
-    from plait.cluster import admission, etcd
+    from plait.cluster import admission, condition, etcd
 
     files = _of_manager()
     if withdraw:
@@ -222,7 +237,7 @@ def token(
         count = _run(work())
         session.printer.answer({"withdrawn": count}, [f"{count} tokens withdrawn"])
         return
-    own = _own_address(address, session.store_url)
+    own = _own_address(address or condition.etcd_address(files.folder), session.store_url)
     _invite(session, own, lasts_s=lasts_s, uses=uses, for_managers=for_managers)
 
 
@@ -244,9 +259,10 @@ def promote(session: Session, token: str, address: str | None, is_dry: bool) -> 
     files, secret = Files(), tokens.parse(token).secret
     if not files.is_member:
         raise click.ClickException("this host is no member of a cluster: 'plait cluster join TOKEN'")
-    own = _own_address(address, session.store_url)
+    own = _manager_address(files, address, session.store_url)
     _say_ports(options.read(files)["encryption"])
-    _carry_out(NewManager(files, _member_name(files), own, secret).steps(), is_dry=is_dry)
+    with _running(files, "promote", is_dry=is_dry):
+        _carry_out(NewManager(files, _member_name(files), own, secret).steps(), is_dry=is_dry)
     if not is_dry and len(options.managers(files)) % 2 == 0:
         _say("promote one more host: of an even number no more may fail than of one less")
 
@@ -257,13 +273,74 @@ def promote(session: Session, token: str, address: str | None, is_dry: bool) -> 
 @_dry_run
 @click.pass_obj
 def demote(session: Session, host: str | None, is_dry: bool) -> None:
-    """Make a manager an ordinary member again [default: this host]; HOST may be dead for good."""
-    from plait.cluster import managing
+    """Make a manager an ordinary member again [default: this host]; HOST may be dead for good.
 
+    This also undoes a promotion that has not finished. HOST may be the address of its etcd.
+    """
+    from plait.cluster import condition, managing
+    from plait.cluster.files import Files
+
+    files = Files()
+    with _refusals():
+        if not (host or files.is_manager) and condition.unfinished(files.folder) in ("promote", "demote"):
+            with _running(files, "demote", is_dry=is_dry):
+                session.printer.name({"name": _member_name(files)})  # It has no manager's keys to remove.
+            return
     files = _of_manager()
+    if not files.is_member:
+        raise click.ClickException("'plait cluster init' has not finished: 'plait cluster leave' undoes it")
     name = host or _member_name(files)
-    _carry_out(managing.demotion(files, name), is_dry=is_dry)
+    # The demotion of another host leaves this one's record of unfinished commands alone.
+    with _running(files, "demote", is_dry=is_dry or name != _member_name(files)):
+        _carry_out(managing.demotion(files, name), is_dry=is_dry)
     session.printer.name({"name": name})
+
+
+@cluster.command(name="set-address", epilog=examples("plait cluster set-address 192.0.2.7"))
+@shared_options
+@click.argument("address", required=False)
+@_dry_run
+@click.pass_obj
+def set_address(session: Session, address: str | None, is_dry: bool) -> None:
+    """Move this member to another ADDRESS of its host [default: the one that it has now].
+
+    A manager needs this after its address has changed; so does a host that joined with --address.
+    """
+    from plait.cluster import condition, options
+    from plait.cluster.files import Files
+    from plait.cluster.readdressing import NewAddress
+    from plait.net.netlink import device_with_address
+
+    files = Files()
+    if not files.is_member:
+        raise click.ClickException("this host is no member of a cluster: 'plait cluster join TOKEN'")
+    _check_machine()
+    former = condition.etcd_address(files.folder)
+    kept = former if former and device_with_address(former) else None
+    own, name = _own_address(address or kept, session.store_url), _member_name(files)
+    with _running(files, "set-address", is_dry=is_dry):
+        _carry_out(NewAddress(files, name, own, is_named=address is not None).steps(), is_dry=is_dry)
+    if former is None or is_dry or len(options.managers(files)) > 1:
+        session.printer.name({"name": name})
+    else:
+        # The other hosts know no manager that could give them the new address.
+        _invite(session, own, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
+
+
+@cluster.command(
+    context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
+    epilog=examples("plait cluster etcdctl alarm disarm", "plait cluster etcdctl snapshot save plait.db"),
+)
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def etcdctl(arguments: tuple[str, ...]) -> None:
+    """Run etcdctl with ARGUMENTS as the administrator of this manager's etcd."""
+    from plait.cluster import etcd
+
+    command = [*etcd.etcdctl(_of_manager()), *arguments]
+    try:
+        os.execvp(command[0], command)
+    except FileNotFoundError:
+        raise click.ClickException("etcdctl is missing: run 'apt-get install etcd-client'") from None
 
 
 @cluster.command(name="replace-authority", epilog=examples("plait cluster replace-authority"))
@@ -288,17 +365,31 @@ def replace_authority(session: Session) -> None:
 def leave(session: Session, force: bool, is_dry: bool) -> None:
     """Take this host out of the cluster. Its former certificate opens nothing any more."""
     from plait.cli.cluster.removal import agent_options, leave_mesh
-    from plait.cluster import docker
+    from plait.cluster import condition, docker, etcd
     from plait.cluster.files import Files
-    from plait.cluster.leaving import Leaver
+    from plait.cluster.leaving import Leaver, undo_steps
 
     files = Files()
-    if not files.is_member:
+    with _refusals():
+        unfinished = condition.unfinished(files.folder)
+    stays = "the data of the etcd that 'plait cluster init' took over" if etcd.has_earlier_data(files) else ""
+    if files.is_member:
+        name, options = _member_name(files), agent_options()
+        steps = Leaver(files, name, is_forced=force, leave_mesh=lambda: leave_mesh(options)).steps()
+    elif unfinished:
+        name, steps = _hostname(), undo_steps(files, is_forced=force)
+        if unfinished == "join":
+            stays = (
+                "this host's name, if 'plait cluster status' on a manager lists it: 'plait host delete' it"
+            )
+    else:
         raise click.ClickException("this host is no member of a cluster")
-    name = _member_name(files)
-    options = agent_options()
-    leaver = Leaver(files, name, is_forced=force, leave_mesh=lambda: leave_mesh(options))
-    _carry_out([*leaver.steps(), *docker.undo_steps(_say)], is_dry=is_dry)
+    with _running(files, "leave", is_dry=is_dry):
+        _carry_out([*steps, *docker.undo_steps(_say)], is_dry=is_dry)
+    if not stays and not is_dry and os.path.exists(etcd.DATA):
+        stays = f"etcd's data, which the next 'plait cluster init' would use: 'rm -r {etcd.DATA}' removes it"
+    if stays:
+        _say(f"stays: {stays}")
     session.printer.name({"name": name})
 
 
@@ -333,12 +424,24 @@ def renew(session: Session) -> None:
     _run(renew_files(Files(), time.time()))
 
 
+@cluster.command(name="update-units", hidden=True)
+def update_units() -> None:
+    """Replace the drop-in that an earlier version wrote for etcd's unit. The package's upgrade runs this."""
+    from plait.cluster import etcd
+    from plait.cluster.files import Files
+
+    with _refusals():
+        etcd.update_unit(Files())
+
+
 @cluster.command(hidden=True)
 def uninstall() -> None:
     """Undo all that Plait has done to this host, whose agent is stopped. The package's removal runs this."""
     from plait.cli.cluster.removal import agent_options, clear_switch, leave_mesh
     from plait.cluster import docker
 
+    if networks := docker.own_networks():
+        _say(f"stays: Docker's networks with the driver 'plait': 'docker network rm {' '.join(networks)}'")
     _carry_out(docker.undo_steps(_say))
     options = agent_options()
     leave_mesh(options)
@@ -443,6 +546,29 @@ def _own_address(address: str | None, store: str) -> str:
         ) from None
 
 
+def _manager_address(files: "Files", address: str | None, store: str) -> str:
+    """Return the address for this host's etcd. That of a manager changes only by `set-address`."""
+    from plait.cluster import condition, options
+
+    present = condition.etcd_address(files.folder)
+    if present is None or present not in options.managers(files):
+        return _own_address(address, store)
+    if (own := _own_address(address or present, store)) != present:
+        raise click.ClickException(
+            f"this host is a manager at {present}: run 'plait cluster set-address {own}'"
+        )
+    return present
+
+
+@contextmanager
+def _running(files: "Files", command: str, *, is_dry: bool) -> Iterator[None]:
+    """Have later commands report `command` unless the block ends well; refuse a second one meanwhile."""
+    from plait.cluster import condition
+
+    with _refusals(), nullcontext() if is_dry else condition.running(files.folder, command):
+        yield
+
+
 def _check_machine() -> None:
     if os.geteuid() != 0:
         raise click.ClickException("only root may do that: use sudo")
@@ -467,11 +593,21 @@ def _say(text: str) -> None:
 
 def _run(work: Coroutine[Any, Any, R]) -> R:
     """Raises ClickException for what the machine or a manager refuses."""
+    with _refusals():
+        return Session().wait(work)
+
+
+@contextmanager
+def _refusals() -> Iterator[None]:
+    """Raise ClickException for the errors of this machine, and for a manager's refusal."""
+    from plait.cluster.condition import Busy
     from plait.cluster.conversation import NotAdmitted
     from plait.cluster.services import MachineError
 
     try:
-        return Session().wait(work)
+        yield
+    except Busy:
+        raise click.ClickException("another 'plait cluster' runs on this host: wait until it ends") from None
     except (MachineError, NotAdmitted) as error:
         raise click.ClickException(str(error)) from None
     except OSError as error:

@@ -3,6 +3,7 @@
 from urllib.parse import urlsplit
 
 from plait.doctor import firewall
+from plait.doctor.checks.certificates import member_files
 from plait.doctor.facts import Facts, opened_store
 from plait.doctor.finding import Results, error, warning
 from plait.intent import audit
@@ -21,6 +22,10 @@ async def store(facts: Facts) -> Results:
         port = urlsplit(url).netloc.rpartition(":")[2]
         hint = await firewall.hint("tcp", int(port)) if port.isdecimal() else ""
         remedy = f"allow TCP {port} to the store" if hint else "start the store, or correct option store"
+        if not hint and member_files(facts.config):
+            remedy = (
+                "run 'systemctl start etcd' on the managers; 'journalctl -u etcd' there says why it ended"
+            )
         yield error(f"{url} gives no answer ({facts.cluster}){hint}", remedy)
         return
     yield f"{url} answers"

@@ -1,0 +1,65 @@
+"""Learners: the members of etcd that a promotion has announced, and that have no vote yet.
+
+etcd allows one learner, so one that is left behind blocks all later promotions. A learner has no name until
+its etcd has started. A host is recorded as a manager before its learner is announced.
+"""
+
+from collections.abc import Sequence
+from urllib.parse import urlsplit
+
+import structlog
+
+from plait.cluster import admission
+from plait.cluster.reconciling import keep_reconciled
+from plait.model.membership import Admission
+from plait.store import keys
+from plait.store.api import Store
+from plait.store.etcd_admin import EtcdAdmin, Member
+
+log = structlog.get_logger("plait.manager")
+
+
+def address_of(member: Member) -> str:
+    """Return the address at which the other members reach one."""
+    return urlsplit(member.peer_urls[0]).hostname or ""
+
+
+def host_of(member: Member, members: Sequence[Member], managers: Sequence[Admission]) -> str:
+    """Return the name of a member's host, or the member's address if the name is not certain."""
+    if member.name:
+        return member.name
+    waiting = _without_etcd(members, managers)
+    # A manager's record has the source of its packets, which may be another address than that of its etcd.
+    likely = [each for each in waiting if each.address == address_of(member)] or waiting
+    return likely[0].host if len(likely) == 1 else address_of(member)
+
+
+def abandoned(members: Sequence[Member], managers: Sequence[Admission]) -> list[Member]:
+    """Return the learners whose host was deleted or demoted."""
+    names = {each.host for each in managers}
+    return [
+        each
+        for each in members
+        if each.is_learner and (each.name not in names if each.name else not _without_etcd(members, managers))
+    ]
+
+
+async def remove_abandoned(store: Store, admin: EtcdAdmin) -> None:
+    """Remove abandoned learners whenever the cluster's hosts change, until cancelled."""
+
+    async def reconcile(_: set[str]) -> None:
+        # The members first: the host of each learner among them is recorded by then.
+        members = await admin.members()
+        if any(each.is_learner for each in members):
+            for each in abandoned(members, await admission.managers(store)):
+                await admin.remove(each.id)
+                log.info("removed the learner of a host that is no manager", at=address_of(each))
+
+    await keep_reconciled(store, [keys.ADMITTED], reconcile, what="members of etcd")
+
+
+def _without_etcd(members: Sequence[Member], managers: Sequence[Admission]) -> list[Admission]:
+    """Return the managers whose etcd has never started."""
+    # An etcd that was taken over keeps its own name, so its address counts, too.
+    started = {text for each in members if each.name for text in (each.name, address_of(each))}
+    return [each for each in managers if started.isdisjoint((each.host, each.address))]

@@ -1,0 +1,61 @@
+"""`plait cluster set-address`: a member whose address has changed, and the hosts that follow it."""
+
+from contextlib import suppress
+from dataclasses import dataclass
+
+from plait.cluster import conversation, etcd, joining, options, services, starting
+from plait.cluster.conversation import Admitted, AskToRenew, NotAdmitted
+from plait.cluster.files import Files
+from plait.cluster.services import MachineError
+from plait.cluster.steps import Step
+from plait.cluster.tokens import Token
+
+
+@dataclass(frozen=True, slots=True)
+class NewAddress:
+    """A member at `address`. `is_named`: by the operator, so the agent does not choose another one."""
+
+    files: Files
+    host: str
+    address: str
+    is_named: bool
+
+    def steps(self) -> list[Step]:
+        of_manager = [
+            starting.sign_certificates(self.files, self.host, self.address),
+            Step(f"restart etcd at {etcd.endpoint(self.address)}", lambda: False, self._move_etcd),
+        ]
+        return [
+            starting.check_address(self.address),
+            *(of_manager if self.files.etcd_settings.exists() else ()),
+            Step(f"restart the agent at {self.address}", lambda: False, self._restart),
+        ]
+
+    async def _move_etcd(self) -> None:
+        # The other members can't reach this one yet, but they answer on the connections that it opens.
+        etcd.change_address(self.files, self.address)
+        async with etcd.administration(self.files, etcd.LOCAL) as admin:
+            try:
+                await etcd.until_ready(admin)
+            except MachineError as error:
+                raise MachineError(f"{error}: most managers have to run at their former addresses") from None
+            await etcd.announce(admin, self.address)
+            options.change(self.files, {"store": options.store_url(self.files, await etcd.voters(admin))})
+
+    async def _restart(self) -> None:
+        if self.is_named or "underlay_address" in options.read(self.files):
+            options.change(self.files, {"underlay_address": self.address})
+        services.restart_running(services.MANAGER, services.API)
+        services.restart(services.AGENT)
+
+
+async def follow_managers(files: Files, token: Token) -> None:
+    """Store the managers' addresses as the manager that a token names has them, if it answers this member."""
+    question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True)
+    trusted = files.authorities.read_text()
+    with suppress(NotAdmitted):
+        told = await conversation.ask(
+            token.address, token.port, question, Admitted, trusted=trusted, member=files.host
+        )
+        if options.change(files, {"store": options.store_url(files, told.managers)}):
+            services.restart_running(services.API)
