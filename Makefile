@@ -200,7 +200,7 @@ wheel: ## Build dist/plait-*.whl for real hosts
 	$(BIN)/pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir dist .
 	@ls dist/*.whl
 
-deb: ## Build dist/plait_*.deb for Debian 12 and 13 and Ubuntu 24.04: it needs no network to install
+deb: ## Build dist/plait_*.deb for Debian 12 and 13 and Ubuntu 24.04 and 26.04: it needs no network to install
 	@scripts/setup strip:binutils
 	@scripts/deb
 

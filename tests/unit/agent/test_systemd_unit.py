@@ -1,10 +1,15 @@
 """The systemd units are such that systemd takes."""
 
+import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
+
+from plait.cluster import etcd
+from plait.cluster.files import Files
 
 PACKAGING = Path(__file__).parents[3] / "packaging"
 UNIT = PACKAGING / "plait-agent.service"
@@ -47,3 +52,67 @@ def test_the_agent_may_send_the_switch_the_beginnings_of_connections() -> None:
     lines = UNIT.read_text().splitlines()
     assert any(line.startswith("CapabilityBoundingSet=") and "CAP_NET_RAW" in line for line in lines)
     assert any(line.startswith("RestrictAddressFamilies=") and "AF_PACKET" in line for line in lines)
+
+
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
+def test_debians_units_with_our_drop_ins_wait_for_the_address_and_have_no_cycle(tmp_path: Path) -> None:
+    drop_ins = {"etcd": etcd.unit(Files()), "ovs-vswitchd": (PACKAGING / "ovs-vswitchd.conf").read_text()}
+    for name, text in drop_ins.items():
+        if not Path(f"/lib/systemd/system/{name}.service").exists():
+            pytest.skip(f"needs Debian's {name}.service")
+        (tmp_path / f"{name}.service.d").mkdir()
+        (tmp_path / f"{name}.service.d/plait.conf").write_text(text)
+    for unit in PACKAGING.glob("plait-*.*"):
+        (tmp_path / unit.name).write_text(unit.read_text().replace("/usr/bin/plait", "/bin/true"))
+    wanted = "etcd.service plait-agent.service plait-manager.service docker.service"
+    (tmp_path / "boot.target").write_text(f"[Unit]\nWants={wanted}\n")
+
+    def verify(level: str, *units: str) -> str:
+        environment = {**os.environ, "SYSTEMD_UNIT_PATH": f"{tmp_path}:", "SYSTEMD_LOG_LEVEL": level}
+        command = ["systemd-analyze", "verify", "--man=no", *units]
+        done = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
+        return done.stdout + done.stderr
+
+    assert verify("info", "boot.target", "etcd.service", "ovs-vswitchd.service") == ""
+    loaded = verify("debug", "etcd.service")
+    for setting in (
+        "After: network-online.target",
+        "Before: plait-agent.service",
+        "Restart: always",
+        "Type: exec",
+    ):
+        assert re.search(rf"^\s+{setting}", loaded, re.MULTILINE), setting
+
+
+def test_no_unit_waits_for_an_etcd_that_waits_for_other_machines() -> None:
+    for unit in PACKAGING.glob("plait-*.*"):
+        assert not re.search("^After=.*etcd", unit.read_text(), re.MULTILINE), unit
+
+
+@pytest.mark.parametrize(
+    ("version", "uptime_s", "waits_s"),
+    [("3.1.0", 3, 7), ("3.1.0", 10, 0), ("3.1.0", 305, 0), ("3.5.0", 3, 0)],
+)
+def test_only_open_vswitch_3_1_0_waits_for_ten_seconds_of_uptime(
+    tmp_path: Path, version: str, uptime_s: int, waits_s: int
+) -> None:
+    uptime = tmp_path / "uptime"
+    uptime.write_text(f"{uptime_s}.80 1.00\n")
+    programs = {
+        "ovs-vswitchd": f"echo 'ovs-vswitchd (Open vSwitch) {version}'",
+        "sleep": f"echo $(($(cut -d. -f1 {uptime}) + 1)).80 1.00 >{uptime}",
+    }
+    for name, text in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    command = (PACKAGING / "ovs-vswitchd.conf").read_text().partition("ExecStartPre=-")[2]
+    command = command.replace("$$", "$").replace("/proc/uptime", str(uptime))
+    subprocess.run(command, shell=True, env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, check=True)
+    assert uptime.read_text().startswith(f"{uptime_s + waits_s}.")
+
+
+def test_the_package_is_built_for_each_python_that_the_project_supports() -> None:
+    root = PACKAGING.parent
+    supported = re.findall(r"Python :: 3\.(\d+)", (root / "pyproject.toml").read_text())
+    assert f'pythons="{" ".join(f"3.{each}" for each in supported)}"' in (root / "scripts/deb").read_text()
+    assert f"python3 (<< 3.{int(supported[-1]) + 1})" in (PACKAGING / "deb/control").read_text()

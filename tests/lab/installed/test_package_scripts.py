@@ -1,0 +1,45 @@
+"""The package's scripts, with a `systemctl` that enables units for real and logs all other calls."""
+
+import pytest
+from tests.lab.installed.conftest import ROOT, Machine
+
+SYSTEMCTL = """#!/bin/sh
+case $1 in
+enable | disable | is-enabled) exec /usr/bin/systemctl --root=/ "$@" ;;
+is-active) exit 3 ;;
+esac
+echo "$*" >>/run/systemctl.log
+[ "$1" != restart ] || [ ! -e /run/fails ]
+"""
+SCRIPTS = ROOT / "packaging/deb"
+UNPACK = f"mkdir -p /usr/lib/plait; cp {ROOT}/packaging/plait-*.* /usr/lib/systemd/system"
+REMOVE = f"sh {SCRIPTS}/prerm remove; rm /usr/lib/systemd/system/plait-*; sh {SCRIPTS}/postrm remove"
+
+
+@pytest.fixture
+def host(machine: Machine) -> Machine:
+    """A machine whose agent is enabled. Its `plait` does nothing."""
+    machine.shell(f"mkdir -p /run/bin /run/systemd/system; ln -s /bin/true /run/bin/plait; {UNPACK}")
+    machine.path("/run/bin/systemctl").write_text(SYSTEMCTL)
+    machine.path("/run/bin/systemctl").chmod(0o755)
+    machine.shell("systemctl enable plait-agent.service plait-renew.timer")
+    return machine
+
+
+def test_an_install_after_a_removal_starts_the_enabled_units_even_if_one_fails(host: Machine) -> None:
+    host.shell(f"{REMOVE}; {UNPACK}; touch /run/fails; sh {SCRIPTS}/postinst configure 0.1.0")
+    calls = host.path("/run/systemctl.log").read_text().splitlines()
+    assert calls[0].startswith("stop plait-agent.service ")
+    assert calls[-2:] == ["restart plait-agent.service", "restart plait-renew.timer"]
+
+
+def test_a_purge_removes_links_state_and_plugins_and_names_what_stays(host: Machine) -> None:
+    host.shell("""
+        mkdir -p /opt/cni/bin /etc/cni/net.d /var/lib/plait-api
+        touch /opt/cni/bin/plait-cni /etc/default/plait-api
+        echo '{"type": "plait-cni"}' >/etc/cni/net.d/10-web.conflist
+    """)
+    said = host.shell(f"{REMOVE}; sh {SCRIPTS}/postrm purge")
+    assert host.shell("find /etc/systemd /opt/cni /var/lib -maxdepth 3 -name 'plait*'") == ""
+    assert "/etc/default/plait-api stays" in said
+    assert "/etc/cni/net.d/10-web.conflist stays" in said
