@@ -93,6 +93,7 @@ class Host:
     def __init__(self, folder: Path, store: Store) -> None:
         config = Config(
             host="h1",
+            underlay_address="192.0.2.1",
             state_dir=folder,
             ovs_rundir=folder,
             host_services=False,

@@ -18,7 +18,7 @@ from plait.doctor.facts import gather_local
 from plait.doctor.finding import Finding, error_of
 from plait.model.entities import LiveHost, Port, Problem
 
-CHECKS = ("kernel", "disk", "switch", "underlay", "certificates", "conntrack", "endpoints")
+CHECKS = ("kernel", "disk", "switch", "underlay", "membership", "certificates", "conntrack", "endpoints")
 REST_S = 5.0
 CONFIRM_S = 1.0
 REST_PER_PORT_S = 0.05
