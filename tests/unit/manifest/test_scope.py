@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 from tests.unit.manifest.stores import project
+from tests.unit.manifest.verdicts import disturbed_by
 from tests.unit.manifest.worlds import SEEDS, Document, world
 
 from plait.manifest import applying
@@ -42,7 +43,17 @@ def crowd(objects: int, *, is_edited: bool) -> Document:
     }
 
 
-@pytest.mark.parametrize(("shape", "objects"), [(islands, 300), (crowd, 80)])
+def groups(objects: int, *, is_edited: bool) -> Document:
+    """One network with a group for each port. The edit replaces a rule without a name in every group."""
+    names = [f"n{index}" for index in range(objects // 3)]
+    return {
+        "networks": {"web": {"subnets": ["10.0.0.0/16"]}},
+        "groups": {name: {"rules": [{"protocol": "tcp", "port": 80 + is_edited}]} for name in names},
+        "ports": {name: {"network": "web", "groups": [name]} for name in names},
+    }
+
+
+@pytest.mark.parametrize(("shape", "objects"), [(islands, 300), (crowd, 80), (groups, 75)])
 async def test_editing_twice_the_objects_costs_twice_the_calls(
     shape: Callable[..., Document], objects: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -54,7 +65,7 @@ async def test_editing_twice_the_objects_costs_twice_the_calls(
         monkeypatch.setattr(commits, "MAX_COMMIT_OPS", 6)
         statements = reading.read([("net.json", json.dumps(shape(count, is_edited=True)))], intent.project)
         with cProfile.Profile() as profile:
-            report = await Application(intent, statements).apply()
+            report = await Application(intent, statements, Prune.LISTS).apply()
         assert report["commits"] >= count // 10
         calls.append(sum(each.callcount for each in profile.getstats()))
     assert calls[1] <= 2.3 * calls[0]
@@ -77,6 +88,7 @@ async def test_a_scope_has_a_disturbance_exactly_if_the_whole_project_has(
             then = now.after(writes)
             whole = disturbance(Traffic(now), Traffic(then), final)
             assert (disturbance(*scopes.moments(decoded(writes))) is None) == (whole is None), whole
+            assert whole is None or not scopes.is_harmless(decoded(writes)), whole
             verdicts.append(whole is None)
             scopes.advance(decoded(writes))
             now = then
@@ -89,3 +101,25 @@ async def test_a_scope_has_a_disturbance_exactly_if_the_whole_project_has(
             statements = reading.read([("net.json", json.dumps(later))], intent.project)
             await Application(intent, statements, Prune.PROJECT).plan()
     assert set(verdicts) == {True, False}
+
+
+async def test_a_rule_that_is_replaced_for_another_side_cuts_no_port_of_both(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Only rules of one direction change, and the first order would close before it opens."""
+
+    def file(side: str) -> Document:
+        rules = [{"protocol": "tcp", "port": port, "group": side} for port in (22, 80, 443)]
+        ports = {
+            "client": {"network": "web", "groups": ["a", "b"]},
+            "db": {"network": "web", "groups": ["db"]},
+        }
+        return crowd(0, is_edited=False) | {
+            "groups": {"a": {}, "b": {}, "db": {"rules": rules}},
+            "ports": ports,
+        }
+
+    intent = await project(file("a"))
+    monkeypatch.setattr(commits, "MAX_COMMIT_OPS", 6)
+    made, wrong = await disturbed_by(intent, file("b"))
+    assert (made > 1, wrong) == (True, set())

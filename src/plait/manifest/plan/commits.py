@@ -117,7 +117,8 @@ class _Judge:
         found = None
         for end in ends if start < self._growing_from else ():
             writes = {key: each for some in self._writes[start:end] for key, each in some.items()}
-            if (found := disturbance(*self._scopes.moments(writes))) is None:
+            found = None if self._scopes.is_harmless(writes) else disturbance(*self._scopes.moments(writes))
+            if found is None:
                 self._scopes.advance(writes)
                 return end, None
         return ends[0], found

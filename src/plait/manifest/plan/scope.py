@@ -5,17 +5,20 @@ Comparing the whole project for each commit would make the cost of a change grow
 Rule 1: an island is a set of networks that routers join, at any moment of the change, with all their objects.
 No connection leads from one island to another, so only the islands that the writes concern are compared.
 Rule 2: ports that are alike now and in the end have the same connections, so two of them stand for all.
+Rule 3: if only rules of one direction are left to change, each connection has one filter that changes. Then
+it is enough to compare the filters that the writes concern, for every other side that there could be.
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
 from plait.manifest.kinds.entities import Entities
+from plait.manifest.plan.disturbance import is_between
 from plait.manifest.plan.traffic import BITS, Traffic
 from plait.model.entities import Entity, Network, Port
 from plait.model.external import FloatingAddress, Publication
-from plait.model.policy import AddressEntry, Group, Rule
+from plait.model.policy import AddressEntry, Direction, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, Service
 from plait.model.topology import Span, span
@@ -52,12 +55,33 @@ class Scopes:
         self._port_of: dict[str, tuple[str, _Island]] = {}
         self._groups: defaultdict[str, set[str]] = defaultdict(set)
         """Name of a port -> the groups that it is in at any moment."""
+        self._combinations: defaultdict[str, set[tuple[str, ...]]] = defaultdict(set)
+        """Id of a group -> the groups of each of its ports."""
+        self._directions = {key: each.direction for key, each in versions if isinstance(each, Rule)}
         self._index(versions)
+        self._unfinished = self._count_unfinished(self._final)
         self._prefixes = {span(each) for each in _prefixes(each for _, each in versions)}
         self._lengths = {(each.version, each.bits) for each in self._prefixes}
         self._exposed = _exposed([each for _, each in versions])
         for name, island in dict.fromkeys(self._port_of.values()):
             island.alike.setdefault(self._likeness(name), {})[name] = None
+
+    def is_harmless(self, writes: Writes) -> bool:
+        """Whether rule 3 shows that the next writes disturb nothing."""
+        written = [key for key in writes if self._is_read(key)]
+        if not written:
+            return True
+        direction, *others = {*(self._directions.get(key) for key in written), *self._unfinished}
+        if direction is None or others:
+            return False
+        for groups in {each for key in written for each in self._combinations[self._set_of[key]]}:
+            if not all(self._now.get(keys.group(id)) for id in groups):
+                continue  # No port has these groups any more.
+            moments = self._moments((key for id in groups for key in self._sets[id]), writes)
+            for version in BITS:
+                if not is_between(*(each.filter(groups, direction, version) for each in moments)):
+                    return False
+        return True
 
     def moments(self, writes: Writes) -> tuple[Traffic, Traffic, Traffic]:
         """Return the traffic of the scope of the next writes: before them, after them, and in the end."""
@@ -79,12 +103,15 @@ class Scopes:
                 *(self._sets[id] for id in groups),
             )
         )
+        return self._moments(scope, writes)
+
+    def _moments(self, scope: Iterable[str], writes: Writes) -> tuple[Traffic, Traffic, Traffic]:
         now = {key: self._now.get(key) for key in scope}
         then = {key: writes.get(key, each) for key, each in now.items()}
         return (
             self._traffic(now),
             self._traffic(then),
-            self._traffic({key: self._final[key] for key in scope}),
+            self._traffic({key: self._final[key] for key in now}),
         )
 
     def advance(self, writes: Writes) -> None:
@@ -95,9 +122,19 @@ class Scopes:
             del island.alike[likeness][name]
             if not island.alike[likeness]:
                 del island.alike[likeness]
+        self._unfinished -= self._count_unfinished(writes)
         self._now.update(writes)
+        self._unfinished += self._count_unfinished(writes)
         for name, island in ports:
             island.alike.setdefault(self._likeness(name), {})[name] = None
+
+    def _is_read(self, key: str) -> bool:
+        return key in self._set_of or key in self._concerned
+
+    def _count_unfinished(self, among: Iterable[str]) -> Counter[Direction | None]:
+        """Count the records that are not final yet: rules by their direction, and all others as None."""
+        unfinished = (key for key in among if self._is_read(key) and self._now.get(key) != self._final[key])
+        return Counter(self._directions.get(key) for key in unfinished)
 
     def _traffic(self, records: Writes) -> Traffic:
         return Traffic(Entities.of(self._project, {key: each for key, each in records.items() if each}))
@@ -124,6 +161,7 @@ class Scopes:
             self._groups[record.name].update(record.groups)
             for id in record.groups:
                 self._concerned[id].add(island)
+                self._combinations[id].add(record.groups)
             return
         island.keys.add(key)
         # Only the name of an external network is read, so it joins no islands.

@@ -125,13 +125,14 @@ class Traffic:
             port.network,
             fixed.subnet,
             reaches,
-            self._filter(port.groups, Direction.INGRESS, version),
-            self._filter(port.groups, Direction.EGRESS, version),
+            self.filter(port.groups, Direction.INGRESS, version),
+            self.filter(port.groups, Direction.EGRESS, version),
             ways_in.union(doors) if doors and ways_out else ways_in,
             ways_out,
         )
 
-    def _filter(self, groups: tuple[str, ...], direction: Direction, version: int) -> frozenset[Clause]:
+    def filter(self, groups: tuple[str, ...], direction: Direction, version: int) -> frozenset[Clause]:
+        """Return the clauses of a port in these groups."""
         if (groups, direction, version) not in self._filters:
             allows = all(default_of(self._groups[id], direction) is Action.ALLOW for id in groups)
             rules = (rule for id in groups for rule in self._rules.get(id, ()))
