@@ -4,19 +4,28 @@ A closed port is in a group of its project that denies everything above all othe
 `plait trace` can explain it, and agents of any version apply it. The port keeps its other groups.
 """
 
+from collections.abc import Collection
 from contextlib import suppress
 
 from plait.intent.errors import NotFound, Taken
 from plait.intent.intent import Intent
+from plait.intent.ports.port_spec import MAX_POLICY_GROUPS
 from plait.model.entities import Port
 from plait.model.policy import CLOSED, MAX_PRIORITY, PERSONAL, Action, Direction
 
 
-async def close(intent: Intent, port: Port) -> None:
-    """Let nothing come to a port or from it. Raises NotFound (the port), StoreError."""
+async def close(intent: Intent, port: Port, *, restored: Collection[str] = ()) -> None:
+    """Let nothing come to a port or from it, even if it has no port security or no room for another group.
+
+    A full port leaves one group, if possible one of `restored` (ids), which the caller adds when it opens the
+    port again. Raises NotFound (the port), StoreError.
+    """
     group = await closed_group(intent)
     if group not in port.groups:
-        await intent.ports.set(port.id, groups=(*named_groups(port), group))
+        kept = sorted(named_groups(port), key=lambda each: each in restored)
+        if len(port.groups) >= MAX_POLICY_GROUPS:
+            kept.pop()
+        await intent.ports.set(port.id, security=True, groups=(*kept, group))
 
 
 async def closed_group(intent: Intent) -> str:

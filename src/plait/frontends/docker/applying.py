@@ -177,7 +177,7 @@ class Applying:
             await serving.filter_by(self.site, place.port, groups)
         except (IntentError, Invalid) as error:
             with suppress(NotFound):
-                await close(intent, place.port)
+                await close(intent, place.port, restored=groups)
             applied.note(asking.container, f"is closed: {error}")
             return False
         return True

@@ -1,7 +1,8 @@
 import pytest
 
 from plait.intent import Intent, InUse, NotFound, PortSpec, Taken
-from plait.intent.closing import close
+from plait.intent.closing import close, closed_group
+from plait.intent.ports.port_spec import MAX_POLICY_GROUPS
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Port
@@ -205,6 +206,17 @@ async def test_a_stateless_port_can_be_connected_and_closed(intent: Intent, port
     await intent.connections.connect("p0", "p1")
     await close(intent, await intent.ports.get("p0"))
     assert len((await intent.ports.get("p0")).groups) == 3
+
+
+async def test_a_port_is_closed_without_port_security_and_without_room_for_a_group(intent: Intent) -> None:
+    await intent.networks.create("n")
+    groups = [(await intent.groups.create(f"g{number}")).id for number in range(MAX_POLICY_GROUPS)]
+    await close(intent, await intent.ports.create(PortSpec(network="n", name="bare", security=False)))
+    full = await intent.ports.create(PortSpec(network="n", name="full", groups=tuple(groups)))
+    await close(intent, full, restored=groups[:1])
+    closed = await closed_group(intent)
+    assert (await intent.ports.get("bare")).groups == (closed,)
+    assert set((await intent.ports.get("full")).groups) == {*groups[1:], closed}
 
 
 async def test_a_group_with_members_stays_stateful_or_stateless(
