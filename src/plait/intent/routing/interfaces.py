@@ -35,10 +35,11 @@ MAX_BESIDE = 32
 
 @dataclass(frozen=True, slots=True)
 class Interfaces:
-    """The interfaces of the routers of one project."""
+    """The interfaces of the routers of one project. `refuses_loops`: see `Routes`."""
 
     store: Store
     project: str
+    refuses_loops: bool = True
 
     async def add(
         self, router: str, subnet: str, *, address: str | None = None, mac: str | None = None
@@ -163,7 +164,9 @@ class Interfaces:
             if neighbour is not None and neighbour.goes_by(interface.address):
                 leading.add(id)
         roots |= leading
-        compares = await planned.check(roots, leading=leading, project=self.project)
+        compares = await planned.check(
+            roots, leading=leading if self.refuses_loops else (), project=self.project
+        )
         conditions = dict.fromkeys((*compares, *planned.unchanged(beside), view.unchanged))
         return tuple(conditions), (touched(view.network), *planned.touched(roots))
 

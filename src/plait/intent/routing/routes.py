@@ -23,10 +23,14 @@ MAX_ROUTES = 1000
 
 @dataclass(frozen=True, slots=True)
 class Routes:
-    """The static routes of the routers of one project."""
+    """The static routes of the routers of one project.
+
+    Without `refuses_loops` a route may close a loop; hosts drop the packets that would circle.
+    """
 
     store: Store
     project: str
+    refuses_loops: bool = True
 
     async def add(
         self, router: str, destination: str, *, next_hops: Sequence[str] = (), via: str | None = None
@@ -76,7 +80,9 @@ class Routes:
     ) -> Plan[Router]:
         after = msgspec.structs.replace(state.router, routes=routes)
         planned.put(msgspec.structs.replace(state, router=after))
-        compares = await planned.check((), leading=[after.id], project=self.project)
+        leading = [after.id] if self.refuses_loops else []
+        checked = await planned.check((), leading=leading, project=self.project)
+        compares = tuple(dict.fromkeys((*checked, *planned.unchanged([after.id]))))
         return Plan(after, compares, (Put(keys.router(after.id), encode(after)),))
 
     async def _joined(self, planned: PlannedRouters, state: RouterState, ref: str) -> Router:
