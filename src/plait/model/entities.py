@@ -262,6 +262,7 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
     host answers DNS queries; None: the gateway's, if there is one. `pool`: the first and last address of the
     range from which ports get free addresses; None: the whole prefix. `physical`: the only physical
     network of several where the prefix is, so that routers outside lead from one to the other; None: all.
+    `ipam`: another system that gives out its addresses, such as Neutron. Plait then chooses none itself.
     """
 
     kind: ClassVar[str] = "subnet"
@@ -284,6 +285,7 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
     resolver: str | None = None
     pool: tuple[str, str] | None = None
     physical: str | None = None
+    ipam: str | None = None
 
     def __post_init__(self) -> None:
         checks.name(self.id, "subnet id")

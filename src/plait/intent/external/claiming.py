@@ -4,6 +4,8 @@ Rule 1: a host keeps its addresses while their subnet exists: a repeated claim c
 Rule 2: if one IP version has no free address, the host has none of it, but still claims one of the other.
 Rule 3: an address that another machine has is exchanged for a free one. Without a free one the host keeps its
 claim, so that no other host takes that address.
+Rule 4: a host has no address of a subnet whose addresses another system gives out, and releases an earlier
+one. Routed IPv6 needs only its MAC there.
 """
 
 from collections.abc import Collection
@@ -62,7 +64,7 @@ async def claim_exit(
             return Plan(Claimed(None), (), ())
         kept = () if standing is None else standing.addresses
         own, problem = await _addresses(view, kept, choices, failed, foreign)
-        if not own and versions and (problem or not view.subnets):
+        if not own and not kept and versions and (problem or not view.subnets):
             return Plan(Claimed(standing, problem), (), ())
         mac = addresses.mac_of(f"{host}/{network}", attempt) if standing is None else standing.mac
         last = wanted = Exit(host=host, network=network, mac=mac, addresses=own)
@@ -118,13 +120,15 @@ async def _addresses(
     foreign: Collection[str],
 ) -> tuple[tuple[FixedAddress, ...], str]:
     """Keep the host's valid addresses and add one for each missing family; return them and the problems."""
-    subnets = {subnet.id: subnet for subnet in view.subnets}
+    subnets = {subnet.id: subnet for subnet in view.subnets if subnet.ipam is None}
     by_version = {subnets[fixed.subnet].version: fixed for fixed in kept if fixed.subnet in subnets}
     problems = []
     for version, choice in choices.items():
         is_usable = version in by_version and by_version[version].address not in foreign
         if is_usable or all(subnet.version != version for subnet in view.subnets):
             continue
+        if 4 not in choices and all(subnet.version != version for subnet in subnets.values()):
+            continue  # Nothing is published or translated here.
         try:
             by_version[version] = await choice.address(view, failed)
         except Full as error:

@@ -8,6 +8,7 @@ from plait.intent.errors import Full, IntentError, NotFound, Taken
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView
 from plait.intent.ports.creation import address_search
+from plait.intent.ports.draft import choosable
 from plait.model import addresses, checks, spelling
 from plait.model.entities import FixedAddress, Subnet
 from plait.store import keys
@@ -33,7 +34,7 @@ class AddressChoice:
         NotFound."""
         if self._asked_for is not None:
             return await self._as_asked(view)
-        candidates = [each for each in view.subnets if each.version == self._version]
+        candidates = choosable([each for each in view.subnets if each.version == self._version])
         if not candidates:
             raise NotFound(
                 f"network {view.network.name!r} has no IPv{self._version} subnet",

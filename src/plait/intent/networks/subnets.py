@@ -53,11 +53,12 @@ class Subnets:
         pool: tuple[str, str] | None = None,
         title: str = "",
         physical: str | None = None,
+        ipam: str | None = None,
         **settings: Unpack[EndpointSettings],
     ) -> Subnet:
         """A new subnet of `network` (name or id); `gateway` None reserves none. Addresses are chosen from
         `pool`: its first and last. `physical`: the only physical network of several
-        where it is. `settings`: see `subnet_options.py`.
+        where it is. `ipam`: see `Subnet`. `settings`: see `subnet_options.py`.
 
         Raises NotFound (network), Taken (overlap, name), Clash (a router that leads to this external network
         is on such a subnet inside), Invalid.
@@ -68,7 +69,7 @@ class Subnets:
                 await names.refuse_taken(self.store, Subnet, self.project, name, failed)
             view = await load(self.store, self.project, network)
             subnet = make_subnet(view.network, prefix, name=name, gateway=gateway, pool=pool, **settings)
-            subnet = msgspec.structs.replace(subnet, title=title, physical=physical)
+            subnet = msgspec.structs.replace(subnet, title=title, physical=physical, ipam=ipam)
             place = await check_place(self.store, subnet, view)
             check_overlap(subnet, view.network, view.subnets)
             _refuse_gateways_of_others(subnet, view)
@@ -105,6 +106,7 @@ class Subnets:
         pool: tuple[str, str] | UnsetType | None = UNSET,
         title: str | UnsetType = UNSET,
         physical: str | UnsetType | None = UNSET,
+        ipam: str | UnsetType | None = UNSET,
         **settings: Unpack[EndpointSettings],
     ) -> Subnet:
         """Change the given settings; ports keep addresses from an earlier pool. `prefix`: a wider one.
@@ -130,6 +132,8 @@ class Subnets:
                 after = msgspec.structs.replace(after, pool=_pool(pool, after.prefix))
             if physical is not UNSET:
                 after = msgspec.structs.replace(after, physical=physical)
+            if ipam is not UNSET:
+                after = msgspec.structs.replace(after, ipam=ipam)
             if changes:
                 after = msgspec.structs.replace(after, **changes)
             check_settings(after)

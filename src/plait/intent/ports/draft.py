@@ -134,7 +134,7 @@ class Draft:
         kept = self.chosen.get(index)
         if kept is not None and kept[0] in candidates and _inside(kept[0], kept[1], kept_free) is None:
             return kept
-        managed = [subnet for subnet in candidates if not subnet.is_autonomous]
+        managed = [subnet for subnet in choosable(candidates) if not subnet.is_autonomous]
         if (preferred := self._preferred(managed, kept_free)) is not None:
             self.chosen[index] = preferred
             return preferred
@@ -160,6 +160,17 @@ class Draft:
                 if is_in_pool and is_new and _inside(subnet, number, kept_free) is None:
                     return subnet, number
         return None
+
+
+def choosable(subnets: Sequence[Subnet]) -> list[Subnet]:
+    """Return the subnets that Plait may choose an address of. Raises Full if other systems have all."""
+    own = [each for each in subnets if each.ipam is None]
+    if subnets and not own:
+        prefix, ipam = subnets[0].prefix, subnets[0].ipam
+        raise Full(
+            f"{ipam} gives out the addresses of {prefix}", f"reserve an address in {ipam}, and name that one"
+        )
+    return own
 
 
 class _Range(NamedTuple):

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from tests.unit.intent.conftest import Interleaving, Refused
 
-from plait.intent import Intent, audit
+from plait.intent import Full, Intent, PortSpec, audit
 from plait.intent.errors import Taken
 from plait.intent.external.claiming import claim_exit, exits_of_host, give_back_exit
 from plait.model.entities import Network
@@ -168,4 +168,24 @@ async def test_only_one_external_network_is_made_when_several_want_a_physical_on
     )
 
     assert sorted(type(each).__name__ for each in made) == ["Network", *["Taken"] * 4]
+    assert await audit(store) == []
+
+
+async def test_no_address_is_chosen_where_another_system_gives_them_out(
+    store: MemoryStore, intent: Intent, outside: Network, refused: Refused
+) -> None:
+    before = await claim(store, "h1", outside)
+    for subnet in ("ext4", "ext6"):
+        await intent.subnets.set(subnet, ipam="Neutron")
+
+    for host in ("h1", "h2"):
+        claimed = await claim_exit(store, host, outside.id, versions=(6,))
+        assert claimed.exit is not None
+        assert (claimed.exit.addresses, claimed.problem) == ((), "")
+    assert (await exits_of_host(store, "h1"))[0].mac == before.mac
+    says = "Neutron gives out the addresses of 203.0.113.0/24"
+    assert says in (await claim_exit(store, "h1", outside.id)).problem
+    await refused(intent.floating.create("ext"), Full, says)
+    await refused(intent.ports.create(PortSpec(network="ext")), Full, says)
+    await intent.ports.create(PortSpec(network="ext", addresses=("2001:db8::2",)))
     assert await audit(store) == []
