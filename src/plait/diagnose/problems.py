@@ -218,11 +218,24 @@ async def reported_problems(store: Store) -> list[Problem]:
     found: list[Problem] = []
     for key, item in (await store.snapshot(keys.PROBLEMS)).items.items():
         try:
-            found += decode(ProblemReport, item.value).problems
+            found += await _in_force(store, decode(ProblemReport, item.value))
         except Invalid as error:
             text = f"its report can't be read ({error}): restart that program, or upgrade this one"
             found.append(Problem(kind="reporter", name=key.removeprefix(keys.PROBLEMS), text=text))
     return found
+
+
+async def _in_force(store: Store, report: ProblemReport) -> Sequence[Problem]:
+    """Return the problems of a report that count now."""
+    if report.unless_elected is None:
+        return report.problems
+    if (await store.get([keys.elected(report.unless_elected)])).items:
+        return ()
+    return [
+        each
+        for each in report.problems
+        if (await store.snapshot(keys.names(Network.kind, each.project or DEFAULT_PROJECT))).items
+    ]
 
 
 def _readable(kind: type[E], records: Mapping[str, Item]) -> Iterable[E]:

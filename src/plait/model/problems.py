@@ -8,9 +8,14 @@ __all__ = ["Problem", "ProblemReport"]
 
 
 class ProblemReport(Entity, frozen=True, kw_only=True, gc=False):
-    """The problems that a program without a host has found, such as Neutron's driver."""
+    """The problems that a program without a host has found, such as Neutron's driver.
+
+    With `unless_elected` the report outlives its program, and says that none runs. Its problems count only
+    while no process is elected for that work, and while their project has networks.
+    """
 
     kind: ClassVar[str] = "problem report"
 
     reporter: str
     problems: tuple[Problem, ...] = ()
+    unless_elected: str | None = None
