@@ -29,7 +29,8 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.packet import Packet
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
-from plait.flows.trace import Answered, Delivered, Dropped, End, Punted
+from plait.flows.trace import Answered, Delivered, Dropped, End, Punted, Sent
+from plait.flows.tracker import Tracker
 from plait.model.entities import AddressPair, Endpoint, LiveHost, Network, Port, Subnet
 from plait.model.external import (
     FIRST_SHARED_PORT,
@@ -525,3 +526,26 @@ def _id_of(facet: Facet) -> str:
 def test_no_two_owners_claim_a_flow() -> None:
     for host in ("h1", "h2"):
         assert not compiled(host).conflicts()
+
+
+def test_a_published_port_of_a_shared_address_follows_the_endpoint_that_announces_it() -> None:
+    shared, view = "10.1.0.200", view_of("h1")
+    own, remote = view.get(Port, "a"), view.get(Endpoint, "b")
+    published = msgspec.structs.replace(
+        view.get(Publication, "p8080"), port="c", inside=(shared,), is_shared=True
+    )
+    paired = msgspec.structs.replace(own, address_pairs=(AddressPair(f"{shared}/32"),))
+    compiler = compile_all(view)
+
+    def end_after(*changes: Change) -> End:
+        compiler.update(view.apply(changes))
+        assert dict(compiler.flows.items()) == dict(compile_all(view).flows.items())
+        packet = from_outside(EXIT_MAC["h1"], tcp(CLIENT[0], 5000, EXITS["h1"][0], 8080))
+        switch = outside_scene.switch_of(compiler)
+        return outside_scene.the_end(switch.trace(packet, UPLINK, tracker=Tracker()))
+
+    assert isinstance(end_after(Change(Port, "a", paired), Change(Publication, "p8080", published)), Dropped)
+    seen = arrived(end_after(Change(Claim, "a", Claim("a", (shared,)))), A)
+    assert ends_of(seen) == ends_of(tcp(CLIENT[0], 5000, shared, 80))
+    moved = msgspec.structs.replace(remote, ips=(*remote.ips, shared))
+    assert isinstance(end_after(Change(Claim, "a", None), Change(Endpoint, "b", moved)), Sent)

@@ -115,8 +115,10 @@ def _publication(lens: Lens, id: str) -> Iterator[Mapping]:
     name = f"{each.protocol} {each.number} of {each.network} at {each.holder}"
     if each.service is not None:
         yield from _published_service(lens, each, each.service, name)
-    elif each.port is not None and (ofport := lens.ofport(each.port)) is not None:
-        for inside in each.inside:
+        return
+    for inside in each.inside:
+        port = lens.receiver(each, inside)
+        if port is not None and (ofport := lens.ofport(port)) is not None:
             connections = FlushConnections(
                 nat_zone(ofport),
                 protocol=_NUMBERS[each.protocol],

@@ -46,11 +46,12 @@ def publication(lens: Lens, id: str) -> Iterator[Flow]:
     publication = lens.publication(id)
     if publication is None or publication.port is None:
         return
-    external, station = lens.network(publication.network), lens.station(publication.port)
-    if external is None or external.physical is None or station is None:
+    external = lens.network(publication.network)
+    if external is None or external.physical is None:
         return
     for target in publication.inside:
-        if target in station.ips:
+        port = lens.receiver(publication, target)
+        if port is not None and (station := lens.station(port)) is not None and target in station.ips:
             yield from _at_this_host(lens, publication, external, station, target)
             yield from _from_another(lens, publication, external, station, target)
 

@@ -297,6 +297,10 @@ async def _to_published_port(
     if not ports or inside is None:
         reason = "it leads to no address of that family" if ports else "it leads to a port that is gone"
         return msgspec.structs.replace(entering, reason=reason)
+    if publication.is_shared:
+        await records.at(ports)
+        if not (ports := await records.holders(ports[0].network, inside)):
+            return msgspec.structs.replace(entering, reason=f"it leads to {inside}, which no port announces")
     return await _to_port(records, entering, network, ports[0], inside, publication.target_port)
 
 

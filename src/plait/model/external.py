@@ -150,6 +150,8 @@ class Publication(Entity, frozen=True, kw_only=True, gc=False):
     On the host uplink, clients connect to the host's own addresses: to those in `listen`, or to all. If they
     use another port than the private link does, that is `host_number`: two endpoints then have one number,
     each at other addresses. `is_bound`: the container's engine binds the host's port itself, as podman does.
+
+    `is_shared`: `inside` is an address pair of `port`, and packets go to the endpoint that announces it.
     """
 
     kind: ClassVar[str] = "published port"
@@ -170,6 +172,7 @@ class Publication(Entity, frozen=True, kw_only=True, gc=False):
     listen: tuple[str, ...] = ()
     host_number: int | None = None
     is_bound: bool = False
+    is_shared: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.id, "published port id")

@@ -137,8 +137,8 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
         for field in kind.__struct_fields__
         if kind.kind != "host" and not any(field in each for each in things)
     }
-    of_plait = {"extra", "project", "sequence", "namespace", "barrier", "awaited", "host_number"}
-    of_engines = {"other_names", "is_bound", "declared"}
+    of_plait = {"extra", "project", "sequence", "namespace", "barrier", "awaited", "host_number", "is_shared"}
+    of_engines = {"other_names", "is_bound", "declared", "ipam"}
     assert unset <= of_plait | of_engines, "a new field needs its place in files"
 
 

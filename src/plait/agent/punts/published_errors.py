@@ -49,7 +49,8 @@ class PublishedErrors:
             if isinstance(each, Publication) and self._is_at(each, about.source):
                 if each.service is not None:
                     return self._to_a_backend(punted, each)
-                if (station := view.station(each.port or "")) is not None:
+                ports = (view.receiver(each, inside) for inside in each.inside)
+                if (station := view.station(next(filter(None, ports), ""))) is not None:
                     return self._onward(punted, each, station)
         return None
 

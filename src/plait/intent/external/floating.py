@@ -9,16 +9,15 @@ from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, changed, gone
 from plait.intent.errors import IntentError, InUse, Taken, some
 from plait.intent.external.outside_addresses import AddressChoice
-from plait.intent.external.way_out import address_of, read_way_out
+from plait.intent.external.way_out import address_of, read_way_out, shared_address
 from plait.intent.lookup import names
 from plait.intent.lookup.outside import external_networks, load_external, refuse_host_uplink
 from plait.intent.lookup.uses import released, uses_of
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.entities import FixedAddress, Network, Port, Subnet
+from plait.model.entities import FixedAddress, Network, Port
 from plait.model.external import FloatingAddress
-from plait.model.topology import span
 from plait.store import keys
 from plait.store.api import Compare, Item, KeyAt, PrefixUnchanged, Revision, Store
 
@@ -175,19 +174,12 @@ class FloatingAddresses:
     ) -> tuple[FixedAddress, Sequence[Compare]]:
         """Return an address that ports share, and compares that hold while no other one leads to it."""
         of_network = keys.floating_of_network(port.network, "")
-        subnets, floats = await self.store.snapshots([keys.subnet_prefix(port.network), of_network])
+        floats = await self.store.snapshot(of_network)
         for item in floats.items.values():
             twin = decode(FloatingAddress, item.value)
             if twin.inside == inside and twin.id != floating.id:
                 raise _has_one(inside, port, twin)
-        found = (decode(Subnet, item.value) for item in subnets.items.values())
-        subnet = next((each for each in found if span(each.prefix).covers(span(inside))), None)
-        if subnet is None:
-            raise IntentError(
-                f"no subnet of the network of port {port.name!r} has the address {inside}",
-                "choose an address of a subnet that a router leads out",
-            )
-        return FixedAddress(subnet.id, inside), [PrefixUnchanged(of_network, floats.revision)]
+        return await shared_address(self.store, port, inside), [PrefixUnchanged(of_network, floats.revision)]
 
     async def _network(self, floating: FloatingAddress) -> Network:
         key = keys.network(floating.network)

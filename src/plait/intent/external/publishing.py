@@ -20,7 +20,7 @@ from plait.intent.commit import records
 from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, born, carry_out, gone
 from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.external.fronts import Front, find_front
-from plait.intent.external.way_out import address_of, read_way_out
+from plait.intent.external.way_out import address_of, read_way_out, shared_address
 from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import host_keys, known_host
 from plait.intent.lookup.outside import external_networks, load_external
@@ -223,6 +223,7 @@ class PublishedPorts:
                     port=target.port,
                     port_network=target.port_network,
                     inside=target.inside,
+                    is_shared=target.is_shared,
                     service=target.service,
                     floating=None if at is None else at.floating.id,
                     listen=each.listen,
@@ -278,8 +279,12 @@ class PublishedPorts:
     ) -> "_Target":
         port, revision = await names.resolve(self.store, Port, self.project, ref)
         way = await read_way_out(self.store, port, external)
+        shared = set(port.shared_ips) - set(port.ips)
         if inside:
-            fixed = [address_of(port, 0, each) for each in dict.fromkeys(inside)]
+            fixed = [
+                await shared_address(self.store, port, each) if each in shared else address_of(port, 0, each)
+                for each in dict.fromkeys(inside)
+            ]
         elif at is not None:
             fixed = [address_of(port, at.version, None)]
         elif not port.addresses:
@@ -301,6 +306,7 @@ class PublishedPorts:
             port=port.id,
             port_network=port.network,
             inside=tuple(each.address for each in fixed),
+            is_shared=not shared.isdisjoint(inside),
             router=way.router(fixed[0]),
         )
 
@@ -460,6 +466,7 @@ class _Target:
     port: str | None = None
     port_network: str | None = None
     inside: tuple[str, ...] = ()
+    is_shared: bool = False
     service: str | None = None
     router: Router
 

@@ -5,9 +5,10 @@ from collections.abc import Iterable
 from plait.intent.errors import IntentError
 from plait.intent.lookup import names
 from plait.model.codec import decode
-from plait.model.entities import FixedAddress, Network, Port
+from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.routers import Router, RouterInterface
 from plait.model.services import Service
+from plait.model.topology import span
 from plait.model.view.way import no_router_on
 from plait.store import keys
 from plait.store.api import Compare, Item, KeyAt, Store
@@ -101,6 +102,18 @@ async def read_way_out(store: Store, thing: Port | Service, external: Network) -
     routers = {id: items[keys.router(id)] for id in ids if keys.router(id) in items}
     inside = decode(Network, items[own].value) if own in items else None
     return WayOut(thing, external, interfaces, routers, inside=inside)
+
+
+async def shared_address(store: Store, port: Port, inside: str) -> FixedAddress:
+    """Return an address pair of a port with its subnet. Raises IntentError if it is in none."""
+    found = (await store.snapshot(keys.subnet_prefix(port.network))).items
+    for subnet in (decode(Subnet, item.value) for item in found.values()):
+        if span(subnet.prefix).covers(span(inside)):
+            return FixedAddress(subnet.id, inside)
+    raise IntentError(
+        f"no subnet of the network of port {port.name!r} has the address {inside}",
+        "choose an address of a subnet that a router leads out",
+    )
 
 
 def address_of(port: Port, version: int, inside: str | None) -> FixedAddress:

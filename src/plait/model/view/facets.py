@@ -101,6 +101,7 @@ KeyKind = Literal[
     "publications",
     "published by number",
     "published high",
+    "published shared",
     "reach",
     "rules",
     "rules by address group",

@@ -113,6 +113,8 @@ def _of_publication(publication: Publication) -> Iterator[Key]:
     target = publication.port_network or publication.service
     kind = "service" if publication.port_network is None else "network"
     yield Key("lead in", f"{publication.network}/{publication.holder or '*'}/{kind}/{target}")
+    for address in publication.inside if publication.is_shared else ():
+        yield Key("published shared", f"{publication.port_network}/{address}")
 
 
 def number_outside(network: str, protocol: str, number: int) -> Key:

@@ -459,6 +459,12 @@ class Lens:
         self.reads.add(Key("publication", id))
         return self._view.get(Publication, id)
 
+    def receiver(self, publication: Publication, address: str) -> str | None:
+        """See `View.receiver`."""
+        if publication.is_shared:
+            self.reads.add(Key("next hop", f"{publication.port_network}/{address}"))
+        return self._view.receiver(publication, address)
+
     def publishes(self, network: str) -> bool:
         """Whether any port is published on the external network."""
         self.reads.add(Key("publishes", network))

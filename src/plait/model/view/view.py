@@ -99,6 +99,8 @@ class View:
         self._direct_room: int | None = None
         self._derived: dict[Key, object] = {}
         self._next_hops: dict[str, set[str]] = {}
+        self._shared_targets: dict[str, set[str]] = {}
+        """The endpoints that have each shared address that a published port leads to."""
         self._policies_with: dict[str, set[str]] = {}
         self._ranks: dict[str, set[int]] = {}
         self._recent_stations: dict[str, Station] = {}
@@ -173,6 +175,9 @@ class View:
                         dirty.add(Key("policies", group))
                 case "publications":
                     dirty.add(Key("publishes", id))
+                case "published shared":
+                    if self._shared_targets.pop(id, None) is None:
+                        self._shared_targets[id] = self._stations_at(id)
                 case "services of version":
                     dirty.add(Key("serves", id.partition("/")[0]))
                 case "plugged in":
@@ -223,10 +228,11 @@ class View:
             known = {*before.ips, *after.learned}
             dirty.update(Key("gained", f"{id}/{each}") for each in after.ips if each not in known)
         self._flip(self._indexes.move(id, before, after, of_station, dirty), dirty)
-        for address in _addresses(before) ^ _addresses(after) if self._next_hops else ():
-            if (holders := self._next_hops.get(address)) is not None:
-                holders ^= {id}
-                dirty.add(Key("next hop", address))
+        for watched in (self._next_hops, self._shared_targets):
+            for address in _addresses(before) ^ _addresses(after) if watched else ():
+                if (holders := watched.get(address)) is not None:
+                    holders ^= {id}
+                    dirty.add(Key("next hop", address))
 
     def _measure_room(self, dirty: set[Key]) -> None:
         """Compute the largest packet that all living hosts' underlays carry; reads every host."""
@@ -458,10 +464,14 @@ class View:
         return bool(self._next_hops.get(f"{network}/{address}"))
 
     def next_hops(self) -> Iterator[tuple[str, str]]:
-        """Yield the network and the address of each next hop of a route."""
-        return (
-            (network, address) for network, _, address in (each.partition("/") for each in self._next_hops)
-        )
+        """Yield the network and the address of each next hop of a route, and of a shared published port."""
+        places = (each.partition("/") for each in (*self._next_hops, *self._shared_targets))
+        return ((network, address) for network, _, address in places)
+
+    def receiver(self, publication: Publication, address: str) -> str | None:
+        """Return the id of the port that a published port leads to at one of its inside addresses."""
+        holders = self._shared_targets.get(f"{publication.port_network}/{address}", ())
+        return min(holders, default=None) if publication.is_shared else publication.port
 
     def mtu_bytes(self, network: Network) -> int | None:
         """The largest packet of the network's endpoints; None while no host is known.
