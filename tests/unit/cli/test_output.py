@@ -1,5 +1,6 @@
 """The forms of answers: their declared types, tables in a terminal, progress, and text that stays text."""
 
+import cProfile
 import json
 import os
 import pty
@@ -164,6 +165,30 @@ def test_any_text_comes_back_from_json_and_yaml() -> None:
         value = {text: [text]}
         assert json.loads(to_json(value)) == yaml.safe_load(to_yaml(value)) == value
         assert ((to_json(value) + to_yaml(value)).replace("\n", "") + cell(text)).isprintable()
+
+
+def test_nested_data_comes_back_from_yaml() -> None:
+    rng = random.Random(2)
+    leaves = (None, True, 0, -7, 1.5, 1e-05, 1e22, "", "a: b", "a #b", "a:", "a ", "On", "~", "a,[b]", [], {})
+
+    def data(depth: int):
+        if depth == 0 or rng.random() < 0.3:
+            return rng.choice(leaves)
+        items = [data(depth - 1) for _ in range(rng.randrange(1, 4))]
+        keys = rng.sample(("a", "no", "", "<<", "- b", "k" * 1100), len(items))
+        return items if rng.random() < 0.5 else dict(zip(keys, items, strict=True))
+
+    for value in (data(3) for _ in range(200)):
+        assert yaml.load(to_yaml(value), yaml.CSafeLoader) == value
+
+
+def test_yaml_has_the_usual_layout_and_takes_few_calls_for_each_value() -> None:
+    rows = [{"name": f"p-{n}", "groups": ["a", "b"], "qos": {"dscp": n}, "host": None} for n in range(100)]
+    profile = cProfile.Profile()
+    text = profile.runcall(to_yaml, rows)
+    assert text + "\n" == yaml.safe_dump(rows, sort_keys=False)
+    # PyYAML makes more than 300 calls for each of the five values of a row.
+    assert sum(each.callcount for each in profile.getstats()) < 30 * 5 * len(rows)
 
 
 def test_yaml_quotes_an_id_that_version_1_2_reads_as_a_number() -> None:
