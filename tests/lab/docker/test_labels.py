@@ -74,8 +74,9 @@ def test_each_network_has_its_own_service_of_a_name(lab: Lab, engines: Engines, 
 def test_status_names_every_label_that_is_not_in_force_and_a_lost_network(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
-    inner, h1 = network("--internal", hosts=("h1",)), engines["h1"]
+    inner, h1 = network("--internal", "--label=plait.mtu=1300", hosts=("h1",)), engines["h1"]
     cases = {
+        "unchecked": (inner, "plait.health=tcp", "plait.health has no effect without a service"),
         "unreadable": (inner, "plait.service=web", "service 'web' can't be read"),
         "unpublished": (inner, "plait.publish=8080:80", "is internal"),
         "unfiltered": ("host", "plait.groups=servers", "so label plait.groups has no effect"),
@@ -83,6 +84,7 @@ def test_status_names_every_label_that_is_not_in_force_and_a_lost_network(
     for name, (at, label, reason) in cases.items():
         start(h1, at, name, f"--label={label}")
         wait_until(lambda reason=reason: reason in problems(lab, "h1"), f"the status says {reason}")
+    wait_until(lambda: "label 'plait.mtu' has no effect" in problems(lab, "h1"), "a network's label is named")
     start(h1, inner, "deaf")
     h1.docker("network", "disconnect", inner, "deaf")
     wait_until(lambda: f"'docker network connect {inner} deaf'" in problems(lab, "h1"), "it has no network")

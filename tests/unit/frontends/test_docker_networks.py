@@ -288,3 +288,10 @@ async def test_a_person_s_prefix_is_never_taken_for_a_chosen_one(cluster: Cluste
     await cluster.intent.networks.create("web", subnets=["10.0.0.0/24"])
     with pytest.raises(IntentError, match=r"has the subnet 10\.0\.0\.0/24, not 10\.200\.1\.0/24"):
         await cluster.create(cluster.host("h1"), network="web", subnet="10.200.1.0/24")
+
+
+async def test_another_domain_is_refused_also_without_a_subnet(cluster: Cluster) -> None:
+    await cluster.create(cluster.host("h1"), network="web", domain="one.example")
+    await cluster.create(cluster.host("h2"), network="web", domain="one.example")
+    with pytest.raises(IntentError, match=r"its domain one\.example"):
+        await cluster.create(cluster.host("h3"), network="web", domain="two.example")

@@ -39,6 +39,12 @@ def test_options_say_what_a_network_is_to_be() -> None:
     ("given", "says"),
     [
         ({"plait.netwrk": "web"}, "unknown network option 'plait.netwrk': did you mean plait.network?"),
+        ({"plait.internal": "true"}, "unknown network option 'plait.internal': there are "),
+        ({f"{BRIDGE}enable_ic": "false"}, f"unknown network option '{BRIDGE}enable_ic': did you mean"),
+        (
+            {"com.docker.network.driver.mtu": "1400", "plait.mtu": "1300"},
+            "option plait.mtu=1300 contradicts another one with 1400",
+        ),
         ({"parent": "eth0"}, "unknown network option 'parent': there are plait.network, "),
         ({"plait.network": "a b"}, "option plait.network=a b: network 'a b' is not a name"),
         ({"plait.vni": "many"}, "option plait.vni=many: write a number"),
@@ -125,3 +131,11 @@ def test_a_filter_is_never_passed_over(label: dict[str, str], says: str) -> None
 def test_a_label_that_can_t_be_is_refused(given: dict[str, str]) -> None:
     with pytest.raises(Invalid):
         labels.read(given)
+
+
+def test_labels_without_effect_are_named() -> None:
+    assert list(labels.without_effect({"plait.health": "tcp", "Plait_Publish": "80", "plaited": "x"})) == [
+        "plait.health has no effect without a service: add plait.service",
+        "label 'Plait_Publish' has no effect: write plait.publish",
+    ]
+    assert list(labels.without_effect({"plait.health": "tcp", "plait.service": "web:80"})) == []

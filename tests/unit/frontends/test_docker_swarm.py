@@ -83,3 +83,13 @@ async def test_chosen_pools_are_different_and_leave_nothing() -> None:
     for pool in pools:
         await swarm.release_pool(pool)
     assert (await store.snapshot("")).items == {}
+
+
+@pytest.mark.parametrize("unread", [{"sub_pool": "10.0.0.0/26"}, {"options": {"plait.netwrk": "web"}}])
+async def test_an_option_without_effect_is_refused_unless_the_pool_is_in_use(unread) -> None:
+    swarm, request = SwarmPools(MemoryStore()), PoolRequest(pool="10.0.0.0/24", **unread)
+    with pytest.raises(checks.Invalid, match=r"--ip-range|did you mean plait\.network"):
+        await swarm.pool(request)
+    pool = (await swarm.pool(PoolRequest(pool="10.0.0.0/24"))).id
+    await swarm.request(pool, "")
+    assert (await swarm.pool(request)).id == pool

@@ -73,6 +73,8 @@ def test_a_network_option_that_can_t_be_followed_is_refused(network: dict[str, A
 @pytest.mark.parametrize(
     ("container", "reason"),
     [
+        ({"network": {"options": {"mtu": "1400", "plait.mtu": "1300"}}}, "mtu and plait.mtu differ"),
+        ({"options": {"plait.health": "tcp"}}, "no effect without a service"),
         ({"options": {"plait.grup": "x"}}, r"unknown option 'plait\.grup': did you mean plait\.group"),
         ({"options": {"groups": "x"}}, "unknown option 'groups'"),
         ({"network": {"options": {"plait.publish": "maybe"}}}, "choose yes or no"),

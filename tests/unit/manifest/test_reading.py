@@ -70,6 +70,10 @@ async def test_another_spelling_is_no_difference(file: str) -> None:
         ("[" * 100_000, "1: "),
         ("- " * 100_000, "1: values are nested more than 32 deep"),
         ("project: blue", "1: project: there is no such field: choose the project by --project"),
+        (
+            "networks:\n  web:\n    external: true",
+            "3: networks.web.external: there is no such field: write 'phys",
+        ),
         ("networks:\n  web:\n    mut: 1", "3: networks.web.mut: there is no such field: did you mean 'mtu'?"),
         ("networks:\n  web:\n    mtu: big", "3: networks.web.mtu: 'big' is no whole number"),
         ("networks:\n  web:\n    vni: 9\n    mtu: 9", "4: networks.web.mtu: MTU 9 is out of range"),

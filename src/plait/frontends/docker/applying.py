@@ -109,6 +109,7 @@ class Applying:
             await self._note_absence(owner, guests, applied)
         if not places:
             return applied
+        self._note_ignored_labels((owner, *guests), places, applied)
         is_open = all([await self._filter(place, (owner, *guests), applied) for place in places])
         with suppress(NotFound):
             await self.dns_servers.follow(container.title, container.dns, [each.port for each in places])
@@ -146,6 +147,20 @@ class Applying:
             if found := [name for name in (*each.container.labels, *each.of_service) if name in labels.ALL]:
                 applied.note(
                     each.container, f"is in no network of Plait's, so label {found[0]} has no effect"
+                )
+
+    def _note_ignored_labels(
+        self, sharing: Sequence[Labelled], places: Sequence[_Place], applied: Applied
+    ) -> None:
+        for each in sharing:
+            for problem in labels.without_effect({**each.of_service, **each.container.labels}):
+                applied.note(each.container, f"can't have what it asks for: {problem}")
+        for place in places:
+            if (label := self.networks.ignored_labels.get(place.docker.id)) is not None:
+                applied.note(
+                    sharing[0].container,
+                    f"is in a network whose label {label!r} has no effect: "
+                    f"create the network with '--opt {label}=...' instead",
                 )
 
     def _note_routes(

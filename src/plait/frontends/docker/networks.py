@@ -15,6 +15,7 @@ from plait.frontends.docker import pools
 from plait.frontends.docker.engine import ListedNetwork
 from plait.frontends.docker.protocol import DOCKERS_OWN, NetworkRequest, Pool, PoolRequest
 from plait.frontends.engines import options, prefixes
+from plait.frontends.engines.labels import is_ours
 from plait.frontends.engines.options import NetworkOptions
 from plait.frontends.engines.provisioning import Asked, Provided, give_up, keep_in, provide
 from plait.frontends.engines.routing import retract
@@ -51,12 +52,15 @@ class Networks:
         """Ids of all networks that Docker has, also of other drivers, by its names for them."""
         self.mislabelled: dict[str, str] = {}
         """Ids of those with a label that is meant to filter containers: Docker tells no driver of labels."""
+        self.ignored_labels: dict[str, str] = {}
+        """Another label that is meant as an option of Plait's, by the id of its network."""
 
     def know(self, listed: Iterable[ListedNetwork]) -> None:
         """Take over the names and labels of all networks that Docker has."""
         self.names = {each.name: each.id for each in listed}
-        labelled = ((each.id, label) for each in listed for label in each.labels or {})
+        labelled = [(each.id, label) for each in listed for label in each.labels or {} if is_ours(label)]
         self.mislabelled = {id: label for id, label in labelled if options.may_filter(label)}
+        self.ignored_labels = {id: label for id, label in labelled if not options.may_filter(label)}
 
     async def get(self, id: str) -> DockerNetwork:
         """As it was last seen: it never becomes another one. Raises NotFound, StoreError."""
@@ -102,11 +106,7 @@ class Networks:
 
         `--ipam-opt plait.network=NAME` asks for what that network has. Raises Invalid, StoreError, OSError.
         """
-        if wanted.sub_pool:
-            raise Invalid(
-                f"--ip-range {wanted.sub_pool} is for hosts that don't know of each other: leave it out, or "
-                "say by 'plait subnet set --pool' which addresses are given"
-            )
+        pools.refuse_range(wanted.sub_pool)
         taken = await self._pools()
         subnet = await self._named(options.read(wanted.options or {}), version=6 if wanted.v6 else 4)
         if wanted.pool:

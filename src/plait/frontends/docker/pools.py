@@ -71,3 +71,12 @@ def id_of(prefix: str, taken: AbstractSet[str]) -> str:
 def prefix_of(id: str) -> str:
     """The prefix of a pool. Raises Invalid for what is no id of ours."""
     return str(checks.prefix(id.removeprefix(OF_SWARM).partition("#")[0]))
+
+
+def refuse_range(sub_pool: str) -> None:
+    """Raise Invalid if `--ip-range` was given."""
+    if sub_pool:
+        raise Invalid(
+            f"--ip-range {sub_pool} is for hosts that don't know of each other: leave it out, or "
+            "say by 'plait subnet set --pool' which addresses are given"
+        )

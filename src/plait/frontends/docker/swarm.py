@@ -54,6 +54,10 @@ class SwarmPools:
             given = (await self._store.snapshot(keys.SWARM)).items
             taken = {keys.swarm_pool(key) for key in given}
             prefix = await prefixes.propose(6 if wanted.v6 else 4, taken, self._chance, HostLinks())
+        # A new leader requests the pools of existing networks again, and those must keep working.
+        if not (await self._store.first(keys.swarm_prefix(prefix), 1)).items:
+            pools.refuse_range(wanted.sub_pool)
+            options.read(wanted.options or {})
         return GivenPool(pools.OF_SWARM + prefix, prefix, "")
 
     async def request(self, pool: str, address: str) -> str:

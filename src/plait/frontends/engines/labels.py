@@ -7,7 +7,7 @@ plait.publish=8080:80            port 8080 outside leads to its service, or to i
 """
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -39,7 +39,7 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 def is_ours(name: str) -> bool:
     """Whether a label may be meant for Plait, however it is spelt: also `Plait-Group`."""
-    return name.lower().startswith("plait.") or re.sub(r"[^a-z]", ".", name.lower()) in GROUPS
+    return name.lower().startswith("plait.") or _normalised(name) in GROUPS
 
 
 def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:
@@ -52,6 +52,19 @@ def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:
 def may_filter(labels: Mapping[str, str]) -> bool:
     """Whether a container may be meant to be filtered: by groups, or by a label that is unknown."""
     return any(is_ours(name) and name not in (SERVICE, HEALTH, PUBLISH) for name in labels)
+
+
+def without_effect(labels: Mapping[str, str]) -> Iterator[str]:
+    """Yield a message for each label that is meant for Plait, filters nothing, and is not followed."""
+    if HEALTH in labels and SERVICE not in labels:
+        yield f"{HEALTH} has no effect without a service: add {SERVICE}"
+    for name in labels:
+        if not is_ours(name) and (meant := _normalised(name)) in ALL:
+            yield f"label {name!r} has no effect: write {meant}"
+
+
+def _normalised(name: str) -> str:
+    return re.sub(r"[^a-z]", ".", name.lower())
 
 
 def read_groups(labels: Mapping[str, str]) -> tuple[str, ...]:

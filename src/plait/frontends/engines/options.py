@@ -13,6 +13,7 @@ from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, TransportChoice
 from plait.model.host_uplink import listen_addresses
+from plait.model.slips import misspelt
 
 MTU = "plait.mtu"
 _DOCKERS = "com.docker.network."
@@ -136,6 +137,8 @@ def read(options: Mapping[str, Any]) -> NetworkOptions:
         if name in _RESTRICTING and str(value).lower() not in _RESTRICTING[name][0]:
             raise Invalid(f"option {name}={value} can't be followed: {_RESTRICTING[name][1]}")
         if name not in _OPTIONS and name.startswith(_DOCKERS):
+            if name not in _RESTRICTING and (meant := misspelt(name, [*_OPTIONS, *_RESTRICTING])):
+                raise Invalid(f"unknown network option {name!r}: did you mean {meant[0]}?")
             continue
         if name not in _OPTIONS:
             known = [each for each in _OPTIONS if not each.startswith(_DOCKERS)]
@@ -145,6 +148,10 @@ def read(options: Mapping[str, Any]) -> NetworkOptions:
             parsed = parse(str(value))
         except Invalid as error:
             raise Invalid(f"option {name}={value}: {error}") from None
+        if field != "groups" and wanted.get(field, parsed) != parsed:
+            raise Invalid(
+                f"option {name}={value} contradicts another one with {wanted[field]}: give only one"
+            )
         # Groups may be named by both spellings of the option at once: all of them filter.
         wanted[field] = (*wanted.get(field, ()), *parsed) if field == "groups" else parsed
     return NetworkOptions(**wanted)

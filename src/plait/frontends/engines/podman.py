@@ -66,6 +66,8 @@ class PodmanLabels:
         if found is None:
             raise Invalid(f"the labels of container {container[:12]} can't be read: {problem}. {_WAY_OUT}")
         settings = labels.read(found)
+        for ignored in labels.without_effect(found):
+            raise Invalid(ignored)
         if self._site.engine.view.members("ports of namespace", namespace):
             return ContainerSettings(groups=settings.groups)
         return settings

@@ -175,7 +175,8 @@ async def subnet_for(
                 f"network {network.name!r} has the subnet {has}, not {prefix}",
                 "give that by --subnet, or none",
             )
-        return there[0]
+        found, asked = there[0], Asked(there[0].prefix)
+        prefix = checks.prefix(found.prefix)
     if found is None:
         found, is_new = await intent.subnets.create(network.id, str(prefix)), True
     gateway = asked.gateway

@@ -47,7 +47,9 @@ class PodmanNetwork(msgspec.Struct, frozen=True):
     @property
     def requested(self) -> NetworkOptions:
         """Properties that `-o` requests. Raises Invalid."""
-        asked = {options.MTU if name == _MTU else name: value for name, value in (self.options or {}).items()}
+        asked = dict(self.options or {})
+        if (mtu := asked.pop(_MTU, None)) is not None and asked.setdefault(options.MTU, mtu) != mtu:
+            raise Invalid(f"the options {_MTU} and {options.MTU} differ: give only one")
         if asked.pop(_PUBLISH, "yes") not in ("yes", "no"):
             raise Invalid(f"option {_PUBLISH}={(self.options or {})[_PUBLISH]}: choose yes or no")
         return options.read(asked)
@@ -102,6 +104,8 @@ class Container(msgspec.Struct, frozen=True):
         """Requests in the container's options. Raises Invalid."""
         asked = self.network_options.options or {}
         labels.refuse_unknown(asked, given_as="option")
+        for problem in labels.without_effect(asked):
+            raise Invalid(problem)
         return labels.read(asked)
 
 

@@ -14,6 +14,7 @@ from plait.manifest.kinds.values import TRUTHS
 from plait.manifest.text.nodes import Misstated, Node, Parser, Place
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
+from plait.model.slips import keyword_question
 
 IGNORED = re.compile(r"^(x-|\$schema$)")
 """Top-level keys that Plait skips: room for anchors, as in Compose, and the schema of a JSON file."""
@@ -22,6 +23,7 @@ MAX_CHARACTERS = 4096
 _WAYS_OUT = {
     "project": "choose the project by --project",
     "members": "name the group in the 'groups' of each port",
+    "external": "write 'physical: NAME', with the name of the physical network",
     "deny": "write 'action: deny'",
     "allow": "write 'action: allow'",
     "disabled": "write 'enabled: false'",
@@ -234,7 +236,7 @@ def _known(
         if name is None and node.is_blank and plain[:1].isdigit():
             raise place.below(written, node).error("a comma ends a value here: write a list like [80, 443]")
         if name is None:
-            way_out = _WAYS_OUT.get(plain) or suggestion(plain, known) or f"choose {', '.join(known)}"
+            way_out = _WAYS_OUT.get(plain) or keyword_question(plain, known) or f"choose {', '.join(known)}"
             raise place.below(written, node).error(f"there is no such field: {way_out}")
         if name in found:
             raise place.below(written, node).error(
