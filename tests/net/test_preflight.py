@@ -17,7 +17,11 @@ def failed(database, tmp_path, capsys):
     def check(*flags: str) -> dict[str, str]:
         good = f"--config {file} --store sqlite://{folder}/db --ovsdb {database.target} --state-dir {folder}"
         more = f"--socket {folder}/sock --underlay-address 127.0.0.1"
-        code = run(["agent", "--check", "-o", "json", *good.split(), *more.split(), *flags])
+        words = [*good.split(), *more.split(), *flags]
+        options = dict(zip(words[::2], words[1::2], strict=True))
+        code = run(
+            ["agent", "--check", "-o", "json", *(f"{name}={value}" for name, value in options.items())]
+        )
         found = {
             each["check"]: each["detail"] for each in json.loads(capsys.readouterr().out) if not each["ok"]
         }

@@ -1,9 +1,10 @@
-"""Facts about a command beyond its options: the type of its answer, and its examples."""
+"""Facts about a command beyond its options: its answer, its examples, and how its options interact."""
 
 from collections.abc import Callable
 from typing import Any, TypeVar
 
 import click
+from click.core import ParameterSource
 
 Callback = TypeVar("Callback", bound=Callable[..., Any])
 
@@ -48,3 +49,18 @@ def examples_of(command: click.Command) -> list[str]:
     """Return the lines of a command's examples."""
     paragraph = (command.epilog or "").partition(_EXAMPLES)[2].partition("\n\n")[0]
     return [line.strip() for line in paragraph.splitlines() if line.strip()]
+
+
+def given(ctx: click.Context, *names: str) -> list[str]:
+    """Return the long spellings of those of the named options that the command line has."""
+    return [
+        max(each.opts, key=len)
+        for each in ctx.command.params
+        if each.name in names and ctx.get_parameter_source(each.name) is ParameterSource.COMMANDLINE
+    ]
+
+
+def refuse_given(*names: str, beside: str) -> None:
+    """Raise UsageError if the running command has one of the named options, which `beside` would ignore."""
+    for option in given(click.get_current_context(), *names):
+        raise click.UsageError(f"{option} and {beside} exclude each other: give only one")

@@ -9,7 +9,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 import click
 
-from plait.cli.declare import examples
+from plait.cli.declare import examples, given, refuse_given
 from plait.cli.rendering.output import Columns, Printer, remark
 from plait.cli.session import Session, output_options
 from plait.lab import directory
@@ -86,6 +86,8 @@ def _printer() -> Printer:
 @click.pass_context
 def lab(ctx: click.Context) -> None:
     """Hosts on this machine: network namespaces, each with a real Open vSwitch and agent."""
+    for option in given(ctx.find_root(), "store_option", "project_option"):
+        raise click.UsageError(f"a lab has its own store and project: leave out {option}")
     ctx.with_resource(ctx.ensure_object(Session).progress())
 
 
@@ -178,6 +180,7 @@ def down(name: str | None, everything: bool) -> None:
     require()
     there = directory.labs()
     if everything:
+        refuse_given("name", beside="--all")
         name = None
     if name is not None and name not in there:
         known = f"there are {', '.join(there)}" if there else "there is none"

@@ -1,13 +1,13 @@
 """Groups of commands: found by other names, too, suggested after a slip, and imported only when called."""
 
 import importlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from importlib.util import find_spec
 from typing import Any
 
 import click
 
-from plait.cli.declare import examples, examples_of
+from plait.cli.declare import examples, examples_of, given
 
 ALIASES = {
     "ls": ("list",),
@@ -17,15 +17,6 @@ ALIASES = {
     "delete": ("remove", "rm"),
 }
 """Names that other tools have for a command. Each stands for the first of these that its group has."""
-_SYNONYMS = {
-    "add": ("create",),
-    "create": ("add",),
-    "get": ("list", "show"),
-    "describe": ("show",),
-    "update": ("set",),
-    "edit": ("set",),
-}
-"""Verbs of other tools that are only suggested, because they work differently there."""
 
 
 class Group(click.Group):
@@ -40,36 +31,46 @@ class Group(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         is_word = not args[0].startswith("-")
         if is_word and not ctx.resilient_parsing and self.get_command(ctx, args[0]) is None:
-            question = self._suggestion(ctx, args)
+            from plait.cli.suggestions import for_command
+
+            question = for_command(self, ctx, args)
             raise click.UsageError(f"No such command {args[0]!r}{question and ': '}{question}", ctx)
         _, command, rest = super().resolve_command(ctx, args)
+        if command is not None and not ctx.resilient_parsing:
+            # The options of a group that is a command itself, like `api`, don't reach the commands below it.
+            for option in given(ctx, *(each.name or "" for each in self.params if each.expose_value)):
+                raise click.UsageError(
+                    f"{option} is an option of '{ctx.command_path}' itself: "
+                    f"give the options of {command.name!r} after its name",
+                    ctx,
+                )
+            check_options(command, rest, ctx)
         # The path of a command has its own name, whichever alias led to it.
         return None if command is None else command.name, command, rest
-
-    def _suggestion(self, ctx: click.Context, args: Sequence[str]) -> str:
-        from plait.model.slips import did_you_mean
-
-        verbs, known = (args[0], *_SYNONYMS.get(args[0], ())), self.list_commands(ctx)
-        if verb := next((each for each in verbs if each in known), None):
-            return f"did you mean {verb!r}?"
-        # kubectl has the verb first: "get ports".
-        for noun in (name for name in known if args[1:2] in ([name], [f"{name}s"])):
-            group = self.get_command(ctx, noun)
-            for verb in verbs:
-                if isinstance(group, Group) and group.get_command(ctx, verb):
-                    return f"did you mean '{noun} {verb}'?"
-        return did_you_mean(args[0], known)
 
 
 class LazyGroup(Group):
     """A group whose commands stand elsewhere: name -> ("module:attribute", one line of help).
 
-    A command without help is not for people: it works, and is not listed.
+    A command without help is not for people: it works, and is not listed. `headings` has the names of the
+    commands under each heading of the help.
     """
 
-    def __init__(self, *args: Any, lazy: dict[str, tuple[str, str]] | None = None, **kwargs: Any) -> None:
+    def __init__(
+        self,
+        *args: Any,
+        lazy: dict[str, tuple[str, str]] | None = None,
+        headings: Mapping[str, Sequence[str]] | None = None,
+        **kwargs: Any,
+    ) -> None:
         super().__init__(*args, **kwargs)
         self.lazy = lazy or {}
+        self.headings = headings or {}
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not ctx.resilient_parsing:
+            check_options(self, args, ctx.parent)
+        return super().parse_args(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """In the order in which they were declared: what is used most comes first."""
@@ -84,9 +85,23 @@ class LazyGroup(Group):
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        rows: Sequence[tuple[str, str]] = [(name, help) for name, (_, help) in self.lazy.items() if help]
-        with formatter.section("Commands"):
-            formatter.write_dl(rows)
+        helps = {name: help for name, (_, help) in self.lazy.items() if help}
+        placed = {name for names in self.headings.values() for name in names}
+        others = [name for name in helps if name not in placed]
+        width = max(map(len, helps), default=0)
+        for heading, names in {**self.headings, "Other commands": others}.items():
+            if names:
+                with formatter.section(heading):
+                    formatter.write_dl([(name.ljust(width), helps[name]) for name in names])
+
+
+def check_options(command: click.Command, words: Sequence[str], parent: click.Context | None) -> None:
+    """Raise UsageError if one option in `words` would overwrite another. Most lines need no second parse."""
+    options = sum(word.startswith("-") for word in words)
+    if options > 1 and (words[0].startswith("-") or not isinstance(command, click.Group)):
+        from plait.cli.repeated import refuse_repeated
+
+        refuse_repeated(command, words, parent)
 
 
 def load(target: str) -> click.Command | None:

@@ -65,6 +65,17 @@ class ListOf(NamedTuple):
     """Turns a row into the one for tables."""
 
 
+class ByName(NamedTuple):
+    """How a list reads a page of its rows without reading the others."""
+
+    kind: Any
+    """The entity, whose names its project claims."""
+    rows: "Callable[[Intent, Sequence[Any]], Awaitable[Rows]]"
+    """Returns the rows for some of them, without those that the list's own options exclude."""
+    network: str | None = None
+    """Only ports or subnets of this network."""
+
+
 class Listing:
     """One call of a list: reads, selects, sorts and prints its rows, once or after every change."""
 
@@ -83,12 +94,15 @@ class Listing:
         """Whether the rows change without a change of the store."""
         self.document: Callable[[Rows], Any] = list
         """Makes the answer in JSON and YAML of the rows."""
+        self.by_name: ByName | None = None
 
     def read(self, rows: "Callable[[Reader, str | None], Awaitable[Rows]]") -> None:
         """Print the `rows` of a project, or of all (None). Starts faster than `run`."""
         project = None if self.all_projects else self.session.project
         if self._watch:
             self._follow(lambda intent: rows(intent.store, project))
+        elif self._is_paged:
+            self._print(self.session.run(self._page))
         else:
             self._print(self.session.read(lambda store: self._checked(rows(store, project))))
 
@@ -101,7 +115,7 @@ class Listing:
             intents = [Intent(intent.store, project=each) for each in await projects(intent.store)]
             return [row for each in intents for row in await rows(each)]
 
-        work = of_all if self.all_projects else rows
+        work = of_all if self.all_projects else self._page if self._is_paged else rows
         if self._watch:
             self._follow(work)
         else:
@@ -115,6 +129,39 @@ class Listing:
             self.session.wait(self._changes().follow(polled(rows)))
         else:
             self._print(self.session.wait(self._checked(rows())))
+
+    @property
+    def is_plain_table(self) -> bool:
+        """Whether a person reads one project's whole list, once."""
+        return not (self._printer.is_data or self._watch or self.all_projects or self._selection)
+
+    @property
+    def _is_paged(self) -> bool:
+        return self.session.page is not None and self.by_name is not None and not self.all_projects
+
+    async def _page(self, intent: "Intent") -> Rows:
+        """Return at least the rows of the session's page. Filters that reject rows make it read on."""
+        from plait.intent.lookup.paging import things_after
+        from plait.store.api import MAX_COMMIT_OPS
+
+        page, by_name = self.session.page, self.by_name
+        assert page is not None
+        assert by_name is not None
+        within = "" if by_name.network is None else (await intent.networks.get(by_name.network)).id
+        rows: list[Row] = []
+        after: str | None = page.after
+        count = page.size
+        while after is not None and len(rows) < page.size:
+            things, after = await things_after(
+                intent.store, by_name.kind, intent.project, after=after, count=count, within=within
+            )
+            # For more things at once, rows would read whole prefixes instead of single keys. Without any
+            # thing, the call still refuses an option that names no object.
+            for first in range(0, len(things) or 1, MAX_COMMIT_OPS):
+                some = await by_name.rows(intent, things[first : first + MAX_COMMIT_OPS])
+                rows += some if self._selection is None else self._selection.of(some)
+            count *= 2
+        return rows
 
     async def _checked(self, rows: Awaitable[Rows]) -> Rows:
         """The session takes an empty list, but no empty tuple, for a slip in the project's name."""

@@ -26,53 +26,56 @@ FAILED, WRONG_USAGE, INTERRUPTED = 1, 2, 130
 
 COMMANDS = {
     "network": ("plait.cli.project.networks:network", "Layer-2 networks: create, list, show, set, delete."),
-    "subnet": ("plait.cli.project.subnets:subnet", "Prefixes of networks, where addresses come from."),
-    "port": ("plait.cli.project.ports:port", "Places where endpoints are plugged in."),
+    "subnet": ("plait.cli.project.subnets:subnet", "IP prefixes of networks, with DHCP settings."),
+    "port": ("plait.cli.project.ports:port", "Network ports of containers and VMs."),
     "metadata": (
         "plait.cli.project.metadata:metadata",
-        "Metadata that guests read about themselves when they boot.",
+        "User data and SSH keys for cloud-init.",
     ),
-    "router": ("plait.cli.project.routers:router", "Routers between subnets, also of different projects."),
-    "floating": ("plait.cli.project.floating:floating", "Outside addresses that belong to one endpoint."),
-    "publish": ("plait.cli.project.published:publish", "Make a port of an endpoint reachable from outside."),
-    "unpublish": ("plait.cli.project.published:unpublish", "Take published ports back."),
-    "published": ("plait.cli.project.published:published", "Published ports, and where they lead."),
+    "router": ("plait.cli.project.routers:router", "Routers between subnets, with SNAT and peering."),
+    "floating": ("plait.cli.project.floating:floating", "Floating IPs: external addresses of single ports."),
+    "publish": ("plait.cli.project.published:publish", "Publish a TCP or UDP port to the outside (DNAT)."),
+    "unpublish": ("plait.cli.project.published:unpublish", "Remove published ports."),
+    "published": ("plait.cli.project.published:published", "List and show published ports."),
     "qos": ("plait.cli.project.qos:qos", "Rate limits and DSCP marks."),
-    "mirror": ("plait.cli.project.mirrors:mirror", "Copies of packets, for another port or a collector."),
-    "group": ("plait.cli.project.groups:group", "Groups of ports that are treated alike."),
-    "rule": ("plait.cli.project.rules:rule", "Rules of groups: which traffic passes."),
-    "addresses": ("plait.cli.project.addresses:addresses", "Named sets of prefixes, for rules."),
-    "service": ("plait.cli.project.services:service", "One address in front of many endpoints."),
-    "backend": ("plait.cli.project.backends:backend", "The endpoints of services: added, drained, removed."),
-    "chain": ("plait.cli.project.chains:chain", "Lead the packets between groups through functions."),
+    "mirror": ("plait.cli.project.mirrors:mirror", "Port mirroring to another port or a collector."),
+    "group": ("plait.cli.project.groups:group", "Security groups and their members."),
+    "rule": ("plait.cli.project.rules:rule", "Firewall rules of security groups."),
+    "addresses": (
+        "plait.cli.project.addresses:addresses",
+        "Address groups: named sets of prefixes for rules.",
+    ),
+    "service": ("plait.cli.project.services:service", "Load-balanced services with health checks."),
+    "backend": ("plait.cli.project.backends:backend", "Add, drain and remove the backends of services."),
+    "chain": ("plait.cli.project.chains:chain", "Service chains: steer traffic through functions."),
     "function": ("plait.cli.project.functions:function", "Firewalls and other functions of chains."),
-    "connect": ("plait.cli.project.connections:connect", "Let two groups or ports reach each other."),
+    "connect": ("plait.cli.project.connections:connect", "Allow traffic between two groups or ports."),
     "disconnect": (
         "plait.cli.project.connections:disconnect",
-        "Cut two groups or ports off from each other.",
+        "Deny traffic between two groups or ports.",
     ),
     "connections": (
         "plait.cli.project.connections:connections",
-        "Groups and ports that were connected or disconnected.",
+        "List connected and disconnected groups and ports.",
     ),
-    "project": ("plait.cli.project.projects:project", "Projects, and how much is in each."),
-    "apply": ("plait.cli.project.manifests:apply", "Make the project as files describe it."),
+    "project": ("plait.cli.project.projects:project", "List projects, and count their objects."),
+    "apply": ("plait.cli.project.manifests:apply", "Make the project match YAML or JSON files."),
     "diff": ("plait.cli.project.manifests:diff", "Show what 'apply' would change."),
     "validate": ("plait.cli.project.manifests:validate", "Check files for 'apply' without a store."),
     "export": ("plait.cli.project.manifests:export", "Print the project as a file for 'apply'."),
-    "schema": ("plait.cli.project.manifests:schema", "Print the JSON Schema of such files, for editors."),
-    "gossip": ("plait.cli.cluster.gossip:gossip", "Hosts that gossip, and the keys that seal their packets."),
+    "schema": ("plait.cli.project.manifests:schema", "Print the JSON Schema of files, for editors."),
+    "gossip": ("plait.cli.cluster.gossip:gossip", "Gossip members and encryption keys."),
     "cluster": (
         "plait.cli.cluster.membership:cluster",
-        "Make a cluster of machines: init, join, leave, status.",
+        "Create, join or leave a cluster of hosts.",
     ),
     "host": ("plait.cli.cluster.hosts:host", "Hosts that the cluster knows, alive or not."),
     "host-uplink": (
         "plait.cli.cluster.host_uplink:host_uplink",
         "Egress and published ports by the hosts' own addresses.",
     ),
-    "store": ("plait.cli.cluster.stores:store", "The store itself, and which hosts follow it."),
-    "status": ("plait.cli.diagnose.status:status", "How the store, every host and all ports are doing."),
+    "store": ("plait.cli.cluster.stores:store", "Back up, restore or move the store."),
+    "status": ("plait.cli.diagnose.status:status", "Show the health of the store, hosts and ports."),
     "doctor": ("plait.cli.diagnose.doctor:doctor", "Check this host and the cluster, and name remedies."),
     "metrics": ("plait.cli.diagnose.metrics:metrics", "Metrics of this host, for Prometheus."),
     "events": ("plait.cli.diagnose.events:events", "Changes of objects and states, as they happen."),
@@ -85,7 +88,7 @@ COMMANDS = {
         "plait.cli.diagnose.connectivity:connectivity_test",
         "Test all pairs of hosts with real packets.",
     ),
-    "bgp": ("plait.cli.cluster.bgp:bgp", "What this host's BGP knows: neighbors, routes."),
+    "bgp": ("plait.cli.cluster.bgp:bgp", "BGP neighbors and routes of this host."),
     "audit": ("plait.cli.diagnose.audit:audit", "Look for leaked or missing claims in the store."),
     "bundle": ("plait.cli.diagnose.bundle:bundle", "Write an archive for support, without secrets."),
     "cni": ("plait.cli.cluster.cni:cni", "Networks for containerd, Kubernetes and podman up to 4.4."),
@@ -94,19 +97,43 @@ COMMANDS = {
         "plait.cli.cluster.controller:controller",
         "Drive the switches of hosts without an agent.",
     ),
-    "api": ("plait.api.cli:api", "Serve the REST API and the page; make tokens for them."),
+    "api": ("plait.api.cli:api", "Serve the REST API and web UI; manage tokens."),
     "config": ("plait.cli.cluster.config:config", "The settings of this host, and where each comes from."),
-    "docker": ("plait.cli.cluster.docker:docker", "Make Docker of this host use Plait."),
-    "podman": ("plait.cli.cluster.podman:podman", "Make podman of this host use Plait."),
+    "docker": ("plait.cli.cluster.docker:docker", "Set up this host's Docker to use Plait."),
+    "podman": ("plait.cli.cluster.podman:podman", "Set up this host's podman to use Plait."),
     "resolver": ("plait.agent.resolver.process:resolver", ""),
-    "lab": ("plait.cli.lab:lab", "Several hosts on this machine, to try things out."),
+    "lab": ("plait.cli.lab:lab", "Run a cluster on this machine, to try Plait."),
     "completion": ("plait.cli.completion:completion", "Print the completion script of a shell."),
+}
+HEADINGS = {
+    "Set up": ("cluster", "docker", "podman", "cni", "lab", "completion"),
+    "Check and troubleshoot": (
+        *("status", "doctor", "why", "who", "trace", "observe", "events", "connectivity-test", "flows"),
+        *("metrics", "audit", "bundle"),
+    ),
+    "Projects as files": ("apply", "diff", "export", "schema", "project"),
+    "Networks and endpoints": ("network", "subnet", "port", "router", "metadata", "qos", "mirror"),
+    "Security groups": (
+        "group",
+        "rule",
+        "addresses",
+        "connect",
+        "disconnect",
+        "connections",
+        "chain",
+        "function",
+    ),
+    "Load balancing and external access": (
+        *("service", "backend", "publish", "unpublish", "published", "floating", "host-uplink"),
+    ),
+    "Hosts and daemons": ("host", "store", "config", "api", "agent", "controller", "gossip", "bgp"),
 }
 
 
 @click.group(
     cls=LazyGroup,
     lazy=COMMANDS,
+    headings=HEADINGS,
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog=examples(
         "plait network create web --subnet 10.0.0.0/24",
@@ -119,6 +146,13 @@ COMMANDS = {
 @click.version_option(package_name="plait", message="plait %(version)s")
 def cli() -> None:
     """Connects containers and virtual machines across hosts.
+
+    \b
+    Start here:
+      plait lab demo       try Plait on this machine, in a temporary lab
+      plait cluster init   set up the first host; it prints how others join
+      plait status         check the cluster; 'plait doctor' names remedies
+      plait help COMMAND   show the options and examples of a command
 
     The store holds all intent: --store, PLAIT_STORE, `store = "..."` in /etc/plait/plait.toml, or else
     sqlite:///var/lib/plait/plait.db. With PLAIT_SERVER and PLAIT_TOKEN, commands go to 'plait api' instead.
@@ -179,6 +213,8 @@ def run(args: Sequence[str]) -> int:
 
 def _dispatch(args: Sequence[str], session: Session) -> object:
     """Run a command on the server that PLAIT_SERVER names, or else here."""
+    if args and args[0] in ("help", "version"):
+        args = [*args[1:], f"--{args[0]}"]
     if args and os.environ.get("PLAIT_SERVER"):
         from plait.cli.remote.client import forward
 
@@ -189,6 +225,12 @@ def _dispatch(args: Sequence[str], session: Session) -> object:
 
 def failure_of(error: Exception) -> tuple[str, int]:
     """Return the message and the exit code for an error that a user can mend."""
+    if isinstance(error, click.NoSuchOption) and error.ctx is not None:
+        from plait.cli.suggestions import for_option
+
+        meant = for_option(error.ctx.command, error.option_name)
+        question = f": did you mean {' or '.join(map(repr, meant))}?" if meant else ""
+        error = click.UsageError(f"{error.message.rstrip('.')}{question}", error.ctx)
     if isinstance(error, click.UsageError):
         where = f" (see '{error.ctx.command_path} --help')" if error.ctx is not None else ""
         return f"{error.format_message().rstrip('.')}{where}", WRONG_USAGE

@@ -1,15 +1,20 @@
 """Types of options and arguments: values that people may write in several ways (`plait.model.spelling`)."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import nullcontext
 from enum import StrEnum
-from functools import partial
-from typing import Any
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.policy import Protocol
+
+if TYPE_CHECKING:
+    from plait.cli.rendering.table import Row
+    from plait.intent import Intent
 
 title_option = click.option(
     "--title", metavar="TEXT", help="Title for people, which needs not be unique ('': none)."
@@ -91,3 +96,33 @@ def _read(
         return parse(value)
     except Invalid as error:
         kind.fail(str(error), param, ctx)
+
+
+def replaces_lists(
+    read: "Callable[[Intent, str], Awaitable[Row]]",
+) -> Callable[[click.Command], click.Command]:
+    """Declare that a command's repeatable options replace whole lists: its help and its output state that.
+
+    The first argument names an object. `read` returns the object's row for a name or an id.
+    """
+
+    def declare(command: click.Command) -> click.Command:
+        lists = [each for each in command.params if isinstance(each, click.Option) and each.multiple]
+        for each in lists:
+            each.help = f"{each.help} Replaces the whole list."
+        subject = next(each.name for each in command.params if isinstance(each, click.Argument))
+        change = command.callback
+        assert change is not None
+
+        @wraps(change)
+        def change_and_compare(**values: Any) -> None:
+            from plait.cli.replacing import removals_reported
+
+            is_replacing = any(values[each.name] for each in lists)
+            with removals_reported(subject, values[subject], read) if is_replacing else nullcontext():
+                change(**values)
+
+        command.callback = change_and_compare
+        return command
+
+    return declare

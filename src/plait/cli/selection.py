@@ -16,7 +16,7 @@ import click
 
 from plait.cli.rendering.table import Row, text_of
 from plait.model import checks, spelling
-from plait.model.slips import did_you_mean
+from plait.model.slips import keyword_question
 
 R = TypeVar("R", bound=Row)
 Condition = Callable[[Row], bool]
@@ -83,7 +83,7 @@ class Selection:
         for field in (name, f"{name}s", f"{name}es"):
             if field in self._fields:
                 return field, (field,)
-        way_out = did_you_mean(name, self._fields) or f"choose one of {', '.join(self._fields)}"
+        way_out = keyword_question(name, self._fields) or f"choose one of {', '.join(self._fields)}"
         raise click.UsageError(f"this list has no field {written!r}: {way_out}")
 
 

@@ -1,6 +1,7 @@
 """The settings that every command needs: the store, the project, and the form of the output.
 
-Options may stand before or after the command's name; the last one counts.
+Options may stand before or after the command's name. One after the name overrides one before it, so that a
+shell alias can set defaults.
 """
 
 import os
@@ -9,9 +10,10 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import click
+from click.core import ParameterSource
 
 from plait.cli import interrupts
 from plait.cli.rendering.output import FORMS, Printer
@@ -38,6 +40,13 @@ R = TypeVar("R")
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 
+class Page(NamedTuple):
+    """The first `size` rows whose names follow `after`."""
+
+    after: str
+    size: int
+
+
 class Session:
     """The settings of one call. Nothing is read or opened before it is needed."""
 
@@ -48,6 +57,8 @@ class Session:
         self.socket_option: str | None = None
         self.activity = "working"
         """The present work of the command, for the line that shows its progress."""
+        self.page: Page | None = None
+        """The only part of a list that the caller needs. A list may print more."""
         self._files: dict[Path, dict[str, Any]] | None = None
 
     @cached_property
@@ -334,16 +345,27 @@ def wait_options(command: Command, until: str = "the host reports that it is up"
         default=30,
         show_default=True,
         metavar="SECONDS",
-        help="Bound for --wait.",
+        callback=_timeout,
+        help="Longest time that --wait waits.",
     )
-    wait = click.option("--wait", is_flag=True, help=f"Wait until {until}.")
+    wait = click.option("--wait", is_flag=True, is_eager=True, help=f"Wait until {until}.")
     return wait(timeout(command))
+
+
+def _timeout(ctx: click.Context, _: click.Parameter, timeout_s: float) -> float:
+    is_given = ctx.get_parameter_source("timeout_s") is ParameterSource.COMMANDLINE
+    if is_given and not ctx.params.get("wait") and not ctx.resilient_parsing:
+        raise click.UsageError("--timeout limits --wait: add --wait", ctx)
+    return timeout_s
 
 
 def _option(*names: str, **attributes: Any) -> Callable[[Command], Command]:
     """An option whose value goes to the session."""
 
     def keep(ctx: click.Context, _: click.Parameter, value: str | None) -> None:
+        # An unset variable in a script must not select the default store or project.
+        if value == "" and not ctx.resilient_parsing:
+            raise click.BadParameter("the value is empty: give one, or leave the option out")
         if value is not None:
             setattr(ctx.ensure_object(Session), names[-1], value)
 

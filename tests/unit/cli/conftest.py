@@ -48,6 +48,12 @@ class Cli:
         assert (answer.code, _RULE_EFFECT.sub("", answer.err)) == (0, "")
         return answer
 
+    def replaces(self, *args: str) -> None:
+        """A `set` command that must succeed, and name the items that it removed from lists."""
+        answer = self(*args)
+        assert answer.code == 0
+        assert {" no longer has " in line for line in answer.err.splitlines()} == {True}
+
     def stored(self) -> Mapping[str, Item]:
         """All that is in the store."""
 

@@ -111,7 +111,7 @@ def test_why_and_trace_follow_the_chain_and_its_health(world) -> None:
 )
 def test_the_health_of_a_member_goes_with_its_cause(world, line: str) -> None:
     say_dead(world)
-    world.ok(*line.split())
+    (world.replaces if "--member x:y" in line else world.ok)(*line.split())
     assert not [key for key in world.stored() if key.startswith(keys.CHAINS) and "/health/" in key]
     assert world.audit() == []
 
@@ -126,7 +126,9 @@ def test_a_chain_keeps_dropping_when_the_ports_of_its_function_are_deleted(world
 
 def test_groups_and_functions_are_free_again_when_they_leave_a_chain(world) -> None:
     world.ok("function", "create", "ids", "--member", "x:y")
-    world.ok("chain", "set", "inspect", "--name", "new", "--from", "db", "--through", "ids", "--no-port")
+    world.replaces(
+        "chain", "set", "inspect", "--name", "new", "--from", "db", "--through", "ids", "--no-port"
+    )
     row = shown(world, "chain", "new")
     assert (row["from"], row["to"], row["ports"], row["through"]) == (["db"], ["db"], [], ["ids"])
     world.ok("group", "member", "remove", "web", "a")

@@ -87,7 +87,8 @@ def test_bad_input_gets_one_line_and_changes_nothing(pool: Cli, more: tuple[str,
     for folder in ("other", "damaged"):
         pool.ok("controller", "init", "--authority", folder)
     Path("damaged/ca.key").write_text("no key")
-    before, refused = pool.stored(), pool(*ADD, *more)
+    options = dict((ADD[3:5], ADD[5:7], more))
+    before, refused = pool.stored(), pool(*ADD[:3], *(f"{name}={value}" for name, value in options.items()))
     assert (refused.code, refused.err.count("\n"), pool.stored()) == (1, 1, before)
     assert reason in refused.err
     assert not Path("h4").exists()

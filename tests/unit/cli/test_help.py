@@ -9,8 +9,9 @@ import pytest
 from plait.cli.declare import examples_of
 from plait.cli.document import commands
 from plait.cli.files import FileContent
-from plait.cli.main import cli
+from plait.cli.main import HEADINGS, cli
 from plait.cli.session import Session
+from plait.cli.suggestions import _COMMANDS
 
 ALL = {"": cli, **dict(commands("", cli))}
 
@@ -89,10 +90,74 @@ def test_commands_have_the_names_of_other_tools_too(written, meant) -> None:
         ("network add web", "create"),
         ("get ports", "port list"),
         ("describe network web", "network show"),
+        ("port rename a b", "set --name"),
+        ("rename port a b", "port set --name"),
+        ("group add g p", "group member add"),
+        ("group add g --isolated", "group create"),
+        ("logs", "events"),
+        ("endpoint list", "port"),
+        ("backup", "store dump"),
+        ("ui", "api"),
+        ("backend ls", "service show SERVICE"),
+        ("group member list", "group show GROUP"),
+        ("router route list", "router show ROUTER"),
+        ("port help", "--help"),
     ],
 )
 def test_a_slip_in_a_command_gets_a_suggestion(refused, written, meant) -> None:
     refused(*written.split(), code=2, says=f"did you mean {meant!r}?")
+
+
+def test_every_suggested_command_exists() -> None:
+    for meant in _COMMANDS.values():
+        assert " ".join(word for word in meant.split() if word.islower() and word[0] != "-") in ALL
+
+
+@pytest.mark.parametrize(
+    ("written", "harmful"),
+    [
+        ("network set n --external", "--internal"),
+        ("rule add g --no-log", "--log"),
+        ("floating rename a b", "create"),
+        ("backend redrain s p", "'drain'"),
+        ("port ls --sort disabled", "did you mean"),
+    ],
+)
+def test_a_similar_word_with_another_meaning_is_not_suggested(plait, written, harmful) -> None:
+    answer = plait(*written.split())
+    assert answer.code == 2
+    assert harmful not in answer.err.replace("--no-log", "")
+
+
+def test_a_wrong_option_or_a_missing_command_leads_on(refused) -> None:
+    refused("port", "list", "--stat", "up", code=2, says="--state")
+    refused("rule", "add", "g", "--action", "deny", code=2, says="--deny")
+    refused("project", "rm", "shop", code=2, says="ends with its last object")
+
+
+def test_the_help_has_a_start_and_every_command_under_one_heading(plait) -> None:
+    assert sorted(name for names in HEADINGS.values() for name in names) == sorted(
+        path for path in ALL if path and " " not in path
+    )
+    shown = plait.ok("--help").out
+    places = [shown.index(each) for each in ("Start here:", *(f"\n{heading}:\n" for heading in HEADINGS))]
+    assert places == sorted(places)
+
+
+def test_help_and_version_are_also_commands(plait) -> None:
+    for word, flag in (("help", "--help"), ("help port set", "port set --help"), ("version", "--version")):
+        assert plait.ok(*word.split()).out == plait.ok(*flag.split()).out
+
+
+def test_a_port_is_shown_by_its_address(plait, refused) -> None:
+    plait.ok("network", "create", "a", "--subnet", "10.1.0.0/24", "--subnet", "fd00::/64")
+    plait.ok("port", "create", "p", "--network", "a", "--address", "10.1.0.3", "--address", "fd00::3")
+    for address in ("10.1.0.3", "FD00:0::3"):
+        assert plait.ok("port", "show", address, "-q").out == "p\n"
+    refused("port", "show", "10.1.0.4", says="port list -A --address 10.1.0.4")
+    plait.ok("network", "create", "b", "--subnet", "10.1.0.0/24")
+    plait.ok("port", "create", "q", "--network", "b", "--address", "10.1.0.3")
+    refused("port", "show", "10.1.0.3", says="2 ports (p, q) have 10.1.0.3")
 
 
 def test_a_slip_in_a_name_gets_a_suggestion(plait, refused) -> None:

@@ -65,7 +65,7 @@ def test_the_largest_mirror_is_replaced_in_one_commit(plait) -> None:
         plait.ok("port", "create", f"p{number}", "--network", f"n{number}", "--count", str(count))
         halves[number % 2].extend(f"--port=p{number}-{each + 1}" for each in range(count))
     for half in halves:
-        plait.ok("mirror", "set", "watch", *half)
+        plait.replaces("mirror", "set", "watch", *half)
     assert len(*shown(plait, "ports")) == MAX_SOURCES
     assert f"at most {MAX_SOURCES}" in plait("mirror", "set", "watch", *halves[0], "--port=a").err
 

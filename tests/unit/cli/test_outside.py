@@ -41,7 +41,7 @@ def test_a_network_with_several_segments_is_made_shown_and_changed(plait) -> Non
     plait.ok("subnet", "create", "10.1.0.0/24", "--network", "racks", "--physical", "rack2")
     head, *rows = plait.ok("subnet", "list", "--network", "racks").out.splitlines()
     assert (head.split()[-1], [row.split()[-1] for row in rows]) == ("PHYSICAL", ["rack2"])
-    plait.ok("network", "set", "racks", "--segment", "rack2", "--segment", "rack3/7")
+    plait.replaces("network", "set", "racks", "--segment", "rack2", "--segment", "rack3/7")
     assert plait.ok("network", "list").out.splitlines()[0].endswith("EXTERNAL  OTHER SEGMENTS")
     changed = plait.ok("network", "show", "racks", "-o", "json").json
     assert (changed["external"], changed["vlan"], changed["other_segments"]) == ("rack2", None, ["rack3/7"])
@@ -269,3 +269,15 @@ def test_a_port_is_refused_that_a_floating_address_can_not_lead_to(plait, refuse
         refused(*command.split(), code=2 if command == "publish a 80" else 1, says=says)
     plait.ok("floating", "assign", "f", "b")
     refused("publish", "a", "80", "--address", "f", says="stands for port 'b'")
+
+
+def test_the_external_networks_of_other_projects_are_listed_and_shown(plait) -> None:
+    plait.ok("-p", "infra", "network", "create", "office", "--physical", "lan", "--subnet", "192.0.2.0/24")
+    plait.ok("-p", "infra", "network", "create", "private")
+    table = plait.ok("network", "list").out
+    assert table.split()[-2:] == ["infra/office", "192.0.2.0/24"]
+    assert "private" not in table
+    assert plait.ok("network", "list", "-q").out == "ext\nweb\n"
+    assert plait.ok("network", "list", "--external", "-q").out == "ext\ninfra/office\n"
+    assert plait.ok("network", "show", "infra/office", "-o", "json").json["subnets"] == ["192.0.2.0/24"]
+    assert plait("network", "show", "infra/private").code == 1

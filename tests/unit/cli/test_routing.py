@@ -33,8 +33,10 @@ def test_a_router_is_shown_with_all_that_it_joins(plait) -> None:
         ("fd00::1", "web"),
     ]
     assert shown["routes"] == [
-        {"destination": "10.8.0.0/16", "next_hops": ["10.1.0.9"], "router": None},
-        {"destination": "10.9.0.0/16", "next_hops": [], "router": "other/theirs"},
+        {"prefix": "10.8.0.0/16", "next_hops": ["10.1.0.9"], "via": None}
+        | {"destination": "10.8.0.0/16", "router": None},
+        {"prefix": "10.9.0.0/16", "next_hops": [], "via": "other/theirs"}
+        | {"destination": "10.9.0.0/16", "router": "other/theirs"},
     ]
     assert [(each["name"], each["state"]) for each in shown["peers"]] == [("other/theirs", "joined")]
     lines = plait.ok("router", "show", "edge").out.splitlines()

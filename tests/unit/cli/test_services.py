@@ -61,7 +61,9 @@ def test_a_service_is_made_and_shown_with_its_backends(world) -> None:
 
 def test_a_service_is_listed_changed_and_deleted(world) -> None:
     world.ok("service", "create", "web", "--network", "n", "--port", "80")
-    world.ok("service", "set", "web", "--name", "shop", "--port", "81", "--health", "tcp", "--timeout", "0.2")
+    world.replaces(
+        "service", "set", "web", "--name", "shop", "--port", "81", "--health", "tcp", "--timeout", "0.2"
+    )
     (row,) = world.ok("service", "list", "--network", "n", "-o", "json").json
     assert (row["name"], row["ports"], row["health"]["timeout_s"]) == ("shop", ["81/tcp"], 0.2)
     world.ok("service", "set", "shop", "--health", "none", "--alias", "x")
@@ -123,7 +125,7 @@ def test_a_published_service_and_what_is_published_of_it_go_by_force_only(world)
     world.ok("publish", "--service", "web", "8080:80", "--network", "wan", "--name", "p")
     result = world("service", "set", "web", "--port", "81")
     assert "port 80/tcp of service 'web' is published as 8080: 'plait unpublish p' comes first" in result.err
-    world.ok("service", "set", "web", "--port", "80")
+    world.replaces("service", "set", "web", "--port", "80")
     result = world("service", "delete", "web")
     assert "service 'web' is reached by 1 published port (8080/tcp): 'plait unpublish p' comes" in result.err
     world.ok("service", "delete", "web", "--force")

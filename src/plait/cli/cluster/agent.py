@@ -35,6 +35,8 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     if not check:
         # The agent and systemd know an end by SIGTERM from a failure.
         interrupts.leave()
+    if flags["store"] is None:
+        flags["store"] = session.store_option
     try:
         config = load(flags, file=config_file)
     except ConfigError as error:

@@ -13,7 +13,7 @@ from plait.cli.rendering.output import Columns
 from plait.cli.session import DEFAULTS, Session, shared_options, socket_option
 from plait.model.entities import MAX_VNI
 from plait.model.numbers import FIRST_VNI
-from plait.model.slips import did_you_mean
+from plait.model.slips import keyword_question
 from plait.store.open import without_password
 
 Value = str | bool | float | list[str] | None
@@ -56,7 +56,7 @@ def show(session: Session, names: tuple[str, ...], changed: bool) -> None:
     wanted = [name.lower().replace("-", "_") for name in names] or list(rows)
     for name in wanted:
         if name not in rows:
-            way_out = did_you_mean(name, rows) or "'plait config show' shows those that exist"
+            way_out = keyword_question(name, rows) or "'plait config show' shows those that exist"
             raise click.ClickException(f"there is no setting {name!r}: {way_out}")
     shown = [rows[name] for name in wanted if not changed or rows[name]["source"] != "default"]
     session.printer.listing(shown, Columns(("name", "value", "source")))

@@ -20,7 +20,7 @@ KEY_COLUMNS = Columns(("key", "seals", "held_by", "missing_on"))
 _PAUSE_S = 0.1
 
 
-class MemberRow(TypedDict):
+class GossipMemberRow(TypedDict):
     """A host that gossips, with the number of its networks and the names of its keys."""
 
     name: str
@@ -35,7 +35,7 @@ class GossipReport(TypedDict):
 
     host: str
     address: str | None
-    members: list[MemberRow]
+    members: list[GossipMemberRow]
     refused: dict[str, int]
 
 
@@ -49,7 +49,7 @@ class KeyRow(TypedDict):
 
 
 MEMBERS = ListOf(
-    MemberRow,
+    GossipMemberRow,
     Columns(("name", "state", "address", "networks", "keys")),
     filters={"state": ("state",)},
     states=("alive", "resting", "dead"),
@@ -74,7 +74,7 @@ def members(listed: Listing) -> None:
     """
     session, report = listed.session, dict[str, Any]()
 
-    async def rows() -> list[MemberRow]:
+    async def rows() -> list[GossipMemberRow]:
         report.update(latest := await _report(session))
         return latest["members"]
 

@@ -40,10 +40,14 @@ host.add_command(mesh_keys.rotate_key)
 
 
 def _labels(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
-    for value in values:
-        if not value.partition("=")[1] or not value.partition("=")[0]:
-            raise click.BadParameter(f"{value!r} is not KEY=VALUE", ctx, param)
-    return {value.partition("=")[0]: value.partition("=")[2] for value in values}
+    labels: dict[str, str] = {}
+    for text in values:
+        key, equals, value = text.partition("=")
+        if not (key and equals):
+            raise click.BadParameter(f"{text!r} is not KEY=VALUE", ctx, param)
+        if labels.setdefault(key, value) != value:
+            raise click.BadParameter(f"label {key!r} has two values: give only one", ctx, param)
+    return labels
 
 
 @host.command(epilog=examples("plait host create h4 --label rack=2"))
@@ -102,6 +106,8 @@ def show(session: Session, host: str) -> None:
 @click.pass_obj
 def set_(session: Session, host: str, labels: dict[str, str], dropped: tuple[str, ...]) -> None:
     """Change a host's labels."""
+    for key in labels.keys() & dropped:
+        raise click.UsageError(f"--label and --no-label both name {key!r}: give only one")
 
     async def work(intent: Intent) -> HostRow:
         await intent.hosts.set(host, labels={**labels, **dict.fromkeys(dropped)})

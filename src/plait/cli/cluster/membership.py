@@ -13,7 +13,7 @@ import click
 
 from plait.cli import interrupts
 from plait.cli.cluster.encryption import encrypt
-from plait.cli.declare import examples
+from plait.cli.declare import examples, refuse_given
 from plait.cli.lists import Listing, ListOf, list_options
 from plait.cli.rendering.output import Columns, remark
 from plait.cli.session import Session, shared_options
@@ -227,6 +227,8 @@ def token(
     """Print the command by which other machines join. On a manager."""
     from plait.cluster import admission, condition, etcd
 
+    if withdraw:
+        refuse_given("for_managers", "lasts_s", "uses", "address", beside="--withdraw")
     files = _of_manager()
     if withdraw:
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 COLUMNS = ("state", "table_name", "priority", "packets", "app", "owner", "flow")
 
 
-class FlowRow(TypedDict):
+class SwitchFlowRow(TypedDict):
     """A flow with its owner. `in_step`: the switch has it. Flows computed from the store have no counters."""
 
     table: int
@@ -87,7 +87,7 @@ class FastRow(TypedDict):
 )
 @filter_option
 @sort_option
-@answers(list[FlowRow] | list[FastRow])
+@answers(list[SwitchFlowRow] | list[FastRow])
 @click.pass_obj
 def flows(
     session: Session,
@@ -105,7 +105,7 @@ def flows(
     On a terminal long flows are cut at its width; in a pipe or file they are whole.
     This asks the agent of this host. For another host use --from-store.
     """
-    selection = Selection(tuple((FastRow if fast else FlowRow).__annotations__), {}, asked)
+    selection = Selection(tuple((FastRow if fast else SwitchFlowRow).__annotations__), {}, asked)
     wanted_table = None if table is None else _table(table)
     if from_store and host is None:
         raise click.UsageError("--from-store needs --host: it asks no agent where it is")
@@ -118,7 +118,7 @@ def flows(
         _show_ways(selection.of(session.run(partial(_ways, session, host, port, network))), session)
         return
 
-    async def work(intent: "Intent") -> list[FlowRow]:
+    async def work(intent: "Intent") -> list[SwitchFlowRow]:
         from plait.intent.lookup.reading import read_of_host
 
         if from_store:
@@ -148,7 +148,7 @@ def _table(text: str) -> int:
     )
 
 
-async def _asked(session: Session, host: str | None) -> tuple[str, list[FlowRow]]:
+async def _asked(session: Session, host: str | None) -> tuple[str, list[SwitchFlowRow]]:
     """Return the name of this host, and its agent's flows. Raises ClickException."""
     answer = await _call(session, "flows", host)
     here: str = answer["host"]
@@ -202,7 +202,7 @@ def _show_ways(ways: list[FastRow], session: Session) -> None:
     )
 
 
-def _compiled(stored: "Stored", host: str) -> list[FlowRow]:
+def _compiled(stored: "Stored", host: str) -> list[SwitchFlowRow]:
     """Return the flows of a fresh compile of the store's view."""
     from plait.apps import APP_NAMES
     from plait.compile import app_of
@@ -211,7 +211,7 @@ def _compiled(stored: "Stored", host: str) -> list[FlowRow]:
     from plait.flows.pipeline import table_name
 
     site = Site(stored.view(host))
-    rows: list[FlowRow] = []
+    rows: list[SwitchFlowRow] = []
     for key, entry in sorted(site.compiler.flows.items()):
         flow = Flow(key, entry.instructions)
         match, actions = site.texts(flow, partial(stored.name_of, "station"))
@@ -235,7 +235,7 @@ def _compiled(stored: "Stored", host: str) -> list[FlowRow]:
 
 async def _filter(
     intent: "Intent", stored: "Stored", port: str | None, network: str | None
-) -> Callable[[FlowRow], bool]:
+) -> Callable[[SwitchFlowRow], bool]:
     """Select the flows of the owners that were asked for. Raises NotFound."""
     if port is None and network is None:
         return lambda row: True
@@ -249,7 +249,7 @@ async def _filter(
     return lambda row: (row["owner_kind"], row["owner"]) in owners
 
 
-def _show(rows: list[FlowRow], session: Session) -> None:
+def _show(rows: list[SwitchFlowRow], session: Session) -> None:
     if session.is_json:
         session.printer.data(rows, of="owner_name")
         return

@@ -1,5 +1,6 @@
 """`plait addresses`: address groups, named sets of prefixes for rules."""
 
+from collections.abc import Sequence
 from typing import TextIO, TypedDict
 
 import click
@@ -8,7 +9,7 @@ from msgspec import UNSET
 from plait.cli import batch
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import ByName, Listing, ListOf, list_options
 from plait.cli.parameters import title_option
 from plait.cli.rendering.output import Columns
 from plait.cli.session import Session, shared_options
@@ -70,6 +71,10 @@ def list_(listed: Listing) -> None:
         found = await listing.things(store, AddressGroup, keys.ADDRESS_GROUPS, project)
         return [_short(each) for each in found]
 
+    async def of_page(intent: Intent, groups: Sequence[AddressGroup]) -> list[AddressGroupRow]:
+        return [_short(each) for each in groups]
+
+    listed.by_name = ByName(AddressGroup, of_page)
     listed.read(work)
 
 

@@ -7,6 +7,7 @@ import click
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
 from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.parameters import replaces_lists
 from plait.cli.project import functions
 from plait.cli.project.service_options import Command
 from plait.cli.rendering.chain_rows import STATES, ChainRow, chain_row
@@ -106,6 +107,11 @@ def show(session: Session, chain: str) -> None:
     session.printer.show(session.run(work))
 
 
+async def _lists(intent: Intent, ref: str) -> ChainRow:
+    return (await _rows(intent, [await intent.chains.get(ref)]))[0]
+
+
+@replaces_lists(_lists)
 @chain.command(name="set", epilog=examples("plait chain set inspect --port 443 --port 5432"))
 @shared_options
 @click.argument("chain", shell_complete=names_of("chain"))

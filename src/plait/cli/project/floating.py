@@ -4,11 +4,12 @@ import click
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import ByName, Listing, ListOf, list_options
 from plait.cli.rendering.output import Columns
 from plait.cli.rendering.outside_rows import FloatingRow, floating_rows
 from plait.cli.session import Session, shared_options
 from plait.intent import Intent
+from plait.model.external import FloatingAddress
 
 LIST = ListOf(
     FloatingRow,
@@ -105,6 +106,7 @@ def list_(listed: Listing) -> None:
     async def work(intent: Intent) -> list[FloatingRow]:
         return await floating_rows(intent, await intent.floating.list())
 
+    listed.by_name = ByName(FloatingAddress, floating_rows)
     listed.run(work)
 
 

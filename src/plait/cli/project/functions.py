@@ -8,7 +8,7 @@ import click
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
 from plait.cli.lists import Listing, ListOf, list_options
-from plait.cli.parameters import SECONDS, OneOf
+from plait.cli.parameters import SECONDS, OneOf, replaces_lists
 from plait.cli.project.service_options import Command
 from plait.cli.rendering.chain_rows import STATES, FunctionRow, function_row
 from plait.cli.rendering.output import Columns
@@ -129,6 +129,12 @@ def show(session: Session, function: str) -> None:
     session.printer.section("members", row["members"], MEMBER_COLUMNS, indent="  ")
 
 
+async def _lists(intent: Intent, ref: str) -> Row:
+    [row] = await rows_of(intent, [await intent.functions.get(ref)])
+    return {**row, "members": [f"{each['ingress']}:{each['egress']}" for each in row["members"]]}
+
+
+@replaces_lists(_lists)
 @function.command(
     name="set", epilog=examples("plait function set fw --member a-in:a-out --member b-in:b-out")
 )

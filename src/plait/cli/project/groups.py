@@ -1,5 +1,6 @@
 """`plait group`: groups of ports, and their members."""
 
+from collections.abc import Sequence
 from typing import TextIO
 
 import click
@@ -8,7 +9,7 @@ from msgspec import UNSET
 from plait.cli import batch
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import ByName, Listing, ListOf, list_options
 from plait.cli.parameters import OneOf, title_option
 from plait.cli.project.counters import counted, counters_option, with_counters
 from plait.cli.rendering.container_ports import warn_of_lost_groups
@@ -19,7 +20,7 @@ from plait.cli.session import Session, shared_options, socket_option
 from plait.intent import Intent
 from plait.intent.errors import some
 from plait.intent.lookup import listing
-from plait.model.policy import Action, Logged
+from plait.model.policy import Action, Group, Logged
 from plait.store.api import Reader
 
 LIST = ListOf(GroupRow, Columns(("name", "id", "ingress", "egress"), wide=("stateful", "log")))
@@ -36,7 +37,7 @@ class GroupDetails(GroupRow):
 
 @click.group()
 def group() -> None:
-    """Groups of ports that are treated alike. GROUP is a name or an id."""
+    """Security groups and their members. GROUP is a name or an id."""
 
 
 @group.command(epilog=examples("plait group create web", "plait group create db --isolated --egress deny"))
@@ -104,6 +105,10 @@ def list_(listed: Listing) -> None:
     async def work(store: Reader, project: str | None) -> list[GroupRow]:
         return [group_row(each) for each in await listing.groups(store, project)]
 
+    async def of_page(intent: Intent, groups: Sequence[Group]) -> list[GroupRow]:
+        return [group_row(each) for each in groups if not each.is_personal]
+
+    listed.by_name = ByName(Group, of_page)
     listed.read(work)
 
 

@@ -8,6 +8,7 @@ import click
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
 from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.parameters import replaces_lists
 from plait.cli.rendering.mirror_rows import MirrorRow, mirror_rows
 from plait.cli.rendering.output import Columns
 from plait.cli.session import Session, shared_options
@@ -121,6 +122,11 @@ def show(session: Session, mirror: str) -> None:
     session.printer.show(session.run(work))
 
 
+async def _lists(intent: Intent, ref: str) -> MirrorRow:
+    return (await mirror_rows(intent, [await intent.mirrors.get(ref)]))[0]
+
+
+@replaces_lists(_lists)
 @mirror.command(name="set", epilog=examples("plait mirror set watch --port web-1 --port web-2"))
 @shared_options
 @click.argument("mirror", shell_complete=names_of("mirror"))

@@ -1,14 +1,17 @@
 """`plait network`."""
 
+from collections.abc import Sequence
+
 import click
 from msgspec import UNSET
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
-from plait.cli.parameters import OneOf, title_option
+from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.parameters import OneOf, replaces_lists, title_option
 from plait.cli.rendering.output import Columns
 from plait.cli.rendering.rows import NetworkRow, network_row
+from plait.cli.rendering.table import Row
 from plait.cli.session import Session, shared_options
 from plait.intent import Intent
 from plait.intent.lookup import listing
@@ -26,6 +29,7 @@ LIST = ListOf(
     ),
     filters={"address": ("subnets",)},
 )
+_PUBLIC_COLUMNS = Columns(("name", "subnets"))
 TRANSPORTS = OneOf(TransportChoice)
 REACH_MODES = OneOf(ReachMode)
 _REACH_HELP = "Which of its endpoints a host knows: all, or those that it asks for when a packet needs them."
@@ -103,7 +107,7 @@ def create(
     title: str | None,
 ) -> None:
     """Make a network, with its subnets."""
-    if segments and (physical is not None or vlan is not None):
+    if segments and (physical, vlan) not in ((None, None), place_of(segments[0])):
         raise click.UsageError("--segment stands for --physical and --vlan: leave these out")
 
     async def work(intent: Intent) -> NetworkRow:
@@ -130,9 +134,10 @@ def create(
     name="list", epilog=examples("plait network list", "plait network list --all-projects --address 10.0.0.7")
 )
 @shared_options
+@click.option("--external", is_flag=True, help="The external networks of all projects, which are public.")
 @list_options(LIST)
-def list_(listed: Listing) -> None:
-    """List the project's networks."""
+def list_(listed: Listing, external: bool) -> None:
+    """List the project's networks. The table ends with the external networks of other projects."""
 
     async def work(store: Reader, project: str | None) -> list[NetworkRow]:
         prefixes: dict[str, list[str]] = {}
@@ -141,7 +146,20 @@ def list_(listed: Listing) -> None:
         networks = await listing.networks(store, project)
         return [network_row(each, prefixes.get(each.id, [])) for each in networks]
 
+    async def public(store: Reader, project: str | None) -> list[NetworkRow]:
+        return await _rows(store, await listing.external_networks(store), project)
+
+    async def foreign(store: Reader) -> tuple[NetworkRow, ...]:
+        return tuple(row for row in await public(store, session.project) if row["project"] != session.project)
+
+    session = listed.session
+    if external:
+        listed.read(public)
+        return
+    listed.by_name = ByName(Network, lambda intent, networks: _rows(intent.store, networks, intent.project))
     listed.read(work)
+    if listed.is_plain_table:
+        session.printer.section("external networks of other projects", session.read(foreign), _PUBLIC_COLUMNS)
 
 
 @network.command(epilog=examples("plait network show web"))
@@ -150,14 +168,23 @@ def list_(listed: Listing) -> None:
 @answers(NetworkRow)
 @click.pass_obj
 def show(session: Session, network: str) -> None:
-    """Show one network."""
+    """Show one network; an external network of another project as PROJECT/NAME."""
 
     async def work(intent: Intent) -> NetworkRow:
+        for each in await listing.external_networks(intent.store):
+            if network in (each.id, f"{each.project}/{each.name}"):
+                return (await _rows(intent.store, [each], intent.project))[0]
         return await _row(intent, await intent.networks.get(network))
 
     session.printer.show(session.run(work))
 
 
+async def _lists(intent: Intent, ref: str) -> Row:
+    row = await _row(intent, await intent.networks.get(ref))
+    return {**row, "other_segments": None}
+
+
+@replaces_lists(_lists)
 @network.command(name="set", epilog=examples("plait network set web --mtu 1400 --title 'Web tier'"))
 @shared_options
 @click.argument("network", shell_complete=names_of("network"))
@@ -184,7 +211,7 @@ def show(session: Session, network: str) -> None:
     "segments",
     multiple=True,
     metavar="PHYSICAL[/VLAN]",
-    help="Its places on physical networks from now on; repeatable.",
+    help="A physical network and VLAN that it is on; repeatable.",
 )
 @click.option("--internal/--no-internal", default=None, help="Whether the network is isolated.")
 @click.option("--reach", type=REACH_MODES, help=_REACH_HELP)
@@ -242,10 +269,23 @@ def delete(session: Session, networks: tuple[str, ...], force: bool) -> None:
 
     async def work(intent: Intent) -> list[NetworkRow]:
         found = [await intent.networks.get(each) for each in dict.fromkeys(networks)]
-        return [network_row(await intent.networks.delete(each.id, cascade=force), []) for each in found]
+        rows = await _rows(intent.store, found, intent.project)
+        for each in found:
+            await intent.networks.delete(each.id, cascade=force)
+        return rows
 
     session.printer.deleted("network", session.run(work))
 
 
 async def _row(intent: Intent, network: Network) -> NetworkRow:
-    return network_row(network, [each.prefix for each in await intent.subnets.list(network.id)])
+    return (await _rows(intent.store, [network], intent.project))[0]
+
+
+async def _rows(store: Reader, networks: Sequence[Network], project: str | None) -> list[NetworkRow]:
+    """Return rows in which the networks of other projects than `project` are named PROJECT/NAME."""
+    prefixes = await listing.prefixes_of(store, networks)
+    rows = [network_row(each, prefixes[each.id]) for each in networks]
+    for row in rows:
+        if project not in (None, row["project"]):
+            row["name"] = f"{row['project']}/{row['name']}"
+    return rows

@@ -47,7 +47,7 @@ _PLACE = (
     _Setting(
         "addresses",
         "--address",
-        {"multiple": True, "metavar": "ADDRESS", "help": "These instead of the ones it has; repeatable."},
+        {"multiple": True, "metavar": "ADDRESS", "help": "An IP address; repeatable."},
         without=("--no-address", "Take all its addresses."),
     ),
     _Setting("mac", "--mac", {"metavar": "MAC", "help": "New MAC; its endpoint has to take it, too."}),
@@ -102,7 +102,7 @@ _SETTINGS = (
             "multiple": True,
             "metavar": "GROUP",
             "shell_complete": names_of("group"),
-            "help": "A group whose rules filter it; repeatable.",
+            "help": "A security group whose rules filter it; repeatable.",
         },
         without=("--no-groups", "Take it out of its groups."),
     ),
@@ -173,7 +173,7 @@ def _take(setting: _Setting, given: dict[str, Any]) -> object:
     value = given.pop(setting.name)
     is_list = isinstance(value, tuple)
     if setting.without is not None and given.pop(f"no_{setting.name}"):
-        if value:
+        if value not in ((), None):
             raise click.UsageError(f"{setting.option} and {setting.without[0]} exclude each other")
         return () if is_list else None
     if value in ((), None):

@@ -5,7 +5,7 @@ from typing import Any, TypedDict
 import click
 
 from plait.cli.complete import names_of
-from plait.cli.declare import answers, examples
+from plait.cli.declare import answers, examples, refuse_given
 from plait.cli.rendering.rows import NamedRow
 from plait.cli.session import Session, shared_options, socket_option
 
@@ -73,6 +73,10 @@ def plug(
     """
     if sum((netns is not None, pid is not None, tap)) != 1:
         raise click.UsageError("name what is to be plugged in: by --netns, --pid or --tap")
+    if tap:
+        refuse_given("interface", beside="--tap")
+    else:
+        refuse_given("owner", beside="--netns" if pid is None else "--pid")
     namespace = netns if pid is None else f"/proc/{pid}/ns/net"
     plugged = _ask(session, "plug", name=name, namespace=namespace, tap=tap, **options)
     session.printer.name(plugged)

@@ -1,12 +1,14 @@
 """`plait port`: all but making them, which is `port_create.py`."""
 
 from collections.abc import Sequence
+from ipaddress import ip_address
 
 import click
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.parameters import replaces_lists
 from plait.cli.project.counters import counts_text, drops_text, port_counters
 from plait.cli.project.port_addresses import address
 from plait.cli.project.port_create import create
@@ -14,13 +16,15 @@ from plait.cli.project.port_options import port_changes
 from plait.cli.project.port_plug import plug, unplug
 from plait.cli.rendering.container_ports import warn_of_lost_groups
 from plait.cli.rendering.output import Columns
-from plait.cli.rendering.port_rows import STATES, PortDetails, PortRow, port_row, port_rows
+from plait.cli.rendering.port_rows import STATES, PortDetails, PortRow, port_rows
 from plait.cli.session import Session, shared_options, socket_option, wait_options
 from plait.diagnose.missing_address import missing_address
 from plait.intent import Intent
+from plait.intent.errors import Ambiguous, NotFound, some
 from plait.intent.lookup import listing
 from plait.intent.lookup.uses import uses_of
 from plait.intent.ports.port_spec import PortSettings
+from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.view.autoconfiguration import replaced
 from plait.store.api import Reader
@@ -40,7 +44,7 @@ LIST = ListOf(
 
 @click.group()
 def port() -> None:
-    """Places where endpoints are plugged in. PORT is a name or an id."""
+    """Network ports of containers and VMs. PORT is a name or an id."""
 
 
 port.add_command(create)
@@ -72,6 +76,14 @@ def list_(listed: Listing, network: str | None, host: str | None, group: str | N
         names = {each.id: each.name for each in await listing.networks(store, project)}
         return await port_rows(store, ports, names)
 
+    async def of_page(intent: Intent, ports: Sequence[Port]) -> list[PortRow]:
+        if group is not None:
+            wanted = (await intent.groups.get(group)).id
+            ports = [each for each in ports if wanted in each.groups]
+        return await _rows(intent, ports)
+
+    if host is None:
+        listed.by_name = ByName(Port, of_page, network)
     listed.read(work)
 
 
@@ -82,10 +94,13 @@ def list_(listed: Listing, network: str | None, host: str | None, group: str | N
 @answers(PortDetails)
 @click.pass_obj
 def show(session: Session, port: str) -> None:
-    """Show one port; on its own host also which of its packets were dropped, and why."""
+    """Show one port; on its own host also which of its packets were dropped, and why.
+
+    PORT may also be the port's IP address.
+    """
 
     async def work(intent: Intent) -> PortDetails:
-        found = await intent.ports.get(port)
+        found = await _by_name_or_address(intent, port)
         uses = await uses_of(intent.store, found.id)
         learned = await intent.ports.learned(found)
         drops, past = await port_counters(session, found.id)
@@ -105,12 +120,37 @@ def show(session: Session, port: str) -> None:
     session.printer.show(row if session.is_json else {**row, **in_words})
 
 
+async def _by_name_or_address(intent: Intent, ref: str) -> Port:
+    """Raises NotFound, Ambiguous, Invalid."""
+    try:
+        return await intent.ports.get(ref)
+    except (NotFound, Invalid) as error:
+        try:
+            wanted = str(ip_address(ref))
+        except ValueError:
+            raise error from None
+    found = [each for each in await intent.ports.list() if wanted in each.ips]
+    if not found:
+        raise NotFound(
+            f"no port of project {intent.project!r} has the address {wanted}",
+            f"'plait port list -A --address {wanted}' searches all projects",
+        )
+    if len(found) > 1:
+        raise Ambiguous(f"{some('port', [each.name for each in found])} have {wanted}", "name one of them")
+    return found[0]
+
+
 async def _notes(intent: Intent, port: Port, learned: Sequence[str]) -> list[str]:
     instead = replaced(port.mac, port.ips, learned)
     subnets = {each.id: each.name for each in await intent.subnets.list(port.network)} if instead else {}
     return [missing_address(port, address, made, subnets) for address, made in instead.items()]
 
 
+async def _lists(intent: Intent, ref: str) -> PortRow:
+    return await _row(intent, await intent.ports.get(ref))
+
+
+@replaces_lists(_lists)
 @port.command(
     name="set",
     epilog=examples(
@@ -154,12 +194,16 @@ def delete(session: Session, ports: tuple[str, ...]) -> None:
 
     async def work(intent: Intent) -> list[PortRow]:
         found = [await intent.ports.get(each) for each in dict.fromkeys(ports)]
+        rows = await _rows(intent, found)
         await intent.ports.delete_all(found)
-        return [port_row(each, {}, None) for each in found]
+        return rows
 
     session.printer.deleted("port", session.run(work))
 
 
 async def _row(intent: Intent, port: Port) -> PortRow:
-    network = await intent.networks.get(port.network)
-    return (await port_rows(intent.store, [port], {network.id: network.name}))[0]
+    return (await _rows(intent, [port]))[0]
+
+
+async def _rows(intent: Intent, ports: Sequence[Port]) -> list[PortRow]:
+    return await port_rows(intent.store, ports, await listing.network_names(intent.store, ports))

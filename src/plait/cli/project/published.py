@@ -7,7 +7,7 @@ import click
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import ByName, Listing, ListOf, list_options
 from plait.cli.rendering.output import Columns
 from plait.cli.rendering.outside_rows import PublishedRow, published_rows
 from plait.cli.session import Session, shared_options
@@ -15,6 +15,7 @@ from plait.intent import Intent
 from plait.intent.external.publishing import parse_numbers
 from plait.intent.lookup.outside import find_host_uplink
 from plait.model.checks import Invalid
+from plait.model.external import Publication
 from plait.model.host_uplink import listen_addresses
 
 LIST = ListOf(
@@ -181,6 +182,8 @@ def list_(listed: Listing, host: str | None) -> None:
             found = [each for each in found if each.floating is None and each.host in (None, host)]
         return await published_rows(intent, found)
 
+    if host is None:
+        listed.by_name = ByName(Publication, published_rows)
     listed.run(work)
 
 

@@ -19,6 +19,7 @@ from plait.cli.rendering.router_rows import (
 from plait.cli.rendering.rows import NamedRow
 from plait.cli.session import Session, shared_options
 from plait.intent import Intent
+from plait.intent.lookup.names import network_names
 from plait.intent.routing.peerings import PeeringState
 from plait.model.routers import Router
 
@@ -107,7 +108,8 @@ def remove_interface(session: Session, router: str, subnets: tuple[str, ...]) ->
 
     async def work(intent: Intent) -> list[RemovedInterface]:
         gone = [await intent.interfaces.remove(router, subnet) for subnet in subnets]
-        return [{"name": f"{each.prefix} of router {router}", **interface_row(each, {})} for each in gone]
+        called = await network_names(intent.store, [each.network for each in gone], project=intent.project)
+        return [{"name": f"{each.prefix} of router {router}", **interface_row(each, called)} for each in gone]
 
     rows = session.run(work)
     session.printer.answer(rows, (f"interface {row['name']} deleted" for row in rows), of="subnet")

@@ -1,12 +1,14 @@
 """`plait router`: all but where they lead, which is `router_ways.py`."""
 
+from collections.abc import Sequence
+
 import click
 from msgspec import UNSET
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
-from plait.cli.parameters import title_option
+from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.parameters import replaces_lists, title_option
 from plait.cli.project.router_gateway import set_gateway, unset_gateway
 from plait.cli.project.router_ways import interface, peer, route
 from plait.cli.rendering.output import Columns
@@ -23,6 +25,7 @@ from plait.cli.rendering.router_rows import (
 from plait.cli.rendering.rows import Row
 from plait.cli.session import Session, shared_options
 from plait.intent import Intent
+from plait.model.routers import Router
 
 LIST = ListOf(
     ListedRouter,
@@ -79,12 +82,15 @@ def create(session: Session, name: str, vni: int | None, title: str | None) -> N
 def list_(listed: Listing) -> None:
     """List the project's routers."""
 
-    async def work(intent: Intent) -> list[ListedRouter]:
-        routers = await intent.routers.list()
+    async def rows(intent: Intent, routers: Sequence[Router]) -> list[ListedRouter]:
         prefixes = await intent.interfaces.prefixes([each.id for each in routers])
         outside = await intent.gateways.networks(routers)
         return [{**router_row(each, outside), "interfaces": prefixes[each.id]} for each in routers]
 
+    async def work(intent: Intent) -> list[ListedRouter]:
+        return await rows(intent, await intent.routers.list())
+
+    listed.by_name = ByName(Router, rows)
     listed.run(work)
 
 
@@ -121,6 +127,11 @@ def show(session: Session, router: str) -> None:
         session.printer.section(section, row[section], Columns(columns))
 
 
+async def _lists(intent: Intent, ref: str) -> Row:
+    return {**router_row(await intent.routers.get(ref)), "routes": None}
+
+
+@replaces_lists(_lists)
 @router.command(name="set", epilog=examples("plait router set main --disabled"))
 @shared_options
 @click.argument("router", shell_complete=names_of("router"))
@@ -171,7 +182,7 @@ def set_(
             multicast=UNSET if multicast is None else multicast,
             title=UNSET if title is None else title,
         )
-        return router_row(changed)
+        return router_row(changed, await intent.gateways.networks([changed]))
 
     session.printer.name(session.run(work))
 
@@ -187,6 +198,7 @@ def delete(session: Session, routers: tuple[str, ...], force: bool) -> None:
 
     async def work(intent: Intent) -> list[RouterRow]:
         found = [await intent.routers.get(each) for each in dict.fromkeys(routers)]
-        return [router_row(await intent.routers.delete(each.id, cascade=force)) for each in found]
+        outside = await intent.gateways.networks(found)
+        return [router_row(await intent.routers.delete(each.id, cascade=force), outside) for each in found]
 
     session.printer.deleted("router", session.run(work))

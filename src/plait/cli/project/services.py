@@ -1,5 +1,6 @@
 """`plait service`: all but the endpoints behind it, which is `backends.py`."""
 
+from collections.abc import Sequence
 from typing import Any
 
 import click
@@ -7,8 +8,8 @@ from msgspec import UNSET
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
-from plait.cli.parameters import OneOf
+from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.parameters import OneOf, replaces_lists
 from plait.cli.project.service_options import health as health_change
 from plait.cli.project.service_options import health_options
 from plait.cli.rendering.output import Columns
@@ -118,6 +119,8 @@ def list_(listed: Listing, network: str | None) -> None:
         found = await listing.services(store, project, network=network)
         return [service_row(each, networks) for each in found]
 
+    if network is None:
+        listed.by_name = ByName(Service, _rows)
     listed.read(work)
 
 
@@ -143,21 +146,22 @@ def show(session: Session, service: str) -> None:
     session.printer.section("backends", row["backends"], BACKEND_COLUMNS, indent="  ")
 
 
+async def _lists(intent: Intent, ref: str) -> ServiceRow:
+    return await _row(intent, await intent.services.get(ref))
+
+
+@replaces_lists(_lists)
 @service.command(name="set", epilog=examples("plait service set shop --port 80:8080 --port 443:8443"))
 @shared_options
 @click.argument("service", shell_complete=names_of("service"))
 @click.option("--name", metavar="NAME", help="New name.")
-@click.option(
-    "--port", "ports", multiple=True, metavar=PORT, help="These ports instead of its own; repeatable."
-)
+@click.option("--port", "ports", multiple=True, metavar=PORT, help="A port of the service; repeatable.")
 @click.option(
     "--affinity",
     type=AFFINITIES,
     help="Keep all connections of a client at one backend, or choose one for each connection.",
 )
-@click.option(
-    "--alias", "aliases", multiple=True, metavar="NAME", help="These names besides its own; repeatable."
-)
+@click.option("--alias", "aliases", multiple=True, metavar="NAME", help="An additional DNS name; repeatable.")
 @click.option("--no-alias", is_flag=True, help="No names besides its own.")
 @health_options
 @answers(ServiceRow)
@@ -204,11 +208,15 @@ def delete(session: Session, services: tuple[str, ...], force: bool) -> None:
 
     async def work(intent: Intent) -> list[ServiceRow]:
         found = [await intent.services.get(each) for each in dict.fromkeys(services)]
-        return [service_row(await intent.services.delete(each.id, cascade=force), {}) for each in found]
+        return await _rows(intent, [await intent.services.delete(each.id, cascade=force) for each in found])
 
     session.printer.deleted("service", session.run(work))
 
 
 async def _row(intent: Intent, service: Service) -> ServiceRow:
-    network = await intent.networks.get(service.network)
-    return service_row(service, {network.id: network.name})
+    return (await _rows(intent, [service]))[0]
+
+
+async def _rows(intent: Intent, services: Sequence[Service]) -> list[ServiceRow]:
+    names = await listing.network_names(intent.store, services)
+    return [service_row(each, names) for each in services]

@@ -1,5 +1,6 @@
 """`plait subnet`."""
 
+from collections.abc import Sequence
 from typing import Any
 
 import click
@@ -7,8 +8,8 @@ from msgspec import UNSET
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
-from plait.cli.parameters import title_option
+from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.parameters import replaces_lists, title_option
 from plait.cli.project.subnet_options import endpoint_settings, no_setting_options, setting_options
 from plait.cli.rendering.output import Columns
 from plait.cli.rendering.rows import SubnetRow, subnet_row
@@ -112,6 +113,8 @@ def list_(listed: Listing, network: str | None) -> None:
         found = await listing.subnets(store, project, network=network)
         return [subnet_row(each, names) for each in found]
 
+    if network is None:
+        listed.by_name = ByName(Subnet, _rows)
     listed.read(work)
 
 
@@ -129,6 +132,11 @@ def show(session: Session, subnet: str) -> None:
     session.printer.show(session.run(work))
 
 
+async def _lists(intent: Intent, ref: str) -> SubnetRow:
+    return await _row(intent, await intent.subnets.get(ref))
+
+
+@replaces_lists(_lists)
 @subnet.command(name="set", epilog=examples("plait subnet set front --dns 192.0.2.53 --domain example.org"))
 @shared_options
 @click.argument("subnet", shell_complete=names_of("subnet"))
@@ -190,7 +198,7 @@ def delete(session: Session, subnets: tuple[str, ...]) -> None:
         found = [await intent.subnets.get(each) for each in dict.fromkeys(subnets)]
         for each in found:
             await intent.subnets.delete(each.id)
-        return [subnet_row(each, {}) for each in found]
+        return await _rows(intent, found)
 
     session.printer.deleted("subnet", session.run(work))
 
@@ -201,5 +209,9 @@ def _pool(text: str | None) -> tuple[str, str] | None:
 
 
 async def _row(intent: Intent, subnet: Subnet) -> SubnetRow:
-    network = await intent.networks.get(subnet.network)
-    return subnet_row(subnet, {network.id: network.name})
+    return (await _rows(intent, [subnet]))[0]
+
+
+async def _rows(intent: Intent, subnets: Sequence[Subnet]) -> list[SubnetRow]:
+    names = await listing.network_names(intent.store, subnets)
+    return [subnet_row(each, names) for each in subnets]

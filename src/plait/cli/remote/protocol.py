@@ -7,6 +7,7 @@ import click
 import msgspec
 
 from plait.cli.files import File
+from plait.cli.lazy import check_options
 from plait.cli.session import Session
 
 PATH = "/api/v1/commands"
@@ -96,6 +97,7 @@ class CommandLine(msgspec.Struct, frozen=True):
 
 def find_command(root: click.Group, args: Sequence[str], session: Session) -> CommandLine:
     """Return the command that `args` name, without running anything. Raises UsageError, Exit after --help."""
+    check_options(root, args, None)
     line = CommandLine("", root, None, list(args))
     while isinstance(group := line.command, click.Group):
         word = line.name.rpartition(" ")[2] or "plait"

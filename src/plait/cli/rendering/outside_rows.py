@@ -68,7 +68,10 @@ class PublishedRow(TypedDict):
     host: str | None
     address: str | None
     listen: list[str]
+    number: str
     leads_to: str
+    port: str | None
+    service: str | None
     port_id: str | None
     service_id: str | None
     inside: list[str]
@@ -101,7 +104,10 @@ async def published_rows(intent: Intent, publications: Sequence[Publication]) ->
             "host": None if each.floating is not None else each.host or "all",
             "address": addresses.get(each.floating or "") or ", ".join(each.listen) or None,
             "listen": list(each.listen),
+            "number": _number(each),
             "leads_to": f"{'port' if each.service is None else 'service'} {called.get(_target(each))}",
+            "port": each.port and called.get(each.port),
+            "service": each.service and called.get(each.service),
             "port_id": each.port,
             "service_id": each.service,
             "inside": list(each.inside),
@@ -109,6 +115,11 @@ async def published_rows(intent: Intent, publications: Sequence[Publication]) ->
         }
         for each in publications
     ]
+
+
+def _number(publication: Publication) -> str:
+    """Return the number as commands and files take it, like 8080:80/tcp."""
+    return f"{publication.public_number}:{publication.target_port}/{publication.protocol}"
 
 
 def _target(publication: Publication) -> str:

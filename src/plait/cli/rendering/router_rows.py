@@ -11,21 +11,27 @@ from plait.model.routers import Router, RouterInterface, StaticRoute
 
 
 class RouteRow(TypedDict):
-    """A static route, to next hops or to a joined router."""
+    """A static route, to next hops or to a joined router.
 
+    `destination` and `router` are older names of `prefix` and `via`.
+    """
+
+    prefix: str
     destination: str
     next_hops: list[str]
+    via: str | None
     router: str | None
 
 
 class GatewayRow(TypedDict):
-    """A router's way out to an external network."""
+    """A router's gateway on an external network. `hosts` is an older name of `via_hosts`."""
 
     network: str
     network_id: str
     snat: bool
     v6: str
     v6_local: str
+    via_hosts: list[str]
     hosts: list[str]
     addresses: list[str]
     mac: str | None
@@ -113,6 +119,7 @@ def gateway_row(gateway: RouterGateway, networks: Mapping[str, str]) -> GatewayR
         "snat": gateway.snat,
         "v6": str(gateway.v6),
         "v6_local": str(gateway.v6_local or gateway.v6),
+        "via_hosts": list(gateway.hosts),
         "hosts": list(gateway.hosts),
         "addresses": [fixed.address for fixed in gateway.addresses],
         "mac": gateway.mac,
@@ -122,7 +129,13 @@ def gateway_row(gateway: RouterGateway, networks: Mapping[str, str]) -> GatewayR
 def route_row(route: StaticRoute, routers: Mapping[str, str]) -> RouteRow:
     """A static route; `routers` are names by id."""
     router = None if route.router is None else routers.get(route.router, route.router)
-    return {"destination": route.destination, "next_hops": list(route.next_hops), "router": router}
+    return {
+        "prefix": route.destination,
+        "destination": route.destination,
+        "next_hops": list(route.next_hops),
+        "via": router,
+        "router": router,
+    }
 
 
 def interface_row(interface: RouterInterface, networks: Mapping[str, str]) -> InterfaceRow:

@@ -36,7 +36,7 @@ def qos_row(qos: Qos | None) -> QosRow | None:
 
 
 class NetworkRow(TypedDict):
-    """A layer-2 network. `external` is its physical network; `subnets` are prefixes."""
+    """A layer-2 network. `external` is an older name of `physical`; `subnets` are prefixes."""
 
     name: str
     title: str | None
@@ -45,8 +45,10 @@ class NetworkRow(TypedDict):
     vni: int
     transport: str
     mtu: int | None
+    physical: str | None
     external: str | None
     vlan: int | None
+    segments: list[str]
     other_segments: list[str]
     internal: bool
     reach: str
@@ -67,8 +69,10 @@ def network_row(network: Network, subnets: list[str]) -> NetworkRow:
         "vni": network.vni,
         "transport": str(network.transport_choice),
         "mtu": network.mtu_bytes,
+        "physical": network.physical,
         "external": network.physical,
         "vlan": network.vlan,
+        "segments": list(network.segments),
         "other_segments": list(network.other_segments),
         "internal": network.is_internal,
         "reach": str(network.reach),

@@ -226,6 +226,7 @@ KINDS: tuple[str, ...] = tuple(each.__struct_config__.tag for each in get_args(S
 
 def visible(row: Summary, project: str | None) -> Summary | None:
     """Return the part of a summary that a project may see; project None sees everything."""
-    if project is None or row.project == project:
+    is_public = isinstance(row, NetworkSummary) and row.external is not None
+    if project is None or row.project == project or is_public:
         return row
     return msgspec.structs.replace(row, details=None) if isinstance(row, HostSummary) else None

@@ -4,7 +4,7 @@ The project None stands for all; a name then stands for the things of that name 
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from plait.intent.errors import NotFound
@@ -13,7 +13,7 @@ from plait.model.codec import decode
 from plait.model.entities import Network, Port, Subnet
 from plait.model.policy import Group
 from plait.store import keys
-from plait.store.api import Item, Reader
+from plait.store.api import MAX_COMMIT_OPS, Item, Reader
 
 if TYPE_CHECKING:
     from plait.intent.lookup.names import Named
@@ -29,6 +29,37 @@ _OWNED = (
 async def networks(store: Reader, project: str | None) -> list[Network]:
     """Return all networks of a project, by name."""
     return await things(store, Network, keys.NETWORKS, project)
+
+
+async def network_names(store: Reader, within: "Iterable[Port | Subnet | Service]") -> dict[str, str]:
+    """Return the names of the networks that these things are in, by id."""
+    found = await records(store, Network, sorted({keys.network(each.network) for each in within}))
+    return {each.id: each.name for each in found}
+
+
+async def external_networks(store: Reader) -> list[Network]:
+    """Return the external networks of all projects, which every project may use; by project and name."""
+    ids = {key.rpartition("/")[2] for key in (await store.snapshot(keys.EXTERNAL)).items}
+    found = await records(store, Network, [keys.network(id) for id in ids])
+    return sorted(found, key=lambda each: (each.project, each.name))
+
+
+async def records(store: Reader, kind: "type[Named]", wanted: Sequence[str]) -> "list[Named]":
+    """Return the things at those of the keys that exist, in the order of the keys."""
+    found: dict[str, Item] = {}
+    for first in range(0, len(wanted), MAX_COMMIT_OPS):
+        found |= (await store.get(wanted[first : first + MAX_COMMIT_OPS])).items
+    return [decode(kind, found[key].value) for key in wanted if key in found]
+
+
+async def prefixes_of(store: Reader, networks: Sequence[Network]) -> dict[str, list[str]]:
+    """Return the prefixes of each network's subnets, by the network's id."""
+    below = await store.snapshots([keys.subnet_prefix(each.id) for each in networks]) if networks else []
+    found = [decode(Subnet, item.value) for snapshot in below for item in snapshot.items.values()]
+    result: dict[str, list[str]] = {each.id: [] for each in networks}
+    for subnet in sorted(found, key=lambda each: (each.version, each.prefix)):
+        result[subnet.network].append(subnet.prefix)
+    return result
 
 
 async def subnets(store: Reader, project: str | None, *, network: str | None = None) -> list[Subnet]:

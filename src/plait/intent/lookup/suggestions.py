@@ -3,7 +3,9 @@
 from contextlib import suppress
 
 from plait.intent.errors import NotFound
+from plait.intent.lookup.listing import external_networks
 from plait.model.slips import did_you_mean
+from plait.store import keys
 from plait.store.api import Reader, StoreError
 
 _MOST = 20_000
@@ -11,7 +13,7 @@ _MOST = 20_000
 
 
 async def with_suggestion(store: Reader, project: str, error: NotFound) -> NotFound:
-    """Return the error with the closest names before its way out. Names of other projects are never read."""
+    """Return the error with the closest names before its remedy: the project's, or external networks."""
     sought = error.sought
     if sought is None or sought.project not in (None, project):
         return error
@@ -23,5 +25,13 @@ async def with_suggestion(store: Reader, project: str, error: NotFound) -> NotFo
                 known.update(key.removeprefix(prefix) for key in found)
                 if len(found) < _MOST:
                     break
+        if keys.names("network", project) in sought.prefixes:
+            for network in await external_networks(store):
+                if network.name == sought.name:
+                    return NotFound(
+                        error.problem,
+                        f"for a gateway, floating IP or published port, name the external network "
+                        f"'{network.project}/{network.name}'",
+                    )
     question = did_you_mean(sought.name, known)
     return NotFound(error.problem, f"{question} {error.way_out}") if question else error

@@ -26,12 +26,17 @@ class ApiServer:
 
 @contextmanager
 def api_server(store_url: str, folder: Path, *options: str) -> Iterator[ApiServer]:
-    """Serve a store at a free port of loopback inside the block. Raises LabError."""
+    """Serve a store at a free port of loopback inside the block. Raises LabError.
+
+    Each of `options` is one word, like `--rate=1`, and replaces an earlier one of its name.
+    """
     log = folder / "server.log"
-    command = [sys.executable, "-m", "plait.cli.main", "api", "--listen=127.0.0.1:0", f"--store={store_url}"]
-    command += [f"--state-dir={folder}", f"--unix={folder}/api.sock", f"--socket={folder}/agent.sock"]
+    usual = ["--listen=127.0.0.1:0", f"--store={store_url}", f"--state-dir={folder}"]
+    usual += [f"--unix={folder}/api.sock", f"--socket={folder}/agent.sock"]
+    chosen = {each.partition("=")[0]: each for each in (*usual, *options)}
+    command = [sys.executable, "-m", "plait.cli.main", "api", *chosen.values()]
     with log.open("wb") as file:
-        process = subprocess.Popen([*command, *options], stderr=file, env=own_modules.environment())
+        process = subprocess.Popen(command, stderr=file, env=own_modules.environment())
 
     def url() -> str:
         if process.poll() is not None:
