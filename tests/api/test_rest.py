@@ -162,7 +162,7 @@ def test_an_error_is_a_problem_with_its_way_out(served, member, method, path, fi
     problem = response.json()
     assert response.headers["Content-Type"] == "application/problem+json"
     assert response.status_code == problem["status"] == status
-    assert title in problem["title"]
+    assert title in problem["problem"]
     assert way_out in problem["way_out"]
     assert served.records() == before
 

@@ -15,11 +15,21 @@ from starlette.routing import Route
 from plait.api.access.audit import AuditLog
 from plait.api.access.gate import Gate
 from plait.api.access.tokens import Caller
-from plait.api.http import COOKIE, SESSION, Endpoint, Exchange, Handler, error_response, json_response
+from plait.api.http import (
+    COOKIE,
+    SESSION,
+    Endpoint,
+    Exchange,
+    Handler,
+    error_response,
+    is_encrypted,
+    json_response,
+)
 from plait.api.live import Live
+from plait.api.problems import Malformed
 from plait.api.resources import RESOURCES, ROOT
 from plait.api.rest import handlers, openapi
-from plait.api.rest.operations import Operation, refuse_unknown
+from plait.api.rest.operations import Operation
 from plait.api.running.runner import Runner
 from plait.cli.remote import protocol
 from plait.cli.session import Session
@@ -78,15 +88,17 @@ class Api:
         return app
 
     async def _topology(self, exchange: Exchange) -> Response:
-        refuse_unknown(exchange.request.query_params, ())
+        handlers.refuse_misplaced(exchange)
         return await self._live.topology(exchange.request, exchange.caller.project)
 
     async def _problems(self, exchange: Exchange) -> Response:
-        refuse_unknown(exchange.request.query_params, ())
+        handlers.refuse_misplaced(exchange)
         return await self._live.problems(exchange.caller.project)
 
     async def _events(self, exchange: Exchange) -> Response:
-        refuse_unknown(exchange.request.query_params, ("after",))
+        handlers.refuse_misplaced(exchange, query=("after",))
+        if len(set(exchange.request.query_params.getlist("after"))) > 1:
+            raise Malformed("field 'after' is given twice", "give it once")
         return await self._live.events(exchange.request, exchange.caller.project)
 
     async def _openapi(self, request: Request) -> Response:
@@ -98,13 +110,14 @@ class Api:
 
 
 async def _caller(exchange: Exchange) -> Response:
+    handlers.refuse_misplaced(exchange)
     return json_response(exchange.caller)
 
 
 async def _sign_in(exchange: Exchange) -> Response:
-    response = json_response(exchange.caller)
+    response = await _caller(exchange)
     if exchange.token is not None:
-        is_tls = exchange.request.scope["scheme"] == "https"
+        is_tls = is_encrypted(exchange.request)
         response.set_cookie(
             COOKIE, exchange.token, path=None, secure=is_tls, httponly=True, samesite="strict"
         )
@@ -112,7 +125,7 @@ async def _sign_in(exchange: Exchange) -> Response:
 
 
 async def _sign_out(exchange: Exchange) -> Response:
-    response = json_response(exchange.caller)
+    response = await _caller(exchange)
     response.set_cookie(COOKIE, max_age=0, path=None)
     return response
 

@@ -64,7 +64,12 @@ def host_and_port(text: str) -> tuple[str, int]:
 )
 @click.option("--tls-cert", type=_PATH, help="Certificate of the port, PEM [default: a self-signed one].")
 @click.option("--tls-key", type=_PATH, help="Its key [default: in the same file].")
-@click.option("--no-tls", is_flag=True, help="Plain HTTP, only on loopback: behind a proxy or an SSH tunnel.")
+@click.option(
+    "--no-tls",
+    is_flag=True,
+    help="Plain HTTP, only on loopback: behind a proxy or an SSH tunnel. "
+    "X-Forwarded-For and -Proto are trusted.",
+)
 @click.option(
     "--state-dir",
     type=_PATH,
@@ -94,7 +99,7 @@ def api(
     audit_log: Path | None,
     rate: int,
 ) -> None:
-    """Serve the REST API and the page until SIGTERM. Commands speak to it when PLAIT_SERVER names it."""
+    """Serve the REST API and the web UI until SIGTERM. Commands use it when PLAIT_SERVER names it."""
     if ctx.invoked_subcommand is not None:
         return
     from plait.agent import log

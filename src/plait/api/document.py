@@ -8,6 +8,8 @@ HEAD = f"""\
 
 Generated from the commands by `python -m plait.api.document`. [The API](api.md) explains how to use them, and
 each command's `--help` the fields. Paths begin with `{ROOT}`; `P` is `{P}`. Bold fields are required.
+POST, PUT and PATCH take their fields in a JSON body; GET and DELETE take them in the query. `a=b` means that
+the field `a`, as answers and files have it, can stand for `b`.
 
 | request | command | fields |
 |---|---|---|
@@ -23,6 +25,7 @@ def _row(operation: Operation) -> str:
     resource = operation.resource
     path = resource.path.replace(P, "P").replace(":path", "")
     fields = " ".join(f"**{name}**" if each.is_required else name for name, each in operation.fields.items())
+    fields += "".join(f" {name}={each.of}" for name, each in operation.synonyms.items() if name != each.of)
     return f"| `{resource.method} {path}` | {resource.command} | {fields} |\n"
 
 

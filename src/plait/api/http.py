@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Mapping
 from contextlib import ExitStack, aclosing, suppress
 from dataclasses import dataclass
+from ipaddress import ip_address
 from typing import Any, TypeVar, cast
 
 import msgspec
@@ -57,7 +58,7 @@ class Endpoint:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = Request(scope, receive)
-        text, address = _token(request), request.client.host if request.client else "socket"
+        text, address = _token(request), _address(request)
         with suppress(ClientDisconnect), ExitStack() as stack:
             token = None
             try:
@@ -74,17 +75,18 @@ class Endpoint:
                 await response(scope, receive, send)
                 return
             ends = [self._stopping.wait(), _departure(receive)]
-            await _stream(
-                response, send, *ends, *([self._gate.outlive(token, text)] if token and text else [])
-            )
+            if token and text:
+                ends.append(self._gate.outlive(token, text))
+            await _stream(response, send, *ends, is_head=request.method == "HEAD")
 
     def _handler(self, request: Request) -> Handler:
-        if request.method not in self._handlers:
+        method = _method(request)
+        if method not in self._handlers:
             allowed = ", ".join(self._handlers)
             refusal = WrongMethod(f"this resource has no {request.method}", f"use {allowed}")
-            refusal.headers = {"Allow": allowed}
+            refusal.headers = {"Allow": allowed.replace("GET", "GET, HEAD")}
             raise refusal
-        return self._handlers[request.method]
+        return self._handlers[method]
 
 
 def json_response(content: Any, status: int = 200, *, media_type: str = "application/json") -> Response:
@@ -101,12 +103,42 @@ def error_response(error: Exception) -> Response:
     return response
 
 
+def is_encrypted(request: Request) -> bool:
+    """Whether the client uses TLS, to this server or to a proxy in front of it."""
+    return request.scope["scheme"] == "https" or _forwarded(request, "X-Forwarded-Proto").lower() == "https"
+
+
+def _address(request: Request) -> str:
+    """Return the client's address, also behind a proxy."""
+    if request.client is None:
+        return "socket"
+    try:
+        return str(ip_address(_forwarded(request, "X-Forwarded-For").partition("%")[0]))
+    except ValueError:
+        return request.client.host
+
+
+def _forwarded(request: Request, header: str) -> str:
+    """Return the entry that a proxy on this machine appended to a header; earlier ones are the client's.
+
+    Only a port without TLS has such a proxy, because `--no-tls` listens on loopback alone.
+    """
+    if request.client is None or request.scope["scheme"] != "http":
+        return ""
+    return ",".join(request.headers.getlist(header)).rpartition(",")[2].strip()
+
+
+def _method(request: Request) -> str:
+    """HEAD is answered as GET; the HTTP server leaves the body out (RFC 9110, 9.3.2)."""
+    return "GET" if request.method == "HEAD" else request.method
+
+
 def _token(request: Request) -> str | None:
     if (header := request.headers.get("Authorization")) is not None:
         scheme, _, text = header.partition(" ")
         return text.strip() if scheme.lower() == "bearer" else ""
     is_signing_out = request.method == "DELETE" and request.scope["path"] == SESSION
-    return request.cookies.get(COOKIE) if request.method == "GET" or is_signing_out else None
+    return request.cookies.get(COOKIE) if _method(request) == "GET" or is_signing_out else None
 
 
 async def _body(request: Request) -> bytes:
@@ -124,12 +156,16 @@ async def _body(request: Request) -> bytes:
     return bytes(body)
 
 
-async def _stream(response: StreamingResponse, send: Send, *ends: Coroutine[Any, Any, Any]) -> None:
+async def _stream(
+    response: StreamingResponse, send: Send, *ends: Coroutine[Any, Any, Any], is_head: bool
+) -> None:
     """Send a stream until it is over, or one of `ends` is."""
 
     async def pass_on() -> None:
         async with aclosing(cast(AsyncGenerator[bytes, None], response.body_iterator)) as parts:
             async for part in parts:
+                if is_head:
+                    break
                 await send({"type": "http.response.body", "body": part, "more_body": True})
 
     await send(

@@ -1,7 +1,7 @@
 """Errors as problem details (RFC 9457), with the way out that each of Plait's errors has."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import ClassVar, TypedDict
 
 import click
@@ -16,11 +16,12 @@ EXPECTED = (IntentError, Invalid, StoreError, click.ClickException)
 
 
 class Problem(TypedDict):
-    """An error. `detail` is the line that the command prints: the `title`, then the `way_out`."""
+    """An error. `title` names its `type`. `detail` is one line: the `problem`, then the remedy, `way_out`."""
 
     type: str
     status: int
     title: str
+    problem: str
     way_out: str | None
     detail: str
 
@@ -98,12 +99,29 @@ def problem_of(error: BaseException) -> Problem:
     return _problem("fault", 500, "the server failed", "its log has the reason")
 
 
-def _problem(kind: str, status: int, title: str, way_out: str | None) -> Problem:
-    detail = title if way_out is None else f"{title}: {way_out}"
-    return Problem(type=f"/problems/{kind}", status=status, title=title, way_out=way_out, detail=detail)
+def reworded(problem: Problem, reword: Callable[[str], str]) -> Problem:
+    """Return the problem with `reword` applied to the texts of the single case."""
+    return {
+        **problem,
+        "problem": reword(problem["problem"]),
+        "way_out": problem["way_out"] and reword(problem["way_out"]),
+        "detail": reword(problem["detail"]),
+    }
+
+
+def _problem(kind: str, status: int, problem: str, way_out: str | None) -> Problem:
+    return Problem(
+        type=f"/problems/{kind}",
+        status=status,
+        # The title SHOULD NOT change from occurrence to occurrence (RFC 9457, 3.1.3).
+        title=kind.replace("-", " ").capitalize(),
+        problem=problem,
+        way_out=way_out,
+        detail=problem if way_out is None else f"{problem}: {way_out}",
+    )
 
 
 def _split(message: str) -> tuple[str, str | None]:
     """Return the problem and the way out of a message, which the last colon separates."""
-    title, colon, way_out = message.rpartition(": ")
-    return (title, way_out) if colon else (message, None)
+    problem, colon, way_out = message.rpartition(": ")
+    return (problem, way_out) if colon else (message, None)

@@ -62,7 +62,7 @@ class AuditLog:
         try:
             yield
         except BaseException as error:
-            failure = problem_of(error)["title"] if isinstance(error, Exception) else "interrupted"
+            failure = problem_of(error)["problem"] if isinstance(error, Exception) else "interrupted"
             raise
         finally:
             line = _line(entry, failure)

@@ -21,6 +21,8 @@ from plait.cli.files import File, FileContent
 from plait.cli.parameters import OneOf, ProtocolName, Written
 
 _UNCOUNTED = ("dns", "ntp", "search", "multicast", "inside", "from", "to", "through")
+_ALSO_NUMBERS = ("dscp", "family", "icmp_type", "number", "ports")
+"""Fields that are text on the command line, and may be numbers in answers or files."""
 _CLEARED_BY = {
     "mtu": "--auto-mtu",
     "title": "--title=",
@@ -53,13 +55,30 @@ class Field:
                 return str | int | float
             case FileContent(takes_json=True):
                 return str | dict[str, Any]
-        return str
+        return str | int if self.name in _ALSO_NUMBERS else str
+
+    @property
+    def is_switch(self) -> bool:
+        """Whether the field is a flag without an opposite, such as `force` or `dry_run`."""
+        return _is_flag(self.param) and not self.param.secondary_opts
+
+    def spellings(self) -> dict[str, str]:
+        """Return how a message names this field, for each of its options."""
+        named = {each: repr(self.name) for each in self.param.opts if each.startswith("--")}
+        named |= dict.fromkeys(self.param.secondary_opts, f"'{self.name}' = false")
+        if self.clears is not None and not self.clears.endswith("="):
+            named[self.clears] = f"'{self.name}' = null"
+        return named
 
     def schema(self) -> dict[str, Any]:
         """Return the JSON schema. It only states limits: the command checks them, with a better message."""
         schema, kind = msgspec.json.schema(self.item_type), self.param.type
         if isinstance(kind, click.Choice) and self.item_type is str:
             schema["enum"] = list(kind.choices)
+        if isinstance(kind, click.Choice) and self.name in _ALSO_NUMBERS:
+            # Generators of clients refuse an enum of mixed types.
+            texts, numbers = list(kind.choices), [int(each) for each in kind.choices]
+            schema = {"anyOf": [{"type": "string", "enum": texts}, {"type": "integer", "enum": numbers}]}
         if isinstance(kind, click.IntRange | click.FloatRange):
             schema |= {
                 name: limit
@@ -76,9 +95,11 @@ class Field:
         }
 
     def from_query(self, texts: Sequence[str]) -> Any:
-        """Return the value that a query's texts stand for."""
+        """Return the value that a query's texts stand for. Raises Malformed."""
+        if not self.is_list and len(set(texts)) > 1:
+            raise Malformed(f"field {self.name!r} is given twice", "give it once")
         values = [_from_text(text) if self.item_type in (bool, int, float) else text for text in texts]
-        return values if self.is_list or len(values) > 1 else values[0]
+        return values if self.is_list else values[0]
 
     def words(self, value: Any, files: dict[str, Sequence[File]]) -> Iterator[str]:
         """Yield the command line's words for a value, and add their `files`. Raises Malformed."""
@@ -99,14 +120,8 @@ class Field:
             yield text if isinstance(self.param, click.Argument) else f"{_long(self.param)}={text}"
 
     def _items(self, value: Any) -> list[Any]:
-        try:
-            return [
-                msgspec.convert(each, self.item_type)
-                for each in (msgspec.convert(value, list) if self.is_list else [value])
-            ]
-        except msgspec.ValidationError as error:
-            shown = msgspec.json.encode(value).decode()[:60]
-            raise Malformed(f"field {self.name!r} can't be {shown}", str(error).lower()) from None
+        items = converted(self.name, value, list) if self.is_list else [value]
+        return [converted(self.name, each, self.item_type) for each in items]
 
 
 class _OneOfFlags(Field):
@@ -114,6 +129,15 @@ class _OneOfFlags(Field):
 
     def words(self, value: Any, files: dict[str, Sequence[File]]) -> Iterator[str]:
         yield f"--{self.param.type.convert(self._items(value)[0], self.param, None)}"
+
+
+def converted(name: str, value: Any, kind: Any) -> Any:
+    """Return the value of the field `name` as that type. Raises Malformed."""
+    try:
+        return msgspec.convert(value, kind)
+    except msgspec.ValidationError as error:
+        shown = msgspec.json.encode(value).decode()[:60]
+        raise Malformed(f"field {name!r} can't be {shown}", str(error).lower()) from None
 
 
 def of_argument(argument: click.Parameter) -> Field:

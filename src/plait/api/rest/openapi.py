@@ -95,9 +95,29 @@ def _operation(operation: Operation, types: _Types) -> Json:
         described["responses"][str(operation.status)]["headers"] = {"ETag": tag}
     if operation.has_body:
         required = [name for name, field in operation.fields.items() if field.is_required]
-        body = _object({name: field.schema() for name, field in operation.fields.items()}, required)
+        body = _object(_properties(operation, types), required)
         described["requestBody"] = {"required": bool(required), "content": _json(body)}
     return described
+
+
+def _properties(operation: Operation, types: _Types) -> Json:
+    """Return the schemas of a body's fields, with their synonyms."""
+    schemas = {name: field.schema() for name, field in operation.fields.items()}
+    for name, synonym in operation.synonyms.items():
+        own = schemas[synonym.of]
+        if name == synonym.of:
+            schemas[name] = {"anyOf": [own, types.schema(synonym.kind)], "description": own["description"]}
+        elif synonym.kind is None:
+            schemas[name] = own | {"description": f"{own['description']} The same as `{synonym.of}`."}
+        else:
+            schemas[name] = {"anyOf": [types.schema(synonym.kind)], "description": f"Sets `{synonym.of}`."}
+    for name, schema in schemas.items():
+        field_name = operation.synonyms[name].of if name in operation.synonyms else name
+        if operation.takes_null_as_default(operation.fields[field_name]):
+            about = schema.pop("description")
+            choices = schema["anyOf"] if list(schema) == ["anyOf"] else [schema]
+            schemas[name] = {"anyOf": [*choices, {"type": "null"}], "description": about}
+    return schemas
 
 
 def _parameters(operation: Operation) -> Iterator[Json]:

@@ -1,6 +1,6 @@
 """Lists in pages. A page begins behind a row's name, so changes meanwhile skip and repeat no other row.
 
-The store reads a whole prefix anyway: pages save bytes, not reads.
+A list that declares `ByName` reads only the rows of the page. Other lists are read whole, and cut here.
 """
 
 from collections.abc import Sequence
@@ -11,6 +11,8 @@ import msgspec
 
 from plait.api.problems import Malformed
 from plait.api.rest import fields
+from plait.cli.session import Page
+from plait.model.checks import is_name
 
 FIELDS = fields.of_query(
     [
@@ -19,14 +21,26 @@ FIELDS = fields.of_query(
     ]
 )
 _IDENTITY = ("project", "name", "id")
+_MOST_READ_BY_NAME = 10_000
+"""A larger page reads the whole list, which takes fewer requests."""
 
 
-def page(rows: Sequence[Any], *, limit: Any = None, after: Any = "") -> dict[str, Any]:
-    """Return the `limit` rows that follow `after` by name, in the order of `rows`. Raises Malformed."""
-    if not isinstance(after, str):
-        raise Malformed("field 'after' is given twice", "give it once")
+def needed(*, limit: Any = None, after: str = "") -> Page | None:
+    """Return the rows that the command must read for a page; None stands for all. Raises Malformed."""
     if limit is not None and (type(limit) is not int or limit < 1):
         raise Malformed(f"field 'limit' can't be {limit!r}", "give a number from 1 on")
+    if limit is None or limit > _MOST_READ_BY_NAME:
+        return None
+    parts = after.split(",")
+    name = parts[1] if len(parts) == len(_IDENTITY) else ""
+    if after and not is_name(name):
+        return None
+    # One more row shows whether a next page exists.
+    return Page(name, limit + 1)
+
+
+def page(rows: Sequence[Any], *, limit: int | None = None, after: str = "") -> dict[str, Any]:
+    """Return the `limit` rows that follow `after` by name, in the order of `rows`."""
     identities = [_identity(row) for row in rows]
     later = sorted(each for each in identities if each > after)
     chosen = set(later[:limit])

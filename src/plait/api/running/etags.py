@@ -28,7 +28,8 @@ async def versioned(intent: Intent, subject: Subject) -> Versioned:
     assert key is not None
     item = (await intent.store.get([key])).items.get(key)
     revision = ABSENT if item is None else item.revision
-    tags = [tag.strip().strip('"') for tag in subject.if_match.split(",")]
+    # A proxy that compresses the answer makes the tag weak. It still names the revision, not the bytes.
+    tags = [tag.strip().removeprefix("W/").strip('"') for tag in subject.if_match.split(",")]
     if "*" not in tags and str(revision) not in tags:
         raise changed_since(subject.if_match)
     return Versioned(intent.store, KeyAt(key, revision), is_fenced="*" not in tags)

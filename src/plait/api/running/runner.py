@@ -22,7 +22,7 @@ from click.core import ParameterSource
 from plait.api.access.audit import AuditLog, Entry
 from plait.api.access.rights import check_call
 from plait.api.access.tokens import Caller
-from plait.api.problems import EXPECTED, Forbidden, Problem, TooMany, TooSlow, problem_of
+from plait.api.problems import EXPECTED, Forbidden, Problem, TooMany, TooSlow, problem_of, reworded
 from plait.api.resources import RESOURCES, Resource
 from plait.api.running import console
 from plait.api.running.commits import Audited, Versioned
@@ -32,7 +32,7 @@ from plait.api.running.loan import ThreadLoan
 from plait.api.running.session import ServedSession
 from plait.cli.main import FAILED, INTERRUPTED, cli, failure_of
 from plait.cli.remote.protocol import HEARTBEAT_S, Call, Exit, Output, find_command
-from plait.cli.session import Session
+from plait.cli.session import Page, Session
 from plait.store.api import Revision, Store
 
 log = structlog.get_logger("plait.api")
@@ -54,6 +54,7 @@ class Order:
     caller: Caller
     address: str
     subject: Subject | None = None
+    page: Page | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +84,7 @@ class Runner:
         self._refuse_crowd(order.caller)
         loop, frames = asyncio.get_running_loop(), asyncio.Queue[Output | Ending]()
         session = ServedSession(self._server, ThreadLoan(self._store), order.caller, order.call)
+        session.page = order.page
         job = _Job(
             order, session, self._audit, lambda frame: loop.call_soon_threadsafe(frames.put_nowait, frame)
         )
@@ -209,9 +211,7 @@ class _Job:
         else:
             log.error("command failed", caller=self._order.caller.name, exc_info=error)
             message, code = problem["detail"], FAILED
-        problem["title"], problem["detail"] = self._redact(problem["title"]), self._redact(problem["detail"])
-        problem["way_out"] = problem["way_out"] and self._redact(problem["way_out"])
-        return Ending(Exit(code, self._redact(message)), problem)
+        return Ending(Exit(code, self._redact(message)), reworded(problem, self._redact))
 
 
 def _text(call: Call) -> str:

@@ -8,13 +8,13 @@ const TRANSIENT = [0, 429, 502, 503, 504];
 
 /** A refusal by the server (RFC 9457), or with status 0 the lack of an answer. */
 class Problem extends Error {
-  constructor(status, { title = `the server answers with status ${status}`, way_out: wayOut }) {
-    super(wayOut ? `${title}: ${wayOut}` : title);
+  constructor(status, { detail = `the server answers with status ${status}` }) {
+    super(detail);
     this.status = status;
   }
 }
 
-export const noAnswer = () => new Problem(0, { title: "the server does not answer" });
+export const noAnswer = () => new Problem(0, { detail: "the server does not answer" });
 
 export function projectPath(project, resource, query = {}) {
   const fields = Object.entries(query).filter(([, value]) => value);
