@@ -112,6 +112,9 @@ def test_an_answer_that_is_sent_back_creates_the_same_object(member, path, field
 
 def test_fields_have_the_names_and_types_of_files_and_answers(served, member):
     assert member.ok("PATCH", "ports/db-2/qos", {"dscp": 10})["dscp"] == 10
+    rules = member.ok("POST", "groups/grp/rules", {"protocol": ["tcp", "udp"], "ports": [53, "80-81"]})
+    assert len({(each["protocol"], each["ports"]) for each in rules}) == 4
+    assert member("POST", "groups/grp/rules", {"protocol": "tcp", "ports": []}).status_code == 400
     members = [{"ingress": "db-1", "egress": "db-2"}]
     assert member.ok("PATCH", "functions/fun", {"members": members})["members"][0]["egress"] == "db-2"
     published = member.ok("GET", "published/pub")

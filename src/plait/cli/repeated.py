@@ -27,7 +27,7 @@ def refuse_repeated(command: click.Command, words: Sequence[str], parent: click.
 
 
 def is_repeatable(option: click.Option) -> bool:
-    """Whether every value of the option counts. A subclass collects its values in its own way."""
+    """Whether every value of the option counts. A subclass, like `CommaList`, collects its values itself."""
     return option.multiple or type(option) is not click.Option
 
 

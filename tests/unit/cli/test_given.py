@@ -73,6 +73,12 @@ def test_harmless_repetitions_and_values_that_resemble_options_are_taken(plait) 
     assert find_command(cli, inner.split(), Session()).name == "lab exec"
 
 
+def test_every_port_of_a_rule_counts(plait) -> None:
+    plait.ok("group", "create", "g")
+    line = "rule add g --protocol tcp --port 80 --port 443 -o json"
+    assert [each["ports"] for each in plait.ok(*line.split()).json] == ["80", "443"]
+
+
 def test_the_agent_takes_a_store_that_stands_before_its_name(plait, monkeypatch) -> None:
     async def findings(config):
         return [{"ok": True, "check": "store", "detail": config.store}]

@@ -32,6 +32,18 @@ async def test_scalars_mean_what_they_seem_to() -> None:
     assert found["services"]["on"]["ports"] == ["2222:22/tcp", "8080:80/tcp"]
 
 
+async def test_fields_may_have_the_names_of_the_api() -> None:
+    file = """
+        networks: {web: {subnets: [{prefix: 10.0.0.0/24, lease_s: 600}]}}
+        addresses: {office: [192.0.2.0/24]}
+        groups: {g: {rules: [{name: a, remote_group: g, ports: 53/udp}, {name: b, address_group: office}]}}
+    """
+    found = await export(await project(file))
+    first, second = found["groups"]["g"]["rules"]
+    assert (first["group"], second["addresses"]) == ("g", "office")
+    assert "lease" in found["networks"]["web"]["subnets"][0]
+
+
 @pytest.mark.parametrize(
     "file",
     [

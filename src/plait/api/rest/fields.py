@@ -18,7 +18,7 @@ import msgspec
 
 from plait.api.problems import Malformed
 from plait.cli.files import File, FileContent
-from plait.cli.parameters import OneOf, ProtocolName, Written
+from plait.cli.parameters import CommaList, OneOf, ProtocolName, Written
 
 _UNCOUNTED = ("dns", "ntp", "search", "multicast", "inside", "from", "to", "through")
 _ALSO_NUMBERS = ("dscp", "family", "icmp_type", "number", "ports")
@@ -85,6 +85,8 @@ class Field:
                 for name, limit in (("minimum", kind.min), ("maximum", kind.max))
                 if limit is not None
             }
+        if isinstance(self.param, CommaList):
+            schema = {"anyOf": [*schema["anyOf"], {"type": "array", "items": schema, "minItems": 1}]}
         if self.is_list:
             schema = {"type": "array", "items": schema}
         if self.clears is not None:
@@ -120,7 +122,9 @@ class Field:
             yield text if isinstance(self.param, click.Argument) else f"{_long(self.param)}={text}"
 
     def _items(self, value: Any) -> list[Any]:
-        items = converted(self.name, value, list) if self.is_list else [value]
+        # An empty list is refused here: without the option, a rule would match every port.
+        is_repeated = isinstance(self.param, CommaList) and isinstance(value, list) and bool(value)
+        items = converted(self.name, value, list) if self.is_list or is_repeated else [value]
         return [converted(self.name, each, self.item_type) for each in items]
 
 

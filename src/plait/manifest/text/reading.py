@@ -20,6 +20,14 @@ IGNORED = re.compile(r"^(x-|\$schema$)")
 """Top-level keys that Plait skips: room for anchors, as in Compose, and the schema of a JSON file."""
 MAX_CHARACTERS = 4096
 """Limit of any value except user data."""
+_NAMES_IN_ANSWERS = {
+    "remote-group": "group",
+    "address-group": "addresses",
+    "lease-s": "lease",
+    "probe-s": "probe",
+    "draining": "drain",
+}
+"""Fields that `-o json` and the API name differently. Files take both names."""
 _WAYS_OUT = {
     "project": "choose the project by --project",
     "members": "name the group in the 'groups' of each port",
@@ -233,6 +241,8 @@ def _known(
         name = next((each for each in (plain, f"{plain}s", f"{plain}es") if each in known), None)
         if name is None and plain.removesuffix("s") in joined:
             name = plain.removesuffix("s")
+        if name is None and _NAMES_IN_ANSWERS.get(plain) in known:
+            name = _NAMES_IN_ANSWERS[plain]
         if name is None and node.is_blank and plain[:1].isdigit():
             raise place.below(written, node).error("a comma ends a value here: write a list like [80, 443]")
         if name is None:
