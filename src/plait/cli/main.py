@@ -111,7 +111,7 @@ HEADINGS = {
         *("status", "doctor", "why", "who", "trace", "observe", "events", "connectivity-test", "flows"),
         *("metrics", "audit", "bundle"),
     ),
-    "Projects as files": ("apply", "diff", "export", "schema", "project"),
+    "Projects as files": ("apply", "diff", "validate", "export", "schema", "project"),
     "Networks and endpoints": ("network", "subnet", "port", "router", "metadata", "qos", "mirror"),
     "Security groups": (
         "group",
