@@ -9,13 +9,13 @@ import asyncio
 import re
 from collections.abc import Callable
 
+from plait.agent.engine import Engine
 from plait.agent.faults import Faults
-from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.agent.options.option import ConfigError
 from plait.doctor.examination import findings_of
 from plait.doctor.facts import gather_local
-from plait.doctor.finding import Finding, error_of
+from plait.doctor.finding import Finding, error_of, warning
 from plait.model.entities import LiveHost, Port, Problem
 
 CHECKS = ("kernel", "disk", "switch", "underlay", "membership", "certificates", "conntrack", "endpoints")
@@ -28,8 +28,8 @@ _SOURCE = "self-checks"
 class SelfChecks:
     """`load` reads the options anew, as the next start of the agent would. It raises ConfigError."""
 
-    def __init__(self, site: Site, load: Callable[[], Config]) -> None:
-        self._engine = site.engine
+    def __init__(self, engine: Engine, load: Callable[[], Config]) -> None:
+        self._engine = engine
         self._load = load
 
     async def run(self) -> None:
@@ -47,9 +47,11 @@ class SelfChecks:
     async def _examine(self) -> list[tuple[str, Finding]]:
         try:
             config = await asyncio.to_thread(self._load)
+            facts = await gather_local(config, self._engine.view.all(LiveHost))
         except ConfigError as refusal:
             return [("options", error_of(f"its agent would not start again, {refusal}"))]
-        facts = await gather_local(config, self._engine.view.all(LiveHost))
+        except Exception as fault:  # A broken host may answer anything, and the agent has to go on.
+            return [("options", warning(f"its self-checks have failed, {fault!r}", "run 'plait doctor'"))]
         return [each for each in await findings_of(CHECKS, facts) if not each[1].is_advice]
 
 

@@ -74,7 +74,7 @@ def _frontends(config: Config, load_again: Callable[[], Config]) -> "MakeFronten
 
     def with_self_checks(site: "Site") -> "Frontends":
         made = frontends(site)
-        return dataclasses.replace(made, parts=(*made.parts, SelfChecks(site, load_again)))
+        return dataclasses.replace(made, parts=(*made.parts, SelfChecks(site.engine, load_again)))
 
     return with_self_checks
 
