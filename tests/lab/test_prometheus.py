@@ -45,7 +45,7 @@ def lab() -> Iterator[Lab]:
                     "job_name": name,
                     "metrics_path": path,
                     # The verdict waits 3 s for a port that is not up.
-                    "scrape_interval": "2s" if name == "plait" else "6s",
+                    **({} if name == "plait" else {"scrape_interval": "6s", "scrape_timeout": "6s"}),
                     "authorization": {"credentials": TOKEN},
                     "static_configs": [{"targets": at}],
                 }
