@@ -48,11 +48,16 @@ def says(engine: Engine, *command: str) -> str:
         return ""
 
 
+def fetch(namespace: str, at: str) -> str:
+    """Return the page at an address as seen from a namespace. Raises OSError."""
+    with netns.inside(namespace, lambda: urlopen(f"http://{at}/", timeout=2)) as answer:
+        return str(answer.read().decode())
+
+
 def page(namespace: str, at: str) -> str:
-    """Return the page at an address as seen from a namespace; "" if nothing answers."""
+    """Return the same, or "" if nothing answers."""
     try:
-        with netns.inside(namespace, lambda: urlopen(f"http://{at}/", timeout=2)) as answer:
-            return str(answer.read().decode())
+        return fetch(namespace, at)
     except OSError:
         return ""
 

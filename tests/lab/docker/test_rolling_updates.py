@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 import pytest
 from tests.lab.docker.conftest import PLUGIN, Engines, MakeNetwork
-from tests.lab.docker.containers import page, start, taking
+from tests.lab.docker.containers import fetch, page, start, taking
 from tests.lab.outside.ways import exit_of
 
 from plait.lab.daemons.engine import Engine
@@ -40,7 +40,10 @@ def requests(targets: Mapping[str, tuple[str, str]]) -> Iterator[Counter[str]]:
 
     def ask(name: str) -> None:
         while not is_done.wait(0.05):
-            counts[f"{name} {'answered' if page(*targets[name]) else 'lost'}"] += 1
+            try:
+                counts[f"{name} {'answered' if fetch(*targets[name]) else 'lost'}"] += 1
+            except OSError as error:
+                counts[f"{name} lost: {error!r}"] += 1
 
     for name, target in targets.items():
         wait_until(lambda target=target: page(*target), f"{name} is answered")
