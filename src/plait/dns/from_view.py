@@ -15,9 +15,8 @@ from plait.dns.entries import (
     NamedService,
 )
 from plait.model.dns_names import names_of_service
-from plait.model.entities import OtherNames, Port
+from plait.model.entities import OtherNames
 from plait.model.services import Backend
-from plait.model.verdict import denies_outside
 from plait.model.view.autoconfiguration import named
 from plait.model.view.facets import Key, KeyKind
 from plait.model.view.lens import Lens
@@ -55,16 +54,7 @@ def _client(lens: Lens, ofport: str) -> Client | None:
         return None
     record = lens.port(port)
     other_names = OtherNames.FORWARD if record is None else record.other_names
-    if record is not None and other_names is OtherNames.FORWARD:
-        is_closed = all(_is_closed(lens, each) for each in lens.ports_of_container(record))
-        other_names = OtherNames.REFUSE if is_closed else other_names
     return Client(station.network, lens.networks_beside(port), other_names)
-
-
-def _is_closed(lens: Lens, port: Port) -> bool:
-    """Whether a port's groups deny all egress to the outside: forwarded queries would carry data there."""
-    groups = [group for id in port.groups if (group := lens.group(id)) is not None]
-    return port.security and denies_outside(groups, (rule for id in port.groups for rule in lens.rules(id)))
 
 
 def _network(lens: Lens, id: str) -> NamedNetwork | None:

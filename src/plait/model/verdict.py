@@ -145,20 +145,6 @@ def judge(
     )
 
 
-def denies_outside(groups: Iterable[Group], rules: Iterable[Rule]) -> bool:
-    """Return whether a port with these groups and rules may open connections to members of groups at most."""
-    egress = [rule for rule in rules if rule.direction is Direction.EGRESS and rule.remote_group is None]
-    blanket = [rule.rank for rule in egress if rule.action is Action.DENY and _matches_all(rule)]
-    if not blanket and all(group.egress is Action.ALLOW for group in groups):
-        return False
-    return not any(rule.action is Action.ALLOW and rule.rank > max(blanket, default=-1) for rule in egress)
-
-
-def _matches_all(rule: Rule) -> bool:
-    limits = rule.family, rule.ip_protocol, rule.cidr, rule.remote_set
-    return rule.protocol is Protocol.ANY and all(each is None for each in limits)
-
-
 def default_of(group: Group, direction: Direction) -> Action:
     """Return the action of a group where no rule decides."""
     return group.ingress if direction is Direction.INGRESS else group.egress

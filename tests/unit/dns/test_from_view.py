@@ -3,13 +3,12 @@
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.agent.resolver.entries import EntryFeed
 from plait.dns.entries import Client, EntryKey, NamedEndpoint, NamedNetwork, NamedService
-from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, OtherNames, Port, Subnet
-from plait.model.policy import Action, Direction, Group, Protocol, Rule
+from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
+from plait.model.policy import Protocol
 from plait.model.services import Backend, BackendHealth, Service, ServicePort
 from plait.model.view.facets import Attachment, Change
 
@@ -180,34 +179,3 @@ def test_a_name_stands_for_the_lasting_address_that_a_guest_made(fed: Feed) -> N
     assert ips(temporary) == ("10.0.0.3", of_mac)
     assert ips(link) == ("10.0.0.3", of_mac)
     assert ips(link, lasting, temporary) == ("10.0.0.3", lasting)
-
-
-def egress(action: Action, **fields: Any) -> Rule:
-    return Rule(
-        id=str(action), name=str(action), group="g", direction=Direction.EGRESS, action=action, **fields
-    )
-
-
-@pytest.mark.parametrize(
-    ("default", "rules", "expected"),
-    [
-        (Action.ALLOW, (), OtherNames.FORWARD),
-        (Action.DENY, (), OtherNames.REFUSE),
-        (Action.DENY, (egress(Action.ALLOW, remote_group="g"),), OtherNames.REFUSE),
-        (Action.DENY, (egress(Action.ALLOW, protocol=Protocol.TCP, ports=(443, 443)),), OtherNames.FORWARD),
-        (Action.ALLOW, (egress(Action.DENY, protocol=Protocol.UDP),), OtherNames.FORWARD),
-        (Action.ALLOW, (egress(Action.DENY), egress(Action.ALLOW)), OtherNames.REFUSE),
-        (Action.ALLOW, (egress(Action.DENY), egress(Action.ALLOW, priority=1)), OtherNames.FORWARD),
-    ],
-)
-def test_queries_are_not_forwarded_for_a_port_that_may_not_reach_the_outside(
-    fed: Feed, default: Action, rules: tuple[Rule, ...], expected: OtherNames
-) -> None:
-    port = replace(fed.engine.view.get(Port, "p"), groups=("g",), namespace="/run/netns/c")
-    fed.change(Port, "p", port)
-    fed.change(Group, "g", Group(id="g", name="g", egress=default))
-    for rule in rules:
-        fed.change(Rule, rule.id, rule)
-    assert fed.entries[EntryKey("client", "7")] == Client("n", other_names=expected)
-    fed.change(Port, "q", replace(port, id="q", name="q", mac="02:00:00:00:00:07", addresses=(), groups=()))
-    assert fed.entries[EntryKey("client", "7")] == Client("n"), "the container's other port is open"

@@ -131,17 +131,12 @@ class Lens:
     def networks_beside(self, id: str) -> tuple[str, ...]:
         """Return the other networks of the container that has a port of this host, sorted."""
         port = self.port(id)
-        if port is None:
+        if port is None or port.namespace is None:
             return ()
-        return tuple(sorted({each.network for each in self.ports_of_container(port)} - {port.network}))
-
-    def ports_of_container(self, port: Port) -> tuple[Port, ...]:
-        """Return all ports in the network namespace of a port of this host."""
-        if port.namespace is None:
-            return (port,)
         self.reads.add(Key("ports of namespace", port.namespace))
         beside = self._view.members("ports of namespace", port.namespace).values()
-        return tuple(each for each in beside if isinstance(each, Port))
+        networks = {each.network for each in beside if isinstance(each, Port)}
+        return tuple(sorted(networks - {port.network}))
 
     def subnets(self, network: str) -> tuple[Subnet, ...]:
         """The subnets of a network, sorted by id."""
@@ -293,11 +288,6 @@ class Lens:
         """A rule of such a group."""
         self.reads.add(Key("rule", id))
         return self._view.get(Rule, id)
-
-    def rules(self, group: str) -> tuple[Rule, ...]:
-        """All rules of such a group."""
-        self.reads.add(Key("rules", group))
-        return tuple(each for each in self._view.members("rules", group).values() if isinstance(each, Rule))
 
     def policy_number(self, policy: str) -> int | None:
         """The number of a policy (`Station.policy`); None until it has one."""
