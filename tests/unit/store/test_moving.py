@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from plait.intent.egress import enable_host_uplink
 from plait.model.codec import encode
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreError, StoreUnavailable
@@ -85,6 +86,21 @@ async def test_only_one_of_two_moves_to_different_targets_succeeds():
     moves = (copy(source, target, name=name, grace_s=60) for name, target in targets.items())
     await asyncio.gather(*moves, return_exceptions=True)
     assert sorted([await is_open(target) for target in targets.values()]) == [False, True]
+
+
+async def test_a_backup_replaces_the_host_uplink_of_a_new_cluster():
+    backup, target = await dump(await cluster()), MemoryStore()
+    await enable_host_uplink(target)
+    await load(target, backup)
+    assert (await dump(target)).records == backup.records
+
+
+async def test_a_backup_is_refused_by_a_cluster_with_a_network_beside_the_host_uplink():
+    target = MemoryStore()
+    await enable_host_uplink(target)
+    await put(target, keys.network("web"))
+    with pytest.raises(StoreError, match="name an empty database"):
+        await load(target, await dump(await cluster()))
 
 
 async def test_neither_a_held_host_nor_a_loaded_backup_is_accepted_unasked():

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from plait.model import host_uplink
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Delete, Put, Snapshot, Write
 
@@ -39,6 +40,19 @@ def is_portable(key: str) -> bool:
 def has_intent(snapshot: Snapshot) -> bool:
     """Return whether users have made anything in this store."""
     return any(key.startswith((keys.NAMES, keys.NETWORKS)) for key in snapshot.items)
+
+
+def is_unused(snapshot: Snapshot) -> bool:
+    """Return whether this store has no intent except the host uplink, which `plait cluster init` creates."""
+    marker = keys.external_prefix(host_uplink.PHYSICAL)
+    uplinks = [key.removeprefix(marker) for key in snapshot.items if key.startswith(marker)]
+    names = (
+        keys.name("network", host_uplink.PROJECT, host_uplink.NAME),
+        keys.names("subnet", host_uplink.PROJECT),
+    )
+    of_uplink = (*names, *map(keys.network, uplinks), *map(keys.subnet_prefix, uplinks))
+    intent = (key for key in snapshot.items if key.startswith((keys.NAMES, keys.NETWORKS)))
+    return all(key.startswith(of_uplink) for key in intent)
 
 
 def delta(desired: Records, target: Snapshot) -> list[Write]:

@@ -29,7 +29,7 @@ from plait.store.api import (
 )
 from plait.store.identity import HeldHost, StoreIdentity, identity_in
 from plait.store.moving.dump_file import Dump
-from plait.store.moving.records import MERGED, Records, commits, delta, has_intent, portable
+from plait.store.moving.records import MERGED, Records, commits, delta, has_intent, is_unused, portable
 
 FILLING = "this store is not filled yet: let 'plait store copy' or 'plait store load' finish, or run it again"
 
@@ -110,10 +110,10 @@ class _Target:
         found = await store.snapshot(keys.ROOT)
         if _seal_of(found) == FILLING:
             return cls(store, *await _seal(store, found, FILLING))
-        if _seal_of(found) is None and not has_intent(found):
+        if _seal_of(found) is None and is_unused(found):
             target = cls(store, *await _seal(store, found, FILLING))
             # A command may have come between the read and the seal.
-            if not has_intent(await store.snapshot(keys.ROOT)):
+            if is_unused(await store.snapshot(keys.ROOT)):
                 return target
             await target.open()
         raise StoreError("the target has networks or other records already: name an empty database")
