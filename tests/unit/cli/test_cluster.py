@@ -5,6 +5,8 @@ from functools import partial
 import pytest
 
 from plait.cluster import files
+from plait.store import keys
+from plait.store.api import Put
 
 TOKEN = f"plait-1-{'a' * 52}-{'b' * 26}-192.0.2.1:7950"
 
@@ -40,3 +42,11 @@ def test_a_token_lasts_for_a_time_with_a_unit(refused) -> None:
     refused(
         "cluster", "token", "--lasts", "soon", code=2, says="'soon' is no time: write it like 30m, 12h or 7d"
     )
+
+
+@pytest.mark.parametrize("flags", [(), ("--force",)])
+def test_a_host_whose_join_ended_before_its_agent_ran_can_be_deleted(plait, flags: tuple[str, ...]) -> None:
+    plait.put(Put(keys.admitted("h2"), b"{}"))
+    plait.ok("host", "delete", "h2", *flags)
+    assert keys.admitted("h2") not in plait.stored()
+    assert "is not known" in plait("host", "delete", "h2", *flags).err

@@ -13,7 +13,9 @@ from plait.cli.rendering.output import Columns
 from plait.cli.session import Session, shared_options
 from plait.intent import Intent
 from plait.intent.cluster.host_states import HostState, host_states, read_host
-from plait.intent.errors import InUse
+from plait.intent.errors import InUse, NotFound
+from plait.model.entities import Host
+from plait.store import keys
 from plait.store.api import Reader, StoreDenied
 
 LIST = ListOf(
@@ -130,15 +132,26 @@ def delete(session: Session, hosts: tuple[str, ...], force: bool) -> None:
     """Forget hosts that have no agent running and no ports. Their certificates open nothing any more."""
 
     async def work(intent: Intent) -> list[HostRow]:
-        found = [await intent.hosts.get(each) for each in dict.fromkeys(hosts)]
+        found = [await _known_or_admitted(intent, each) for each in dict.fromkeys(hosts)]
         for each in found:
-            if force:
-                await intent.hosts.shut_out(each.host.name)
+            with suppress(NotFound):  # Its agent has never run.
+                if force:
+                    await intent.hosts.shut_out(each.host.name)
             with suppress(InUse) if force else nullcontext():
                 await _delete(session, intent, each.host.name)
         return [host_row(each) for each in found]
 
     session.printer.deleted("host", session.run(work))
+
+
+async def _known_or_admitted(intent: Intent, name: str) -> HostState:
+    """Return a host, also one whose join ended before its agent ran. Raises NotFound."""
+    try:
+        return await intent.hosts.get(name)
+    except NotFound:
+        if not (await intent.store.get([keys.admitted(name)])).items:
+            raise
+        return HostState(host=Host(name=name))
 
 
 async def _delete(session: Session, intent: Intent, name: str) -> None:
