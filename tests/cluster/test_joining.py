@@ -7,13 +7,15 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from msgspec import structs
 from tests.cluster.conftest import until
 
-from plait.cluster import certificates, conversation, etcd, joining
+from plait.cluster import admission, certificates, conversation, etcd, joining
 from plait.cluster.conversation import NotAdmitted
 from plait.cluster.files import Files
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.errors import InUse
+from plait.model.codec import encode
 from plait.store import keys
 from plait.store.api import Put, StoreError
 
@@ -130,3 +132,18 @@ async def test_a_clock_that_is_a_day_off_is_named(cluster, tmp_path, monkeypatch
     monkeypatch.setattr(conversation, "time", SimpleNamespace(time=lambda: time.time() + 86400))
     with pytest.raises(NotAdmitted, match="this host's clock is 1 day ahead of the manager's"):
         await joining.join(Files(tmp_path / "h1"), token, "h1")
+
+
+async def test_a_host_that_joins_gets_the_mesh_of_the_cluster(cluster, tmp_path):
+    async def mesh_of(host: str) -> tuple[int | None, str | None]:
+        admitted = await joining.join(Files(tmp_path / host), await cluster.token(), host)
+        return admitted.mesh_port, admitted.mesh_network
+
+    assert await mesh_of("h1") == (None, None)
+    before = await admission.settings(cluster.store)
+    chosen = structs.replace(before, mesh_port=7952, mesh_network="10.77.0.0/20")
+    await cluster.store.commit([], [Put(keys.SETTINGS, encode(chosen))])
+    assert await mesh_of("h2") == (7952, "10.77.0.0/20")
+    earlier = conversation.AskToJoin(secret=(await cluster.token()).secret, host="h3", request="", is_limited=True)
+    with pytest.raises(admission.NotPermitted, match="older Plait"):
+        await admission.admit(cluster.store, earlier, "127.0.0.1", signed_by="", now=time.time())

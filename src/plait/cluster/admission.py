@@ -66,7 +66,7 @@ async def withdraw(store: Store) -> int:
 async def admit(store: Store, asked: AskToJoin, address: str, *, signed_by: str, now: float) -> Permit:
     """Take a host into the cluster; returns its token. Raises NotPermitted, Taken, Invalid."""
     check_name(asked.host)
-    if not asked.is_limited:
+    if not asked.is_limited or (not asked.takes_mesh and (await settings(store)).mesh_network):
         raise NotPermitted(f"host {asked.host!r} has an older Plait than this manager", "upgrade it first")
     digest = tokens.digest(asked.secret)
     admission = Admission(

@@ -145,6 +145,8 @@ class Manager:
             managers=await voters(self._admin),
             encryption=settings.encryption,
             may_manage=may_manage,
+            mesh_port=settings.mesh_port,
+            mesh_network=settings.mesh_network,
         )
 
     def _signer(self) -> Identity:

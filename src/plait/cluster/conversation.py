@@ -39,6 +39,7 @@ class AskToJoin(Question, frozen=True, tag="join"):
     """May this host become a member? `request`: for its certificate. `is_limited`: see `Admission`.
 
     `lack_of_room`: why it can't be a manager; only the cluster knows whether its token makes it one.
+    `takes_mesh`: its version of Plait takes the mesh's options from the answer.
     """
 
     secret: str
@@ -46,6 +47,7 @@ class AskToJoin(Question, frozen=True, tag="join"):
     request: str
     is_limited: bool = False
     lack_of_room: str = ""
+    takes_mesh: bool = False
 
 
 class AskToRenew(Question, frozen=True, tag="renew"):
@@ -85,7 +87,7 @@ class Authorities(msgspec.Struct, frozen=True):
 class Admitted(msgspec.Struct, frozen=True):
     """All that a member has to know. `managers`: where etcd answers, as `address:port`.
 
-    `may_manage`: its token is one for managers.
+    `may_manage`: its token is one for managers. `mesh_port`, `mesh_network`: see `ClusterSettings`.
     """
 
     certificate: str
@@ -93,6 +95,8 @@ class Admitted(msgspec.Struct, frozen=True):
     managers: list[str]
     encryption: str
     may_manage: bool = False
+    mesh_port: int | None = None
+    mesh_network: str | None = None
 
 
 class Authority(msgspec.Struct, frozen=True):

@@ -8,6 +8,7 @@ from plait.cluster import certificates, etcd, options, roles, services, starting
 from plait.cluster.admission import check_name
 from plait.cluster.files import Files
 from plait.cluster.services import MachineError
+from plait.cluster.options import NO_MESH_OPTIONS, MeshOptions
 from plait.cluster.steps import Step
 from plait.cluster.users import set_shared_roles
 from plait.intent.egress import enable_host_uplink
@@ -33,6 +34,7 @@ class Founder:
     address: str
     encryption: str
     takes_over: bool = False
+    mesh: MeshOptions = NO_MESH_OPTIONS
 
     def __post_init__(self) -> None:
         check_name(self.host)
@@ -48,7 +50,7 @@ class Founder:
                 self._start_etcd,
             ),
             Step("let members in, and nobody else", lambda: self.files.is_member, self._close),
-            *starting.as_member(self.files, self.host, managers, self.encryption),
+            *starting.as_member(self.files, self.host, managers, self.encryption, mesh=self.mesh),
             starting.as_manager(),
         ]
 
@@ -104,7 +106,7 @@ class Founder:
             is_limited=True,
         )
         settings = ClusterSettings(
-            encryption=self.encryption, authorities=(self.files.authorities.read_text(),)
+            encryption=self.encryption, authorities=(self.files.authorities.read_text(),), mesh_port=self.mesh.port, mesh_network=self.mesh.network,
         )
         async with etcd.store(self.files) as store:
             if not self.takes_over:  # The networks of a cluster that exists keep their isolation.

@@ -3,12 +3,26 @@
 import json
 import tomllib
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from plait.cluster.files import Files, write
 
 _HEAD = "# Written by 'plait cluster', which renews it. Options here come before those in plait.toml.\n"
+
+
+class MeshOptions(NamedTuple):
+    """The mesh's UDP port and prefix for all hosts; None leaves one to each host's own configuration."""
+
+    port: int | None = None
+    network: str | None = None
+
+    def as_options(self) -> dict[str, Any]:
+        named = {"mesh_port": self.port, "mesh_network": self.network}
+        return {name: value for name, value in named.items() if value is not None}
+
+
+NO_MESH_OPTIONS = MeshOptions()
 
 
 def store_url(files: Files, managers: Sequence[str]) -> str:

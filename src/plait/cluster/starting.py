@@ -99,13 +99,20 @@ async def until_etcd_answers(files: Files) -> None:
 
 
 def as_member(
-    files: Files, host: str, managers: Sequence[str], encryption: str, address: str | None = None
+    files: Files,
+    host: str,
+    managers: Sequence[str],
+    encryption: str,
+    address: str | None = None,
+    *,
+    mesh: options.MeshOptions = options.NO_MESH_OPTIONS,
 ) -> list[Step]:
     """The agent with the cluster's options; `address` None: the underlay's follows from the route there."""
     wanted: dict[str, Any] = {
         "host": host,
         "store": options.store_url(files, managers),
         "encryption": encryption,
+        **mesh.as_options(),
         "reach": list(REACH),
         **({} if address is None else {"underlay_address": address}),
     }

@@ -22,6 +22,7 @@ from plait.lab.processes import Process, spawn
 from plait.lab.settings import NAT, Settings
 from plait.lab.switch import Switch, run
 from plait.lab.waiting import wait_until
+from plait.model.mesh import NEW_NETWORK, NEW_PORT
 from plait.net.host_services import Place, digest_of, place_of
 from plait.net.mesh_way import namespace_of
 from plait.net.vswitch.types import USERSPACE
@@ -126,6 +127,8 @@ class LabHost:
             "podman_storage": str(self.podman_storage),
             "metadata_addresses": ",".join(METADATA_ADDRESSES),
             "encryption": "wireguard" if self._settings.encryption else "off",
+            "mesh_port": NEW_PORT,
+            "mesh_network": NEW_NETWORK,
             "host_silence_s": 0 if self._settings.encryption else SILENCE_S,
             # In a lab a killed agent stands for a dead host.
             "unattended_ttl_s": 0,

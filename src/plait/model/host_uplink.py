@@ -12,6 +12,8 @@ from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
 from plait.model.checks import Invalid
+from ipaddress import IPv4Network
+
 from plait.model.entities import LiveHost, Network
 from plait.model.policy import Protocol
 
@@ -22,6 +24,8 @@ PROJECT, NAME = "plait", "host"
 ABILITY = "host uplink"
 """The ability of an agent to set up its host's end."""
 
+RESERVED_V4 = IPv4Network("198.19.64.0/19")
+"""All IPv4 addresses of the host uplink."""
 SUBNETS = {4: "198.19.64.0/20", 6: "fd70:6c61:6974:2::/64"}
 """No network routes 198.18.0.0/15 (RFC 2544). Routers drop link-local addresses, and Tailscale drops
 100.64.0.0/10."""

@@ -46,9 +46,14 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
 
 
 class ClusterSettings(Entity, frozen=True, kw_only=True, gc=False):
-    """The settings that all hosts share. `authorities`: certificates, PEM; the first one signs."""
+    """The settings that all hosts share. `authorities`: certificates, PEM; the first one signs.
+
+    `mesh_port`, `mesh_network`: the agents' options; None leaves them to each host's own configuration.
+    """
 
     kind: ClassVar[str] = "settings of the cluster"
 
     encryption: str
     authorities: tuple[str, ...]
+    mesh_port: int | None = None
+    mesh_network: str | None = None

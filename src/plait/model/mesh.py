@@ -9,6 +9,17 @@ from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import MAX_UDP_PORT, Entity
 
+NEW_PORT = 7952
+"""The mesh's UDP port in new clusters: next to Plait's other ports, and not assigned by IANA.
+
+The option's default stays WireGuard's 51820, because firewalls of existing clusters allow that one.
+"""
+NEW_NETWORK = "198.19.0.0/18"
+"""The mesh's prefix in new clusters, right below the host uplink's. No network routes it (RFC 2544).
+
+The option's default is in 100.64.0.0/10, which Tailscale's firewall drops. Private ranges belong to clouds,
+VPNs and Docker's pools, and proxies with fake addresses begin at 198.18.0.0.
+"""
 KEY_BYTES = 32
 """The length of a Curve25519 key."""
 KEY_LASTS_S = 90 * 86400

@@ -52,7 +52,8 @@ _IFF_UP, _IFF_NOARP = 0x1, 0x80
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST, _IFA_F_NODAD = 1, 2, 4, 0x02
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY = 1, 4, 5
 _OF_LINKS = 1  # RTMGRP_LINK
-_MAIN, _STATIC, _UNICAST, _ON_LINK = 254, 4, 1, 253
+_MAIN, _STATIC, _UNICAST, _LOCAL, _ON_LINK = 254, 4, 1, 2, 253
+_IP = socket.AF_INET, socket.AF_INET6
 _RTNH_F_ONLINK = 4
 """The gateway is on the link, though no address of the interface says so."""
 
@@ -250,11 +251,21 @@ def addresses(interface: str, *, namespace: str | Path | None = None) -> set[str
 
 def reached() -> list[Reached]:
     """Return the prefixes that this host has routes to, without the default routes. Raises OSError."""
+    return _routes(lambda table, kind: (table, kind) == (_MAIN, _UNICAST))
+
+
+def in_any_table() -> list[Reached]:
+    """As `reached`, with the host's own addresses, and the routing tables of VPNs. Raises OSError."""
+    return _routes(lambda _, kind: kind in (_UNICAST, _LOCAL))
+
+
+def _routes(is_wanted: Callable[[int, int], bool]) -> list[Reached]:
+    """Return the routes whose table and type are wanted, without the default routes."""
     found = []
     for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETROUTE, DUMP, bytes(_ROUTE.size)):
-        _, bits, _, _, table, _, scope, route_type, _ = _ROUTE.unpack_from(body)
+        family, bits, _, _, table, _, scope, route_type, _ = _ROUTE.unpack_from(body)
         fields = dict(attributes(body[_ROUTE.size :]))
-        if kind != _RTM_NEWROUTE or (table, route_type) != (_MAIN, _UNICAST) or not bits:
+        if kind != _RTM_NEWROUTE or family not in _IP or not is_wanted(table, route_type) or not bits:
             continue
         device = "several devices"
         if _RTA_OIF in fields:

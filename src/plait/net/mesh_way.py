@@ -39,6 +39,8 @@ _INNER = "eth0"
 _SYSCTL = Path("/proc/sys/net")
 _LAST_RESORT = 0xFFFFFFFF
 """The metric of the route that refuses packets while the device is missing."""
+_SHORTEST_RIVAL = 8
+"""Shorter prefixes are parts of a default route, such as the two halves of a VPN's."""
 _DISCARD_PORT = 9
 _FREE_WITHIN_S = 1.0
 _SETTINGS = {
@@ -165,14 +167,11 @@ def _refuse_taken(port: int) -> None:
 def rival(network: IPv4Network, digest: str) -> Reached | None:
     """Return a route of this host that overlaps the mesh, and is not there for it. Raises OSError."""
     own = (BRIDGE, *Way(digest, "", network, is_userspace=False).devices)
-    return next(
-        (
-            each
-            for each in links.reached()
-            if each.device not in own and ip_network(each.prefix).overlaps(network)
-        ),
-        None,
-    )
+    for route in links.in_any_table():
+        prefix = ip_network(route.prefix)
+        if route.device not in own and prefix.prefixlen >= _SHORTEST_RIVAL and prefix.overlaps(network):
+            return route
+    return None
 
 
 def of_device(way: Way, work: Callable[[], T]) -> T:

@@ -276,7 +276,7 @@ def docker_took_the_underlays_addresses(lab: Lab) -> None:
 
 @mistake("underlay", "by vpn0 overlaps the mesh", "mesh_network", is_alone=False, lab={"encryption": True})
 def a_vpn_took_the_addresses_of_the_mesh(lab: Lab) -> None:
-    sh(lab, "ip link add vpn0 up type bridge; ip address add 100.64.200.1/24 dev vpn0")
+    sh(lab, "ip link add vpn0 up type bridge; ip address add 198.19.20.1/24 dev vpn0")
 
 
 @mistake("udp-ports", ") has UDP port 7948", "option vxlan_port", is_alone=False)
@@ -328,9 +328,9 @@ def all_tunnels_are_dropped(lab: Lab) -> None:
     drop_between_hosts(lab, "meta l4proto { udp, gre }")
 
 
-@mistake("tunnels", "udp dport 51820 drop", "allow UDP 51820", is_alone=False, lab={"encryption": True})
+@mistake("tunnels", "udp dport 7952 drop", "allow UDP 7952", is_alone=False, lab={"encryption": True})
 def nftables_drops_the_mesh(lab: Lab) -> None:
-    chain = "chain come { type filter hook input priority 0; udp dport 51820 drop; }"
+    chain = "chain come { type filter hook input priority 0; udp dport 7952 drop; }"
     lab.host("h1").run("nft", f"table inet mistake {{ {chain}; }}")
 
 

@@ -20,8 +20,7 @@ from plait.lab.waiting import wait_until
 
 _numbers = count(1)
 
-OPTIONS = {"docker": True, "mesh_port": 7951}
-"""The agents' options. They leave WireGuard's usual port to a container."""
+OPTIONS = {"docker": True}
 
 
 @pytest.fixture(scope="session")

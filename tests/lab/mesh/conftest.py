@@ -10,8 +10,9 @@ from tests.lab.conftest import lab_name
 from plait.lab.host import UNDERLAY_LINK
 from plait.lab.lab import Lab
 from plait.lab.traffic.tunnelled import frames
+from plait.model.mesh import NEW_PORT
 
-PORT = 51820
+PORT = NEW_PORT
 
 IS_LONG = bool(os.environ.get("PLAIT_LONG_MESH"))
 long = pytest.mark.skipif(not IS_LONG, reason="takes minutes: make mesh")
@@ -50,7 +51,7 @@ def assert_encrypted(lab: Lab, files: Mapping[str, Path], *, device: str = UNDER
 def _is_to_a_host(frame: bytes, *, sender: str) -> bool:
     """By the underlay's address, or by that of the mesh; what leaves by the default route is for others."""
     receiver = frame[30:34]
-    is_host = receiver[:3] == bytes((172, 16, 0)) or receiver[:2] == bytes((100, 64))
+    is_host = receiver[:3] == bytes((172, 16, 0)) or receiver[:2] == bytes((198, 19))
     return frame[6:12].hex(":") == sender and frame[12:14] == _IPV4 and is_host
 
 

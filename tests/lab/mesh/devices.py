@@ -7,13 +7,14 @@ from typing import TypeVar
 from plait.lab import netns
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
+from plait.model.mesh import NEW_NETWORK
 from plait.net import mesh_way
 from plait.net.mesh_way import Way
 from plait.net.vswitch.types import USERSPACE
 
 T = TypeVar("T")
 
-NETWORK = IPv4Network("100.64.0.0/16")
+NETWORK = IPv4Network(NEW_NETWORK)
 ANY = str(NETWORK[1])
 """Names of devices are the same, whatever the host's address is."""
 

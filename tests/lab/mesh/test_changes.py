@@ -62,7 +62,7 @@ def test_a_host_that_encrypts_no_more_leaves_the_mesh_until_it_does_again(lab: L
     wait_until(lambda: not is_in_mesh(lab, "h1"), "the host has left")
     with pytest.raises((LabError, wireguard.WireguardUnusable)):
         at_device(lab, host, wireguard.state)
-    assert "100.64." not in host.run("ip", "route", "show", "table", "all")
+    assert "198.19.0." not in host.run("ip", "route", "show", "table", "all")
     host.kill_agent(signal.SIGTERM)
     host.start_agent(**OPTIONS)
     lab.wait_ready("h1", "h2")

@@ -106,7 +106,7 @@ def test_a_gateway_host_stays_in_use_while_its_agent_is_stopped_and_its_client_m
         pings = Pinger(end.namespace, [FAR[4]], interval_s=0.02).start()
         lab.host("h1").kill_agent(signal.SIGTERM)
         lab.frontend.run(lambda intent: intent.hosts.delete("away"))
-        wait_until(lambda: address_of(lab, lab.host("h2")).startswith("100.64."), "h2 has moved")
+        wait_until(lambda: address_of(lab, lab.host("h2")).startswith("198.19.0."), "h2 has moved")
         lab.host("h1").start_agent(**OPTIONS, encryption="migrate")
         wait_until(lambda: is_sealed(lab), "all hosts are sealed", timeout_s=PATIENCE_S)
         lab.wait_ready(*lab.hosts)

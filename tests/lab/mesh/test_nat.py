@@ -31,7 +31,7 @@ def test_all_endpoints_reach_each_other(lab: Lab) -> None:
     public, one, two = lab.endpoints().values()
     for sender, receiver in ((one, public), (public, one), (public, two), (one, two), (two, one)):
         wait_until(lambda a=sender, b=receiver: reaches(a, b), f"{sender.name} reaches {receiver.name}")  # type: ignore[misc]
-    assert [seen_at(lab, name) for name in lab.hosts] == ["", "172.16.0.102:51820", "172.16.0.103:51820"]
+    assert [seen_at(lab, name) for name in lab.hosts] == ["", "172.16.0.102:7952", "172.16.0.103:7952"]
 
 
 def test_all_keys_change_through_the_nats_without_a_loss(lab: Lab) -> None:

@@ -6,7 +6,7 @@ from typing import Annotated, cast
 
 from plait.agent.options.option import ConfigError, Option
 from plait.model import checks
-from plait.model.mesh import Encryption
+from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption
 
 SHORTEST_PREFIX, LONGEST_PREFIX = 8, 28
 
@@ -27,17 +27,21 @@ class EncryptionOptions:
     mesh_port: Annotated[
         int,
         Option(
-            "With `encryption`, the UDP port at which this host receives. Hosts tell each other theirs.",
+            "With `encryption`, the UDP port at which this host receives. Hosts tell each other theirs. "
+            f"`plait cluster init` gives the hosts of a new cluster {NEW_PORT}, unless their plait.toml has "
+            "this option.",
             unit="port number",
             low=1,
             high=65535,
+            first_file_wins=True,
         ),
     ] = 51820
     mesh_network: Annotated[
         str,
         Option(
             "With `encryption`, the addresses that hosts have between themselves, one each: a prefix of IPv4 "
-            "that is used nowhere else, and the same on all hosts.",
+            "that is used nowhere else, and the same on all hosts. `plait cluster init` gives a new cluster "
+            f"{NEW_NETWORK}, or that of `--mesh-network`. Tailscale drops packets from 100.64.0.0/10.",
         ),
     ] = "100.64.0.0/16"
 
@@ -55,5 +59,5 @@ class EncryptionOptions:
         if network.version != 4 or not SHORTEST_PREFIX <= network.prefixlen <= LONGEST_PREFIX:
             raise ConfigError(
                 f"option mesh_network = {self.mesh_network!r} does not fit: choose a prefix of IPv4 from "
-                f"/{SHORTEST_PREFIX} to /{LONGEST_PREFIX}, like 100.64.0.0/16"
+                f"/{SHORTEST_PREFIX} to /{LONGEST_PREFIX}, like {NEW_NETWORK}"
             )

@@ -33,6 +33,7 @@ class Option:
 
     `effect`: its effect, and the cost of a larger or other value. `low` and `high` bound numbers, both
     included. `automatic` describes the behaviour without a value, if the option has no default.
+    `first_file_wins`: the cluster's file only gives a default, which the operator's file replaces.
     """
 
     effect: str
@@ -41,6 +42,7 @@ class Option:
     high: float = math.inf
     automatic: str = ""
     is_secret: bool = False
+    first_file_wins: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +119,9 @@ def given_values(
     options = {one.name: one for one in declared(config)}
     given: dict[str, tuple[Any, str]] = {}
     for file in files:
-        given.update({name: (value, f"in {file}") for name, value in _read(file, options, others).items()})
+        for name, value in _read(file, options, others).items():
+            if name not in given or not options[name].option.first_file_wins:
+                given[name] = (value, f"in {file}")
     given.update(_from_environment(environment, options))
     for name, value in flags.items():
         if value is not None:

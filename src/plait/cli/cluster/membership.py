@@ -18,6 +18,7 @@ from plait.cli.lists import Listing, ListOf, list_options
 from plait.cli.rendering.output import Columns, remark
 from plait.cli.session import Session, shared_options
 from plait.model import checks
+from plait.model.mesh import NEW_NETWORK
 from plait.store.api import Reader
 
 if TYPE_CHECKING:
@@ -95,6 +96,11 @@ cluster.add_command(encrypt)
     type=click.Choice(["wireguard", "off"]),
     help="Of all that passes between hosts [default: wireguard; off for a cluster that is taken over].",
 )
+@click.option(
+    "--mesh-network",
+    metavar="PREFIX",
+    help=f"The hosts' addresses inside the encryption, used nowhere else [default: {NEW_NETWORK}].",
+)
 @_no_docker
 @_dry_run
 @click.pass_obj
@@ -103,6 +109,7 @@ def init(
     name: str | None,
     address: str | None,
     encryption: str | None,
+    mesh_network: str | None,
     leaves_docker: bool,
     is_dry: bool,
 ) -> None:
@@ -111,6 +118,7 @@ def init(
     A store in an etcd without TLS that this host's agent uses so far is taken over, with all networks. Its
     other hosts keep their traffic, and join as new ones do.
     """
+    from plait.cli.cluster import mesh_options
     from plait.cluster import docker, options
     from plait.cluster.files import Files
     from plait.cluster.founding import Founder, has_store
@@ -133,6 +141,10 @@ def init(
         address=own,
         encryption=encryption or str(before.get("encryption") or (OFF if takes_over else WIREGUARD)),
         takes_over=takes_over,
+        mesh=mesh_options.for_init(mesh_network, is_new=not files.is_member and not takes_over),
+    )
+    mesh_options.refuse_overlap(
+        founder.host, founder.encryption, founder.mesh, "choose another by --mesh-network"
     )
     with _running(files, "init", is_dry=is_dry):
         _carry_out(founder.steps(), is_dry=is_dry)
@@ -159,6 +171,7 @@ def join(
 
     A member learns the managers' addresses from TOKEN, after 'plait cluster set-address' on the only one.
     """
+    from plait.cli.cluster import mesh_options
     from plait.cluster import docker, joining, options, starting, tokens
     from plait.cluster.files import Files
     from plait.cluster.managing import NewManager, is_promotion_due
@@ -187,7 +200,13 @@ def join(
                 return
             admitted = _run(joining.join(files, read, host))
             may_manage = admitted.may_manage
-            _carry_out(starting.as_member(files, host, admitted.managers, admitted.encryption, address))
+            mesh = options.MeshOptions(admitted.mesh_port, admitted.mesh_network)
+            mesh_options.refuse_overlap(
+                host, admitted.encryption, mesh, "remove that route, then repeat this"
+            )
+            _carry_out(
+                starting.as_member(files, host, admitted.managers, admitted.encryption, address, mesh=mesh)
+            )
         if not leaves_docker:
             _carry_out(docker.setup_steps(_say), is_dry=is_dry)
         _say_ports(options.read(files)["encryption"])
@@ -506,11 +525,12 @@ def _invite(session: Session, address: str, *, lasts_s: float, uses: int | None,
 
 def _say_ports(encryption: str) -> None:
     """Report what firewalls must let pass."""
+    from plait.cli.cluster.mesh_options import options_with
     from plait.cluster.conversation import JOIN_PORT
     from plait.cluster.etcd import ETCD_PORT, PEER_PORT
     from plait.cluster.starting import MIGRATE, OFF
 
-    mesh, plain = "UDP 51820", "TCP 7947 and UDP 7947 to 7949"
+    mesh, plain = f"UDP {options_with({}).mesh_port}", "TCP 7947 and UDP 7947 to 7949"
     between_hosts = {OFF: plain, MIGRATE: f"{mesh}, {plain}"}.get(encryption, mesh)
     _say(
         f"Let pass: TCP {JOIN_PORT} and {ETCD_PORT} to managers, TCP {PEER_PORT} between them, "
