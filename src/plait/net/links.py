@@ -50,7 +50,8 @@ _IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 1, 2, 1
 _IFLA_LINK_NETNSID = 37
 _IFF_UP, _IFF_NOARP = 0x1, 0x80
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST, _IFA_F_NODAD = 1, 2, 4, 0x02
-_RTA_DST, _RTA_OIF, _RTA_GATEWAY = 1, 4, 5
+_RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY = 1, 4, 5, 6
+_BY_KERNEL, _UNREACHABLE = 2, 7  # RTPROT_KERNEL, RTN_UNREACHABLE
 _OF_LINKS = 1  # RTMGRP_LINK
 _MAIN, _STATIC, _UNICAST, _LOCAL, _ON_LINK = 254, 4, 1, 2, 253
 _IP = socket.AF_INET, socket.AF_INET6
@@ -276,6 +277,16 @@ def _routes(is_wanted: Callable[[int, int], bool]) -> list[Reached]:
         prefix = f"{ipaddress.ip_address(fields[_RTA_DST])}/{bits}"
         found.append(Reached(prefix, device, scope == _ON_LINK))
     return found
+
+
+def make_unreachable(prefix: ipaddress.IPv4Network, *, metric: int) -> None:
+    """Write a route that refuses packets to a prefix. Raises OSError.
+
+    Its protocol is `kernel`, because systemd-networkd removes all other routes that it has not written.
+    """
+    head = _ROUTE.pack(socket.AF_INET, prefix.prefixlen, 0, 0, _MAIN, _BY_KERNEL, 0, _UNREACHABLE, 0)
+    fields = attribute(_RTA_DST, prefix.network_address.packed)
+    request_change(_RTM_NEWROUTE, CREATE | REPLACE, head + fields + attribute(_RTA_PRIORITY, struct.pack("=I", metric)))
 
 
 def subscribe() -> socket.socket:

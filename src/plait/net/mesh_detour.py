@@ -19,7 +19,7 @@ from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
-from plait.net import links, mesh_way, wireguard
+from plait.net import links, mesh_way, nftables, wireguard
 from plait.net.mesh_way import Way
 from plait.net.namespaces import run
 from plait.net.wireguard import DeviceState
@@ -56,11 +56,12 @@ def ensure_open(way: Way, *, mesh_port: int, mtu_bytes: int) -> DeviceState:
         found = _state(way)
     leave = f"udp sport {found.port} udp sport set {mesh_port} {_MARK} set 0xffff"
     arrive = f"udp dport {mesh_port} {_MARK} 0xffff udp dport set {found.port} {_MARK} set 0"
-    mesh_way.replace_table(
+    rules = nftables.script(
         way.detour_table,
         f"chain leave {{ type filter hook output priority {_BEFORE_FIREWALLS}; {leave}; }}",
         f"chain arrive {{ type filter hook input priority {_AFTER_FIREWALLS}; {arrive}; }}",
     )
+    run("nft", rules)
     return found
 
 

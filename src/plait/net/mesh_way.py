@@ -1,4 +1,4 @@
-"""The way of this host's packets into the mesh, and back: devices, routes and a filter.
+"""The way of this host's packets into the mesh, and back: devices and routes.
 
     kernel's datapath      tunnels, programs of the host --> the WireGuard device
     userspace datapath     tunnels, programs of the host --> a bridge --> a veth pair --> a namespace, which
@@ -7,10 +7,8 @@
 The userspace datapath sends tunnels by its own bridges alone, in Ethernet frames, which WireGuard does not
 take. The device's UDP socket stays in the host's namespace, where the device was made.
 
-Rule 1: nothing leaves unencrypted: without the device the host has no route to the mesh.
-Rule 2: packets to the address in the mesh are dropped unless they came by the mesh.
-Rule 3: only what is missing is made, so that a repair disturbs no packet.
-Source: ip-route(8); nft(8).
+Only missing parts are made, so that a repair disturbs no packet. `mesh_guards.py` closes all other ways.
+Source: ip-route(8).
 """
 
 import socket
@@ -21,9 +19,9 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import TypeVar
 
-from plait.net import links, netlink, wireguard
+from plait.net import links, namespaces, netlink, wireguard
 from plait.net.links import Reached
-from plait.net.namespaces import NamespaceUnusable, exists, inside, make, run
+from plait.net.namespaces import NamespaceUnusable, inside, make, run
 from plait.net.udp_ports import in_use
 from plait.net.wireguard import WireguardUnusable
 
@@ -34,11 +32,11 @@ BRIDGE = "br-mesh"
 
 UNUSABLE = (WireguardUnusable, NamespaceUnusable, OSError)
 """All that is raised if the host refuses a part of the way."""
+LAST_RESORT = 0xFFFFFFFF
+"""The metric of the route that refuses packets while the device is missing."""
 
 _INNER = "eth0"
 _SYSCTL = Path("/proc/sys/net")
-_LAST_RESORT = 0xFFFFFFFF
-"""The metric of the route that refuses packets while the device is missing."""
 _SHORTEST_RIVAL = 8
 """Shorter prefixes are parts of a default route, such as the two halves of a VPN's."""
 _DISCARD_PORT = 9
@@ -76,6 +74,10 @@ class Way:
     @property
     def devices(self) -> tuple[str, str]:
         return self.device, self.detour
+
+    @property
+    def filter_table(self) -> str:
+        return f"ip plait-mesh-{self.digest}"
 
     @property
     def detour_table(self) -> str:
@@ -117,6 +119,11 @@ class Way:
 def gateway_of(network: IPv4Network) -> str:
     """Return the last address of the mesh, which no host gets."""
     return str(network[-2])
+
+
+def entries(digest: str) -> tuple[str, ...]:
+    """Return the devices by which the mesh's packets arrive at the host, with either datapath."""
+    return f"wg-{digest}", f"wg-{digest}-2", BRIDGE
 
 
 def namespace_of(digest: str) -> str:
@@ -166,7 +173,7 @@ def _refuse_taken(port: int) -> None:
 
 def rival(network: IPv4Network, digest: str) -> Reached | None:
     """Return a route of this host that overlaps the mesh, and is not there for it. Raises OSError."""
-    own = (BRIDGE, *Way(digest, "", network, is_userspace=False).devices)
+    own = entries(digest)
     for route in links.in_any_table():
         prefix = ip_network(route.prefix)
         if route.device not in own and prefix.prefixlen >= _SHORTEST_RIVAL and prefix.overlaps(network):
@@ -218,7 +225,7 @@ def lead_in(way: Way, mtu_bytes: int) -> None:
         lines.append(
             f"route replace {way.network} via {way.gateway} dev {way.entry} onlink src {way.address}"
         )
-    batch(*lines, f"route replace unreachable {way.network} metric {_LAST_RESORT}")
+    batch(*lines)
 
 
 def faults(way: Way, mtu_bytes: int) -> list[str]:
@@ -232,11 +239,11 @@ def faults(way: Way, mtu_bytes: int) -> list[str]:
         return [f"{way.entry} does not have the address {way.own}"]
     if netlink.device_mtu_bytes(way.link if way.is_userspace else way.device) != mtu_bytes:
         return [f"an MTU that is not {mtu_bytes}"]
-    return [] if _has_route(way) else [f"no route to {way.network}"]
+    return [] if has_route(way) else [f"no route to {way.network}"]
 
 
-def _has_route(way: Way) -> bool:
-    """Connecting a datagram socket sends nothing; it only asks the routing table."""
+def has_route(way: Way) -> bool:
+    """Return whether the host routes the mesh by its device. Connecting a datagram socket sends nothing."""
     try:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.connect((way.gateway, _DISCARD_PORT))
@@ -245,33 +252,16 @@ def _has_route(way: Way) -> bool:
         return False
 
 
-def ensure_filter(way: Way) -> None:
-    """Drop packets to the address in the mesh that came from elsewhere: they are forged, or not encrypted.
-
-    A firewall that is loaded again may have removed the rule, and the address may have changed. Raises
-    NamespaceUnusable.
-    """
-    table = f"ip plait-mesh-{way.digest}"
-    rule = f'ip daddr {way.address} iifname != {{ "lo", "{way.entry}", "{way.detour}" }} drop'
-    replace_table(table, f"chain come {{ type filter hook prerouting priority raw; {rule}; }}")
-
-
-def replace_table(table: str, *chains: str) -> None:
-    """Give a table of nftables these rules, in one transaction. Raises NamespaceUnusable."""
-    run("nft", f"add table {table}; flush table {table}; table {table} {{ {'; '.join(chains)}; }}")
-
-
 def remove(digest: str, network: IPv4Network) -> None:
     """Remove all of it but the bridge. Raises NamespaceUnusable, OSError."""
-    if exists(namespace_of(digest)):
-        run("ip", "netns", "del", namespace_of(digest))
+    namespaces.remove(namespace_of(digest))
     way = Way(digest, "", network, is_userspace=False)
     for device in way.devices:
         wireguard.remove(device)
     run("nft", f"delete table {way.detour_table}", may_fail=True)
     run("ip", "-4", "addr", "flush", "dev", BRIDGE, "to", str(network), may_fail=True)
-    run("ip", "route", "del", "unreachable", str(network), "metric", str(_LAST_RESORT), may_fail=True)
-    run("nft", "delete", "table", "ip", f"plait-mesh-{digest}", may_fail=True)
+    run("ip", "route", "del", "unreachable", str(network), "metric", str(LAST_RESORT), may_fail=True)
+    run("nft", f"delete table {way.filter_table}", may_fail=True)
 
 
 def _write_settings() -> None:

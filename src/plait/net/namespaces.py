@@ -56,13 +56,23 @@ def make(name: str) -> None:
     """
     if not exists(name):
         # A namespace whose name is mounted in several places may leave this behind when it is removed.
-        with_name = NAMED / name
-        if with_name.exists():
-            run("ip", "netns", "del", name, may_fail=True)
-        everywhere = ["nsenter", f"--mount={_OF_ALL}"] if _has_own_mounts() else []
-        run(*everywhere, "ip", "netns", "add", name)
+        if (NAMED / name).exists():
+            run(*_netns("del", name), may_fail=True)
+        run(*_netns("add", name))
     if not exists(name):
         raise NamespaceUnusable(f"network namespace {name} was made, but is not to be seen in {NAMED}")
+
+
+def remove(name: str) -> None:
+    """Remove the namespace `name` for all of this host, if it exists. Raises NamespaceUnusable."""
+    if exists(name):
+        run(*_netns("del", name))
+
+
+def _netns(action: str, name: str) -> list[str]:
+    """Return a command of ip-netns(8) for the host's own mounts: in a sandbox `NAMED` is read-only."""
+    everywhere = ["nsenter", f"--mount={_OF_ALL}"] if _has_own_mounts() else []
+    return [*everywhere, "ip", "netns", action, name]
 
 
 def inside(name: str | Path, work: Callable[[], T]) -> T:

@@ -128,6 +128,38 @@ def test_packets_to_a_host_s_address_in_the_mesh_are_dropped_if_they_come_from_e
         assert there.recv(100) == f"172.16.0.77 {host.address}".encode()
 
 
+@pytest.mark.parametrize(
+    "removal",
+    ["nft flush ruleset", "nft flush chain {table} come", "ip route del unreachable {network}"],
+)
+def test_a_guard_that_another_program_removes_is_restored(mesh: Lab, removal: str) -> None:
+    host = mesh.host("h1")
+    way = way_of(mesh, host)
+
+    def guards() -> str:
+        return host.run("nft", "list", "ruleset") + host.run("ip", "route", "show", "type", "unreachable")
+
+    before = guards()
+    host.run(*removal.format(table=way.filter_table, network=way.network).split())
+    wait_until(lambda: guards() == before, "the guards are as they were")
+
+
+def test_a_routing_rule_that_diverts_the_mesh_is_reported_with_a_command_that_fixes_it(mesh: Lab) -> None:
+    """As the rule of a VPN that takes all traffic."""
+    host = mesh.host("h1")
+
+    def state() -> str:
+        return str(host.ask("status")["components"]["mesh"])
+
+    host.run("ip", "route", "add", "default", "dev", "underlay", "table", "52")
+    host.run("ip", "rule", "add", "to", "192.0.0.0/2", "lookup", "52", "priority", "5270")
+    wait_until(lambda: state() != "ok", "the agent reports it")
+    host.run(*state().rpartition(": ")[2].split())
+    wait_until(lambda: state() == "ok", "the agent has its route again")
+    for priority in ("5270", "100"):
+        host.run("ip", "rule", "del", "priority", priority)
+
+
 def test_a_deleted_host_is_no_peer_any_more(mesh: Lab) -> None:
     gone, *others = mesh.host("h3"), mesh.host("h1"), mesh.host("h2")
     with pytest.raises(IntentError, match="alive"):

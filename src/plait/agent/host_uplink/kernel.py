@@ -10,9 +10,9 @@ from functools import partial
 
 from plait.agent.host_uplink.desired import Desired, HostPort
 from plait.model.policy import Protocol
-from plait.net import conntrack, links
-from plait.net.host_uplink import docker_dns, firewalls, forwarding, link, nftables
-from plait.net.host_uplink.ruleset import HOST_NETWORKS, Ruleset
+from plait.net import conntrack, links, nftables
+from plait.net.host_uplink import docker_dns, firewalls, forwarding, link
+from plait.net.host_uplink.ruleset import HOST_NETWORKS, TABLE, Ruleset
 from plait.net.links import LinkUnusable
 from plait.net.namespaces import NamespaceUnusable
 
@@ -32,7 +32,7 @@ class Kernel:
         self.addresses: tuple[str, ...] = ()
         self._owner = owner
         self._mesh = mesh
-        self._table = nftables.Table()
+        self._table = nftables.Table(TABLE)
         self._ruleset: Ruleset | None = None
 
     def ensure_link(self, desired: Desired, *, is_userspace: bool) -> None:
@@ -55,7 +55,7 @@ class Kernel:
         )
         before, self._ruleset = self._ruleset, None
         is_intact = before is not None and (not is_suspect or self._table.is_intact())
-        self._table.write(ruleset, is_intact=is_intact)
+        self._table.write(ruleset.text(), is_intact=is_intact)
         forwarding.switch_on(desired.forwarded)
         if not is_intact or before is None or _udp(before) != _udp(ruleset):
             conntrack.delete_of_host(partial(ruleset.is_stale, own=link.own_addresses()))
@@ -71,7 +71,7 @@ def remove(owner: str) -> None:
     forwarding.switch_off(forwarding.guarded())
     if shutil.which("nft") is not None:
         firewalls.close_all()
-        nftables.remove()
+        nftables.remove(TABLE)
     links.remove(link.TO_SWITCH)
 
 

@@ -27,8 +27,9 @@ from plait.model.external import Publication
 from plait.model.host_uplink import PHYSICAL, Listener
 from plait.model.mesh import Encryption
 from plait.model.view.facets import Key, KeyKind, Uplinks
+from plait.net import nftables
 from plait.net.host_services import digest_of
-from plait.net.host_uplink import firewalls, link, nftables
+from plait.net.host_uplink import firewalls, link
 from plait.net.threads import to_its_end
 from plait.net.vswitch import Vswitch
 

@@ -14,8 +14,8 @@ boots.
 import asyncio
 import secrets
 import socket
-from collections.abc import Callable, Collection, Mapping, Set
-from contextlib import aclosing, closing, suppress
+from collections.abc import Callable, Collection, Iterator, Mapping, Set
+from contextlib import ExitStack, aclosing, closing, contextmanager, suppress
 from functools import partial
 from math import inf
 from time import monotonic
@@ -39,7 +39,8 @@ from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.model.entities import Contact
 from plait.model.mesh import KEY_COMPONENT, MeshHost, endpoint
-from plait.net import links, mesh_detour, mesh_way, netlink, wireguard
+from plait.net import links, mesh_detour, mesh_guards, mesh_way, netlink, nftables, wireguard
+from plait.net.mesh_guards import Guards
 from plait.net.mesh_way import UNUSABLE, Way
 from plait.net.threads import to_its_end
 from plait.net.vswitch import SwitchMisconfigured, Vswitch
@@ -57,6 +58,7 @@ T = TypeVar("T")
 CHECK_EVERY_S = 5.0
 """Between looks at what no event of the kernel tells of."""
 FILTER_EVERY_S = 30.0
+"""Between checks of the filter without a notice of the kernel."""
 ROUTES_EVERY_S = 60.0
 
 
@@ -93,6 +95,7 @@ class Mesh:
         self._refusals = Refusals()
         self._name_problem = ""
         self._way: Way | None = None
+        self._guards: Guards | None = None
         self._vswitch: Vswitch | None = None
         self._arranging = asyncio.Lock()
         self._wake = asyncio.Event()
@@ -126,6 +129,7 @@ class Mesh:
         """Make the way for the tunnels of this switch. Raises SwitchMisconfigured, and as `vswitch`."""
         self._vswitch = vswitch
         self._way = Way(self._settings.digest, self.address, self._settings.network, is_userspace)
+        self._guards, self._filtered_at = Guards(self._way), -inf
         try:
             await self._arrange(self._way)
         except UNUSABLE as error:
@@ -135,10 +139,8 @@ class Mesh:
     async def _arrange(self, way: Way) -> None:
         """Make what is missing, and set the peers. Raises `UNUSABLE`, and as `Vswitch.lead_out`."""
         async with self._arranging:
-            if monotonic() - self._filtered_at > FILTER_EVERY_S:
-                await to_its_end(partial(mesh_way.ensure_filter, way))
-                self._filtered_at = monotonic()
-            if monotonic() - self._routes_read_at > ROUTES_EVERY_S:
+            await self._guard()
+            if monotonic() - self._routes_read_at > ROUTES_EVERY_S or self._outer_device is None:
                 self._carried_bytes = await to_its_end(self._find_mtu)
                 self._routes_read_at = monotonic()
             mtu_bytes = self._carried_bytes
@@ -149,11 +151,22 @@ class Mesh:
             await self._set_peers(way)
             if self._is_unsaved:
                 self._remember()
-            self._report("")
+            self._report(_diversion(way) if missing else "")
         self._has_way.set()
         if mtu_bytes != self.mtu_bytes:
             self.mtu_bytes = mtu_bytes
             self._on_mtu()
+
+    async def _guard(self) -> None:
+        assert self._guards is not None
+        await to_its_end(self._guards.ensure_route)
+        if monotonic() - self._filtered_at > FILTER_EVERY_S:
+            self._filtered_at = monotonic()  # Before the work: a notice that comes meanwhile resets it.
+            try:
+                await to_its_end(self._guards.ensure_table)
+            except BaseException:
+                self._filtered_at = -inf
+                raise
 
     async def _make(self, way: Way, mtu_bytes: int) -> None:
         make = partial(
@@ -247,10 +260,8 @@ class Mesh:
 
     async def _repair(self) -> None:
         """After every change of the hosts and of the devices, see that all is as it has to be."""
-        loop, changes = asyncio.get_running_loop(), links.subscribe()
-        loop.add_reader(changes, self._look, changes)
         reason = ""
-        try:
+        with self._notices():
             while True:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(CHECK_EVERY_S):
@@ -267,9 +278,28 @@ class Mesh:
                     reason = str(error)
                     self._report(reason)
                     await asyncio.sleep(1)
-        finally:
-            loop.remove_reader(changes)
-            changes.close()
+
+    @contextmanager
+    def _notices(self) -> Iterator[None]:
+        """Note other programs' changes of links, routes and nftables."""
+        loop = asyncio.get_running_loop()
+        readers = {
+            links.subscribe: self._look,
+            netlink.subscribe: self._look_at_guards,
+            nftables.subscribe: self._look_at_guards,
+        }
+        with ExitStack() as stack:
+            for subscribe, read in readers.items():
+                with suppress(OSError):  # A kernel without netfilter refuses the filter, too.
+                    changes = stack.enter_context(subscribe())
+                    loop.add_reader(changes, read, changes)
+                    stack.callback(loop.remove_reader, changes)
+            yield
+
+    def _look_at_guards(self, changes: socket.socket) -> None:
+        if mesh_guards.is_concerned(changes, self._settings.digest, self._settings.network):
+            self._filtered_at = -inf
+            self._wake.set()
 
     def _look(self, changes: socket.socket) -> None:
         try:
@@ -438,3 +468,13 @@ class Mesh:
         if seen_at != self._here.seen_at:
             log.info("this host is behind a NAT" if seen_at else "no NAT is before this host", seen_at=seen)
             self._change(replace(self._here, seen_at=seen_at))
+
+
+def _diversion(way: Way) -> str:
+    """Return the problem of a host whose routing rules override the mesh's route; "" without one."""
+    if mesh_way.has_route(way):
+        return ""
+    return (
+        f"another route or rule of this host takes the packets to {way.network}, so they are dropped: "
+        f"ip rule add to {way.network} lookup main priority 100"
+    )

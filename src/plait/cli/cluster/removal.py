@@ -45,8 +45,7 @@ def leave_mesh(config: Config) -> None:
         uplink.leave(config)
         # The resolver outlives its agent, but not its socket.
         socket_of(config).unlink(missing_ok=True)
-        if namespaces.exists(of_services := place_of(**agent).namespace):
-            run("ip", "netns", "del", of_services)
+        namespaces.remove(place_of(**agent).namespace)
         if config.encryption is not Encryption.OFF:
             mesh_way.remove(digest_of(**agent), config.mesh)
             run(*_vsctl(config), "--if-exists", "del-br", mesh_way.BRIDGE)

@@ -1,8 +1,7 @@
-"""The host uplink's table in the kernel, and notices of other programs' changes. Source: nft(8)."""
+"""A table of Plait's in nftables, and notices of other programs' changes. Source: nft(8)."""
 
 import socket
 
-from plait.net.host_uplink.ruleset import TABLE, Ruleset
 from plait.net.namespaces import output, run
 from plait.net.netlink_messages import messages
 
@@ -12,29 +11,37 @@ _OF_RULES = {10 << 8 | kind for kind in (0, 2, 3, 5, 6, 8)}
 
 
 class Table:
-    """Keeps the table as wanted. Its methods raise NamespaceUnusable."""
+    """Keeps the table `name` ("FAMILY NAME") as wanted. Its methods raise NamespaceUnusable."""
 
-    def __init__(self) -> None:
+    def __init__(self, name: str) -> None:
+        self._name = name
         self._script = self._listed = ""
 
     def is_intact(self) -> bool:
         """Return whether the table is as this object left it."""
-        return bool(self._listed) and _listed() == self._listed
+        return bool(self._listed) and self._list() == self._listed
 
-    def write(self, ruleset: Ruleset, *, is_intact: bool) -> None:
-        """Replace the rules, unless the table is intact and has these."""
-        script = ruleset.text()
+    def write(self, script: str, *, is_intact: bool) -> None:
+        """Run a script that replaces the rules, unless the table is intact and has these."""
         if script == self._script and is_intact:
             return
         self._script = self._listed = ""
         # The listing is part of no transaction: an empty one means that another program was faster.
         run("nft", "--file", "-", lines=script)
-        self._script, self._listed = script, _listed()
+        self._script, self._listed = script, self._list()
+
+    def _list(self) -> str:
+        return output("nft", f"list table {self._name}", may_fail=True)
 
 
-def remove() -> None:
-    """Remove the table, if it exists. Raises NamespaceUnusable."""
-    run("nft", f"add table {TABLE}; delete table {TABLE}")
+def script(table: str, *chains: str) -> str:
+    """Return a script that gives a table these chains, in one transaction."""
+    return f"add table {table}; flush table {table}; table {table} {{ {'; '.join(chains)}; }}\n"
+
+
+def remove(table: str) -> None:
+    """Remove a table, if it exists. Raises NamespaceUnusable."""
+    run("nft", f"add table {table}; delete table {table}")
 
 
 def subscribe() -> socket.socket:
@@ -47,7 +54,3 @@ def subscribe() -> socket.socket:
 def changes_rules(notice: bytes) -> bool:
     """Return whether a notice is about a table, a chain or a rule."""
     return any(kind in _OF_RULES for kind, _ in messages(notice))
-
-
-def _listed() -> str:
-    return output("nft", f"list table {TABLE}", may_fail=True)

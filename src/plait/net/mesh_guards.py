@@ -1,0 +1,68 @@
+"""The guards that keep the mesh's packets from travelling unencrypted. Other programs may remove each.
+
+    a route       refuses packets to the mesh while its device is down or missing
+    chain leave   drops the same packets on their way out of any other device, whatever the routes are
+    chain come    drops packets to this host's address in the mesh that another device has received
+
+Rule 1: the route and the table each stop outgoing packets alone, so the loss of one leaks nothing.
+Rule 2: a host whose table can't be restored gives up its address in the mesh, and so receives nothing.
+Source: ip-route(8); nft(8).
+"""
+
+import socket
+from ipaddress import IPv4Network
+
+from plait.net import links, nftables
+from plait.net.mesh_way import LAST_RESORT, Way
+from plait.net.namespaces import NamespaceUnusable, run
+from plait.net.netlink_messages import messages
+
+_RTM_DELROUTE = 25
+
+
+class Guards:
+    """Keeps the guards of a host's way into the mesh. Calls block."""
+
+    def __init__(self, way: Way) -> None:
+        self._way = way
+        self._table = nftables.Table(way.filter_table)
+
+    def ensure_route(self) -> None:
+        """Write the route; this changes nothing if it exists. Raises OSError."""
+        links.make_unreachable(self._way.network, metric=LAST_RESORT)
+
+    def ensure_table(self) -> None:
+        """Write the table, unless it is intact. Raises NamespaceUnusable."""
+        way = self._way
+        if self._table.is_intact():
+            return
+        own = f'{{ "lo", "{way.entry}", "{way.detour}" }}'
+        # The source is part of the rule, because a VPN of the host may have other addresses of the prefix.
+        leave = f"ip saddr {way.address} ip daddr {way.network} oifname != {own} drop"
+        come = f"ip daddr {way.address} iifname != {own} drop"
+        script = nftables.script(
+            way.filter_table,
+            f"chain come {{ type filter hook prerouting priority raw; {come}; }}",
+            f"chain leave {{ type filter hook postrouting priority filter; {leave}; }}",
+        )
+        try:
+            self._table.write(script, is_intact=False)
+        except NamespaceUnusable as error:
+            run("ip", "address", "del", way.own, "dev", way.entry, may_fail=True)
+            reason = " ".join(str(error).split())
+            raise NamespaceUnusable(
+                f"the mesh is closed, because its filter can't be written ({reason}): "
+                "see that 'nft list ruleset' works"
+            ) from None
+
+
+def is_concerned(changes: socket.socket, digest: str, network: IPv4Network) -> bool:
+    """Read a notice of nftables or of routes; return whether it may be about a guard of this mesh."""
+    try:
+        notice = changes.recv(1 << 16)
+    except OSError:  # ENOBUFS: notices were lost.
+        return True
+    if changes.proto != socket.NETLINK_ROUTE:
+        return digest.encode() in notice
+    prefix = network.network_address.packed
+    return any(kind == _RTM_DELROUTE and prefix in body for kind, body in messages(notice))

@@ -1,0 +1,126 @@
+"""The mesh's guards in a real kernel. A veth pair stands for the WireGuard device, as the kernel's datapath has it."""
+
+import os
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from ipaddress import IPv4Network
+from pathlib import Path
+
+import pytest
+from tests.net.conftest import run, wait_for
+
+from plait.model.mesh import NEW_NETWORK
+from plait.net import links, mesh_way, namespaces
+from plait.net.mesh_guards import Guards
+from plait.net.mesh_way import Way
+from plait.net.namespaces import NamespaceUnusable, inside
+
+HOST = f"guards-{os.getpid()}"
+WAY = Way("0a1b2c3d", "198.19.0.1", IPv4Network(NEW_NETWORK), is_userspace=False)
+PEER = "198.19.0.2"
+NETWORKD = Path("/usr/lib/systemd/systemd-networkd")
+
+
+def sh(commands: str) -> str:
+    return run("ip", "netns", "exec", HOST, "sh", "-ec", commands)
+
+
+@pytest.fixture(autouse=True)
+def guards() -> Iterator[Guards]:
+    """A host in the mesh with both guards, and a default route by which packets could leave."""
+    run("ip", "netns", "add", HOST)
+    try:
+        sh(f"""ip link set lo up
+            for each in eth0 {WAY.device}; do
+                ip link add $each up type veth peer name x$each; ip link set x$each up
+            done
+            ip address add 192.0.2.1/24 dev eth0; ip route add default via 192.0.2.254""")
+        made = Guards(WAY)
+        inside(HOST, lambda: (made.ensure_route(), made.ensure_table(), mesh_way.lead_in(WAY, 1420)))
+        yield made
+    finally:
+        run("ip", "netns", "del", HOST)
+
+
+def is_sent(source: str, destination: str) -> bool:
+    def send() -> bool:
+        with socket.socket(type=socket.SOCK_DGRAM) as sender:
+            try:
+                sender.bind((source, 0))
+                return bool(sender.sendto(b"tunnel", (destination, 7948)))
+            except OSError:
+                return False
+
+    return inside(HOST, send)
+
+
+def test_either_guard_alone_stops_tunnels_while_the_device_is_down(guards: Guards) -> None:
+    assert is_sent(WAY.address, PEER)
+    sh(f"ip link set {WAY.device} down; ip route del unreachable {WAY.network}")
+    assert not is_sent(WAY.address, PEER)
+    sh("nft flush ruleset")
+    assert is_sent(WAY.address, PEER), "without any guard they leave by the default route"
+    inside(HOST, guards.ensure_route)
+    assert not is_sent(WAY.address, PEER)
+
+
+def test_a_vpn_with_addresses_in_the_prefix_keeps_its_connections() -> None:
+    sh("ip address add 198.19.9.1/24 dev eth0")
+    assert is_sent("198.19.9.1", "198.19.9.2")
+
+
+def test_a_host_whose_table_can_not_be_restored_gives_up_its_address(guards: Guards, tmp_path: Path, monkeypatch) -> None:
+    sh("nft flush ruleset")
+    (tmp_path / "nft").write_text("#!/bin/sh\necho 'Operation not supported' >&2; exit 1\n")
+    (tmp_path / "nft").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    with pytest.raises(NamespaceUnusable, match=r"the mesh is closed.*Operation not supported"):
+        inside(HOST, guards.ensure_table)
+    assert WAY.own not in links.addresses(WAY.device, namespace=HOST)
+
+
+@pytest.mark.parametrize(
+    ("change", "prefix"),
+    [
+        ("ip route add 198.19.3.7 dev eth0 table 52", "198.19.3.7/32"),
+        ("ip route add 198.18.0.0/15 dev eth0 table 2022", "198.18.0.0/15"),
+        ("ip address add 198.19.3.1/32 dev eth0", "198.19.3.1/32"),
+        ("ip route add 0.0.0.0/1 dev eth0; ip route add 128.0.0.0/1 dev eth0", None),
+    ],
+)
+def test_overlaps_are_found_in_all_routing_tables(change: str, prefix: str | None) -> None:
+    sh(change)
+    found = inside(HOST, lambda: mesh_way.rival(WAY.network, WAY.digest))
+    assert (found and found.prefix) == prefix
+
+
+@pytest.mark.skipif(not NETWORKD.exists(), reason="systemd-networkd is not installed")
+def test_networkd_leaves_the_route_and_plaits_devices_alone(tmp_path: Path) -> None:
+    """Its configuration claims every device, and it removes the routes that it does not know."""
+    sh("ip route add unreachable 203.0.113.0/24")
+    (tmp_path / "99-all.network").write_text("[Match]\nName=*\n[Network]\nAddress=192.0.2.9/32\nConfigureWithoutCarrier=yes\n")
+    shutil.copy(Path(__file__).parents[2] / "packaging/05-plait.network", tmp_path)
+    # With a read-only /sys it waits for no udev.
+    start = f"""mount -t tmpfs tmpfs /run; mount -t tmpfs tmpfs /etc/systemd; mount -o remount,bind,ro /sys
+        mkdir -p /run/systemd/network; cp {tmp_path}/*.network /run/systemd/network; exec {NETWORKD}"""
+    with subprocess.Popen(["ip", "netns", "exec", HOST, "unshare", "--mount", "sh", "-ec", start]) as networkd:
+        try:
+            wait_for(lambda: "203.0.113.0" not in sh("ip route"), "the removal of a foreign route")
+            wait_for(lambda: sh("ip -oneline address").count("192.0.2.9") >= 4, "the other devices' addresses")
+            assert f"unreachable {WAY.network}" in sh("ip route")
+            assert {each for each in links.addresses(WAY.device, namespace=HOST) if "." in each} == {WAY.own}
+        finally:
+            networkd.kill()
+
+
+def test_a_sandboxed_agent_removes_the_namespace_of_the_mesh() -> None:
+    """systemd's ProtectSystem=strict makes /run/netns read-only."""
+    remove = f"import ipaddress as ip, plait.net.mesh_way as way; way.remove({WAY.digest!r}, ip.ip_network({NEW_NETWORK!r}))"
+    machine = f"""mount -t tmpfs tmpfs /run; ip netns add {WAY.namespace}
+        unshare --mount --propagation slave sh -ec 'mount -o remount,bind,ro /run/netns; exec "$@"' sh "$@"
+        ls /run/netns; true"""
+    own = "unshare", "--net", "--pid", "--fork", "--mount-proc"
+    assert run(*own, "sh", "-ec", machine, "sh", sys.executable, "-c", remove) == ""
