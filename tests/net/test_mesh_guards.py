@@ -1,4 +1,4 @@
-"""The mesh's guards in a real kernel. A veth pair stands for the WireGuard device, as the kernel's datapath has it."""
+"""The mesh's guards in a real kernel. A veth pair stands for the WireGuard device."""
 
 import os
 import shutil
@@ -12,8 +12,10 @@ from pathlib import Path
 import pytest
 from tests.net.conftest import run, wait_for
 
+from plait.agent.report.small_mtus import narrow_route
+from plait.model.entities import LiveHost
 from plait.model.mesh import NEW_NETWORK
-from plait.net import links, mesh_way, namespaces
+from plait.net import links, mesh_way
 from plait.net.mesh_guards import Guards
 from plait.net.mesh_way import Way
 from plait.net.namespaces import NamespaceUnusable, inside
@@ -72,7 +74,9 @@ def test_a_vpn_with_addresses_in_the_prefix_keeps_its_connections() -> None:
     assert is_sent("198.19.9.1", "198.19.9.2")
 
 
-def test_a_host_whose_table_can_not_be_restored_gives_up_its_address(guards: Guards, tmp_path: Path, monkeypatch) -> None:
+def test_a_host_whose_table_can_not_be_restored_gives_up_its_address(
+    guards: Guards, tmp_path: Path, monkeypatch
+) -> None:
     sh("nft flush ruleset")
     (tmp_path / "nft").write_text("#!/bin/sh\necho 'Operation not supported' >&2; exit 1\n")
     (tmp_path / "nft").chmod(0o755)
@@ -97,20 +101,31 @@ def test_overlaps_are_found_in_all_routing_tables(change: str, prefix: str | Non
     assert (found and found.prefix) == prefix
 
 
+def test_a_route_by_a_vpn_with_a_small_mtu_is_reported_for_plain_tunnels() -> None:
+    others = [LiveHost(name="h2", vtep="192.0.2.2"), LiveHost(name="h3", vtep="203.0.113.3")]
+    assert inside(HOST, lambda: narrow_route(others, 1500)) == ""
+    sh("ip link set xeth0 mtu 1280; ip route add 203.0.113.0/24 dev xeth0")
+    assert "host 'h3' has an MTU of 1280" in inside(HOST, lambda: narrow_route(others, 1500))
+
+
 @pytest.mark.skipif(not NETWORKD.exists(), reason="systemd-networkd is not installed")
 def test_networkd_leaves_the_route_and_plaits_devices_alone(tmp_path: Path) -> None:
-    """Its configuration claims every device, and it removes the routes that it does not know."""
-    sh("ip route add unreachable 203.0.113.0/24")
-    (tmp_path / "99-all.network").write_text("[Match]\nName=*\n[Network]\nAddress=192.0.2.9/32\nConfigureWithoutCarrier=yes\n")
+    """Its configuration claims every device, and some versions remove all routes but the kernel's."""
+    (tmp_path / "99-all.network").write_text(
+        "[Match]\nName=*\n[Network]\nAddress=192.0.2.9/32\nConfigureWithoutCarrier=yes\n"
+    )
     shutil.copy(Path(__file__).parents[2] / "packaging/05-plait.network", tmp_path)
     # With a read-only /sys it waits for no udev.
     start = f"""mount -t tmpfs tmpfs /run; mount -t tmpfs tmpfs /etc/systemd; mount -o remount,bind,ro /sys
         mkdir -p /run/systemd/network; cp {tmp_path}/*.network /run/systemd/network; exec {NETWORKD}"""
-    with subprocess.Popen(["ip", "netns", "exec", HOST, "unshare", "--mount", "sh", "-ec", start]) as networkd:
+    with subprocess.Popen(
+        ["ip", "netns", "exec", HOST, "unshare", "--mount", "sh", "-ec", start]
+    ) as networkd:
         try:
-            wait_for(lambda: "203.0.113.0" not in sh("ip route"), "the removal of a foreign route")
-            wait_for(lambda: sh("ip -oneline address").count("192.0.2.9") >= 4, "the other devices' addresses")
-            assert f"unreachable {WAY.network}" in sh("ip route")
+            wait_for(
+                lambda: sh("ip -oneline address").count("192.0.2.9") >= 4, "the other devices' addresses"
+            )
+            assert f"unreachable {WAY.network} proto kernel" in sh("ip route")
             assert {each for each in links.addresses(WAY.device, namespace=HOST) if "." in each} == {WAY.own}
         finally:
             networkd.kill()
@@ -118,7 +133,7 @@ def test_networkd_leaves_the_route_and_plaits_devices_alone(tmp_path: Path) -> N
 
 def test_a_sandboxed_agent_removes_the_namespace_of_the_mesh() -> None:
     """systemd's ProtectSystem=strict makes /run/netns read-only."""
-    remove = f"import ipaddress as ip, plait.net.mesh_way as way; way.remove({WAY.digest!r}, ip.ip_network({NEW_NETWORK!r}))"
+    remove = f"from plait.net.mesh_way import *; remove({WAY.digest!r}, {WAY.network!r})"
     machine = f"""mount -t tmpfs tmpfs /run; ip netns add {WAY.namespace}
         unshare --mount --propagation slave sh -ec 'mount -o remount,bind,ro /run/netns; exec "$@"' sh "$@"
         ls /run/netns; true"""

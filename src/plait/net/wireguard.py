@@ -19,6 +19,8 @@ from plait.net import links
 KERNEL, USERSPACE = "kernel", "wireguard-go"
 OVERHEAD_BYTES = 80
 """Bytes that a packet grows by: an outer IPv6 header 40, UDP 8, WireGuard 32. By IPv4 it is 20 less."""
+_FOR_IPV6_BYTES = 1330
+"""The MTU of a device that carries IPv6's smallest one, 1280, in any tunnel."""
 
 _SOCKETS = Path("/var/run/wireguard")
 _AT_ONCE = 5000
@@ -55,6 +57,23 @@ class DeviceState(msgspec.Struct, frozen=True):
     public_key: str
     port: int
     peers: dict[str, PeerState]
+
+
+def is_kernels() -> bool:
+    """Return whether devices are certain to be the kernel's."""
+    return Path("/sys/module/wireguard").exists() or shutil.which("wireguard-go") is None
+
+
+def mtu_bytes_within(path_bytes: int, *, is_ipv4: bool, is_kernel: bool) -> int:
+    """Return the MTU of a device whose packets cross a path; `is_ipv4`: to all peers.
+
+    It leaves room for an outer header of IPv6, unless endpoints need that room for their own IPv6.
+    """
+    usual = path_bytes - OVERHEAD_BYTES
+    # Packets are padded to 16 bytes, up to the MTU. wireguard-go can't read that in another namespace.
+    padding_bytes = 0 if is_kernel else -_FOR_IPV6_BYTES % 16
+    spare_bytes = 20 - padding_bytes if is_ipv4 else 0
+    return _FOR_IPV6_BYTES if usual < _FOR_IPV6_BYTES <= usual + spare_bytes else usual
 
 
 def make(device: str) -> None:

@@ -3,6 +3,7 @@
 import signal
 import socket
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 from tests.lab.conftest import lab_name
@@ -14,7 +15,9 @@ from plait.lab import netns
 from plait.lab.errors import LabError
 from plait.lab.host import UNDERLAY_LINK, LabHost
 from plait.lab.lab import Lab
+from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until
+from plait.model.entities import Transport
 from plait.net import wireguard
 from plait.net.udp_ports import in_use
 from plait.store import keys
@@ -34,10 +37,37 @@ def lab() -> Iterator[Lab]:
 
 
 def test_networks_follow_the_mtu_between_hosts(lab: Lab) -> None:
-    netns.ip_batch([f"link set {UNDERLAY_LINK} mtu 1400"], namespace=lab.host("h2").namespace)
-    wait_until(lambda: mtus(lab) == {1270}, "the smallest MTU counts")
+    netns.ip_batch([f"link set {UNDERLAY_LINK} mtu 1380"], namespace=lab.host("h2").namespace)
+    wait_until(lambda: mtus(lab) == {1250}, "the smallest MTU counts")
     netns.ip_batch([f"link set {UNDERLAY_LINK} mtu 1500"], namespace=lab.host("h2").namespace)
     wait_until(lambda: mtus(lab) == {1370}, "the MTU has risen again")
+
+
+def test_ipv6_works_over_a_narrow_underlay_and_is_reported_below_it(lab: Lab) -> None:
+    def set_mtu(mtu_bytes: int) -> None:
+        for host in lab.hosts.values():
+            netns.ip_batch([f"link set {UNDERLAY_LINK} mtu {mtu_bytes}"], namespace=host.namespace)
+
+    def fragments() -> list[str]:
+        return [each.run("nstat", "-asz", "IpFragCreates") for each in lab.hosts.values()]
+
+    set_mtu(1400 if wireguard.is_kernels() else 1404)
+    wait_until(lambda: mtus(lab) == {1280}, "networks have the MTU that IPv6 needs")
+    ends = []
+    for number, transport in enumerate((Transport.VXLAN, Transport.GRE)):
+        lab.network(f"six{number}", f"fd00:{number + 1}::/64", transport=transport)
+        one, two = (lab.endpoint(f"{name}-{number}", network=f"six{number}", host=name) for name in lab.hosts)
+        ends += one, two
+        wait_until(partial(one.reaches, two.v6), "the endpoints meet")
+        before = fragments()
+        assert Pinger(one.namespace, [two.v6], size_bytes=1280 - 48).run(count=3, wait_s=5).lost == 0
+        assert fragments() == before
+    set_mtu(1300)
+    wait_until(lambda: "IPv6 needs 1280" in state_of(lab.host("h1"), "mtu"), "the agent reports it")
+    set_mtu(1500)
+    lab.wait_ready(*lab.hosts)
+    for each in ends:
+        each.delete()
 
 
 def test_a_host_that_boots_while_the_store_is_away_finds_the_others(lab: Lab) -> None:
@@ -76,7 +106,7 @@ def test_a_port_that_another_program_has_is_named_until_it_is_free(lab: Lab) -> 
     wait_until(lambda: not netns.inside(host.namespace, lambda: in_use([PORT])), "the device has let go")
     with netns.inside(host.namespace, lambda: bound(PORT)):
         host.start_agent(**OPTIONS)
-        wait_until(lambda: "option mesh_port" in state_of_mesh(host), "the agent says what is in the way")
+        wait_until(lambda: "option mesh_port" in state_of(host, "mesh"), "the agent says what is in the way")
     lab.wait_ready("h1", "h2")
 
 
@@ -90,9 +120,9 @@ def test_a_mesh_that_overlaps_the_hosts_own_network_is_refused(lab: Lab) -> None
     lab.wait_ready("h1", "h2")
 
 
-def state_of_mesh(host: LabHost) -> str:
+def state_of(host: LabHost, part: str) -> str:
     try:
-        return str(host.ask("status")["components"].get("mesh", ""))
+        return str(host.ask("status")["components"].get(part, ""))
     except CallFailed:
         return ""
 

@@ -214,12 +214,15 @@ class Mesh:
         """Return the largest packet that all routes to other hosts carry, and this host's own device."""
         device = self._outer_device = netlink.device_with_address(self._settings.outside)
         found = [] if device is None else [netlink.device_mtu_bytes(device)]
-        for address in {
-            endpoint(each)[0] for host in self.members for each in endpoints(self._here, host)[:1]
-        }:
+        addresses = {endpoint(each)[0] for host in self.members for each in endpoints(self._here, host)[:1]}
+        for address in addresses:
             with suppress(OSError):  # There is no route for the moment.
                 found.append(netlink.route_mtu_bytes(address))
-        return min(found, default=1500) - (0 if self._settings.migrates else wireguard.OVERHEAD_BYTES)
+        path_bytes = min(found, default=1500)
+        if self._settings.migrates:
+            return path_bytes
+        is_ipv4 = all(":" not in each for each in (self._settings.outside, *addresses))
+        return wireguard.mtu_bytes_within(path_bytes, is_ipv4=is_ipv4, is_kernel=wireguard.is_kernels())
 
     async def _set_peers(self, way: Way) -> None:
         assert self._existing is not None

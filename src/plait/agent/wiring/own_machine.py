@@ -21,6 +21,7 @@ from plait.agent.metadata.server import MetadataServer
 from plait.agent.metrics.cluster import cluster_samples
 from plait.agent.metrics.server import Collect, MetricsServer
 from plait.agent.options.switch import FastPathMode
+from plait.agent.report import small_mtus
 from plait.agent.resolver.options import settings_of, socket_of
 from plait.agent.resolver.supervisor import STARTING, ResolverSupervisor
 from plait.agent.shares.budgets import Budgets
@@ -125,7 +126,10 @@ class OwnMachine(Machine):
             port_share=config.port_connections_percent / 100,
             project_share=config.project_connections_percent / 100,
         )
+        is_plain = self._entered is None and config.ovsdb.startswith("unix:")
+        on_mtus = partial(driver.presence.component, small_mtus.COMPONENT)
         self._parts += (
+            small_mtus.SmallMtus(driver.engine, on_mtus, checks_routes=is_plain),
             connection_shares,
             self._guards,
             self._cached_flows,

@@ -28,7 +28,7 @@ _REMEDIES = {
 }
 _END_IN_REMEDY = (
     *("tunnels", "uplinks", "encryption", "kernel datapath", "host name", "direct", "mesh"),
-    *("addresses outside", "container names"),
+    *("addresses outside", "mtu", "container names"),
 )
 """Components whose state names the way out."""
 _LEAST_FREE_BYTES = 16 << 20

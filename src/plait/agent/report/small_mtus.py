@@ -1,0 +1,78 @@
+"""MTUs that lose packets of this host's endpoints without an error anywhere, for the host's health.
+
+Frontends refuse IPv6 below its MTU only for the links that they make, and only at that time. Virtual
+machines bring their own links, and the underlay may shrink later, as when a VPN starts.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from math import inf
+from time import monotonic
+
+from plait.agent.engine import Engine
+from plait.model.entities import LiveHost, Network, Port
+from plait.model.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
+from plait.model.view.facets import Key
+from plait.model.view.view import View
+from plait.net.netlink import route_mtu_bytes
+
+COMPONENT = "mtu"
+ROUTES_EVERY_S = 10.0
+_QUIET_S = 0.2
+
+
+class SmallMtus:
+    """`on_state` gets the first problem, and "ok" after one. `checks_routes`: plain tunnels take them."""
+
+    def __init__(self, engine: Engine, on_state: Callable[[str], None], *, checks_routes: bool) -> None:
+        self._engine = engine
+        self._on_state = on_state
+        self._checks_routes = checks_routes
+        self._wake = asyncio.Event()
+        engine.on_dirty(self._on_dirty, endpoints=False)
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        if any(key.kind in ("room", "network", "plugged in") for key in dirty):
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Run for ever."""
+        await self._engine.gate.opened()
+        reported, of_routes, read_at = "ok", "", -inf
+        while True:
+            self._wake.clear()
+            view = self._engine.view
+            if self._checks_routes and monotonic() - read_at >= ROUTES_EVERY_S:
+                others = [each for each in view.all(LiveHost) if each.name != view.host]
+                least = min((each.underlay_mtu_bytes for each in view.all(LiveHost)), default=0)
+                of_routes, read_at = await asyncio.to_thread(narrow_route, others, least), monotonic()
+            if (state := next(without_ipv6(view), of_routes or "ok")) != reported:
+                self._on_state(reported := state)
+            await asyncio.sleep(_QUIET_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(ROUTES_EVERY_S):
+                    await self._wake.wait()
+
+
+def without_ipv6(view: View) -> Iterator[str]:
+    """Yield problem and remedy for each network whose MTU switches IPv6 off at a port of this host."""
+    for network in view.all(Network):
+        if (view.mtu_bytes(network) or MIN_MTU_BYTES) >= MIN_MTU_BYTES:
+            continue
+        ports = filter(None, (view.get(Port, id) for id in view.members("plugged in", network.id)))
+        has_v6 = any(":" in address for port in ports for address in port.ips)
+        if has_v6 and (found := too_small_for_ipv6(network, view.all(LiveHost))):
+            yield ": ".join(found)
+
+
+def narrow_route(others: Iterable[LiveHost], mtu_bytes: int) -> str:
+    """Return problem and remedy if a route to another host carries less than `mtu_bytes`; else "". Blocks."""
+    for host in others:
+        with suppress(OSError):  # There is no route for the moment.
+            if (found := route_mtu_bytes(host.vtep)) < mtu_bytes:
+                return (
+                    f"the route to host {host.name!r} has an MTU of {found}, but networks use {mtu_bytes}: "
+                    f"set the underlay's device to {found} and restart the agent, or switch encryption on"
+                )
+    return ""
