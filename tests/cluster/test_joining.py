@@ -144,6 +144,8 @@ async def test_a_host_that_joins_gets_the_mesh_of_the_cluster(cluster, tmp_path)
     chosen = structs.replace(before, mesh_port=7952, mesh_network="10.77.0.0/20")
     await cluster.store.commit([], [Put(keys.SETTINGS, encode(chosen))])
     assert await mesh_of("h2") == (7952, "10.77.0.0/20")
-    earlier = conversation.AskToJoin(secret=(await cluster.token()).secret, host="h3", request="", is_limited=True)
+    earlier = conversation.AskToJoin(
+        secret=(await cluster.token()).secret, host="h3", request="", is_limited=True
+    )
     with pytest.raises(admission.NotPermitted, match="older Plait"):
         await admission.admit(cluster.store, earlier, "127.0.0.1", signed_by="", now=time.time())

@@ -7,8 +7,8 @@ from urllib.parse import urlsplit
 from plait.cluster import certificates, etcd, options, roles, services, starting
 from plait.cluster.admission import check_name
 from plait.cluster.files import Files
-from plait.cluster.services import MachineError
 from plait.cluster.options import NO_MESH_OPTIONS, MeshOptions
+from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.cluster.users import set_shared_roles
 from plait.intent.egress import enable_host_uplink
@@ -106,7 +106,10 @@ class Founder:
             is_limited=True,
         )
         settings = ClusterSettings(
-            encryption=self.encryption, authorities=(self.files.authorities.read_text(),), mesh_port=self.mesh.port, mesh_network=self.mesh.network,
+            encryption=self.encryption,
+            authorities=(self.files.authorities.read_text(),),
+            mesh_port=self.mesh.port,
+            mesh_network=self.mesh.network,
         )
         async with etcd.store(self.files) as store:
             if not self.takes_over:  # The networks of a cluster that exists keep their isolation.

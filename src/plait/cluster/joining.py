@@ -27,7 +27,12 @@ async def join(files: Files, token: Token, host: str) -> Admitted:
     key = certificates.new_key()
     request = certificates.request(key).decode()
     question = AskToJoin(
-        secret=token.secret, host=host, request=request, is_limited=True, lack_of_room=etcd.lack_of_room(), takes_mesh=True
+        secret=token.secret,
+        host=host,
+        request=request,
+        is_limited=True,
+        lack_of_room=etcd.lack_of_room(),
+        takes_mesh=True,
     )
     admitted = await conversation.ask(token.address, token.port, question, Admitted, trusted=trusted)
     try:

@@ -122,7 +122,7 @@ async def gather(config: Config, asked: Collection[str]) -> Facts:
         _answer(_version(config)),
     )
     if isinstance(cluster, Exception):
-        living = await asyncio.to_thread(_last_living, Path(config.state_dir))
+        living = await asyncio.to_thread(last_living, Path(config.state_dir))
     else:
         living = [each.state.live for each in cluster.overview.hosts if each.state.live is not None]
     return Facts(
@@ -215,7 +215,8 @@ async def _version(config: Config) -> str:
     return (await appctl(config.ovs_rundir, "version")).partition("\n")[0].rpartition(" ")[2]
 
 
-def _last_living(state_dir: Path) -> list[LiveHost]:
+def last_living(state_dir: Path) -> list[LiveHost]:
+    """Return the living hosts of the agent's last view; none without one."""
     with suppress(OSError, CorruptView, Invalid):
         records, _ = replay((state_dir / "view").read_bytes())
         return [decode(LiveHost, value) for key, value in records.items() if key.startswith("host/")]

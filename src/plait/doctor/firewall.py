@@ -1,50 +1,53 @@
-"""The rule of this host's firewall that may drop a kind of packet.
+"""Findings about lost packets, with the rule of this host's firewall that drops them, and the commands.
 
-Only a lost packet makes a finding; the rule is a hint beside it. To decide by rules alone would take all of
-netfilter's matches. Source: iptables-save(8), nft(8).
+Only a lost packet makes a finding, because `net/firewall/rules.py` gives no more than an estimate.
 """
 
-import re
+import asyncio
 
-from plait.doctor.commands import output_of
+from plait.doctor import openings
+from plait.doctor.facts import Facts
+from plait.doctor.finding import Finding, error
+from plait.net.firewall import listing
+from plait.net.firewall.openings import Block, Opening, blocks, commands
 
-_LISTINGS = (
-    *(
-        (tool,)
-        for tool in ("iptables-save", "ip6tables-save", "iptables-legacy-save", "ip6tables-legacy-save")
-    ),
-    ("nft", "list", "ruleset"),
-)
-_DROPS = re.compile(r"-j (DROP|REJECT)\b|\b(drop|reject)\b")
-_ACCEPTS = re.compile(r"-j ACCEPT\b|\baccept\b")
-_DROPS_BY_DEFAULT = re.compile(r"^:(INPUT|OUTPUT) DROP|hook (input|output) .*policy drop")
-_PORTS = re.compile(r"\bdports? (\{[^}]*\}|[\d,:-]+)")
-_RANGE = re.compile(r"(\d{1,5})(?:[:-](\d{1,5}))?")
+OPEN = "plait cluster firewall"
+"""The command that opens a host's firewall, or prints the commands."""
 
 
-async def hint(protocol: str, port: int = 0) -> str:
-    """Return the end of a problem's sentence, which quotes the suspect; "" without one."""
-    for command in _LISTINGS:
-        if rule := suspect(await output_of(*command), protocol, port):
-            return f"; this host's firewall has '{rule}' ({' '.join(command)})"
-    return ""
+async def between_hosts(facts: Facts, problem: str, remedy: str, *ports: Opening) -> Finding:
+    """Return the error for packets between hosts; `remedy` applies unless this host's firewall drops them.
 
-
-def suspect(listing: str, protocol: str, port: int) -> str:
-    """Return the first rule that drops "udp" or "tcp" to a port, or "gre"; "" if there is none.
-
-    A chain that drops by default counts unless a rule accepts these packets.
+    `ports`: those of the packets. With encryption they travel inside the mesh, so its openings count instead.
     """
-    rules = [line.strip() for line in listing.splitlines()]
-    named = [rule for rule in rules if _names(rule, protocol, port)]
-    dropping = [rule for rule in named if _DROPS.search(rule)]
-    if not any(_ACCEPTS.search(rule) for rule in named):
-        dropping += (rule for rule in rules if _DROPS_BY_DEFAULT.search(rule))
-    return next(iter(dropping), "")
+
+    def find() -> list[Block]:
+        if facts.is_encrypted:
+            return blocks(listing.read(), openings.needs(facts.config, list(facts.living.values())))
+        return blocks(listing.read(), openings.on_underlay(facts.config, ports))
+
+    return _finding(problem, remedy, await asyncio.to_thread(find))
 
 
-def _names(rule: str, protocol: str, port: int) -> bool:
-    if protocol == "gre":
-        return re.search(r"(-p|protocol|l4proto|nexthdr) (gre|47)\b", rule) is not None
-    ranges = _RANGE.findall(" ".join(_PORTS.findall(rule))) if protocol in rule else []
-    return any(int(first) <= port <= int(last or first) for first, last in ranges)
+async def to_server(facts: Facts, problem: str, remedy: str, port: int) -> Finding:
+    """Return the error for a TCP port that this host can't connect to."""
+
+    def find() -> list[Block]:
+        return blocks(listing.read(), openings.on_underlay(facts.config, [Opening("tcp", port)]))
+
+    return _finding(
+        problem, remedy, [each for each in await asyncio.to_thread(find) if each.drop.is_outgoing]
+    )
+
+
+def _finding(problem: str, remedy: str, blocked: list[Block]) -> Finding:
+    if not blocked:
+        return error(problem, remedy)
+    drop = blocked[0].drop
+    allowed = ", ".join(dict.fromkeys(str(each.opening) for each in blocked))
+    is_saved = all(each.is_ufw or each.is_firewalld for each in blocked)
+    return error(
+        f"{problem}; this host's firewall has '{drop.rule}' ({drop.table.tool}, table {drop.table.name})",
+        f"allow {allowed} on this host{'' if is_saved else ', also in the saved rules'}: "
+        + "; ".join(commands(blocked)),
+    )

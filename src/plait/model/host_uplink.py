@@ -8,12 +8,10 @@ link and the host's own addresses, so no address of the link appears on a wire.
 """
 
 from collections.abc import Iterable
-from ipaddress import ip_address, ip_network
+from ipaddress import IPv4Network, ip_address, ip_network
 from typing import NamedTuple
 
 from plait.model.checks import Invalid
-from ipaddress import IPv4Network
-
 from plait.model.entities import LiveHost, Network
 from plait.model.policy import Protocol
 

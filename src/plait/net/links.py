@@ -286,7 +286,9 @@ def make_unreachable(prefix: ipaddress.IPv4Network, *, metric: int) -> None:
     """
     head = _ROUTE.pack(socket.AF_INET, prefix.prefixlen, 0, 0, _MAIN, _BY_KERNEL, 0, _UNREACHABLE, 0)
     fields = attribute(_RTA_DST, prefix.network_address.packed)
-    request_change(_RTM_NEWROUTE, CREATE | REPLACE, head + fields + attribute(_RTA_PRIORITY, struct.pack("=I", metric)))
+    request_change(
+        _RTM_NEWROUTE, CREATE | REPLACE, head + fields + attribute(_RTA_PRIORITY, struct.pack("=I", metric))
+    )
 
 
 def subscribe() -> socket.socket:

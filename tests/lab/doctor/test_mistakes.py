@@ -5,6 +5,7 @@ from tests.lab.doctor.conftest import assert_well, doctor, healthy, long
 from tests.lab.doctor.mistakes import MISTAKES, drop_between_hosts
 from tests.lab.pool.conftest import mixed
 
+from plait.lab.waiting import wait_until
 from plait.net.netlink import has_kernel_datapath
 
 pytestmark = long
@@ -75,6 +76,27 @@ def test_tunnels_are_probed_while_the_agent_and_the_store_are_dead() -> None:
         found = {each["check"]: each["problem"] for each in doctor(lab)["findings"]}
     assert list(found) == ["store", "agent", "tunnels"]
     assert found["tunnels"] == "vxlan tunnels at UDP port 7948 are dropped on the way from h2"
+
+
+@pytest.mark.parametrize(
+    ("rule", "check"),
+    [
+        ("iptables -A INPUT -s 100.64.0.0/10 ! -i tailscale0 -j DROP", "gossip"),
+        (
+            "nft 'table inet own { chain come { type filter hook input priority 0; policy drop; }; }'",
+            "tunnels",
+        ),
+    ],
+    ids=["Tailscale", "nftables"],
+)
+def test_the_remedy_for_the_hosts_own_firewall_works_when_pasted(rule: str, check: str) -> None:
+    with healthy({"reach": "watch,gossip", "mesh_network": "100.64.0.0/16"}, encryption=True) as lab:
+        h1 = lab.host("h1")
+        h1.run("sh", "-ec", rule)
+        found = next(each for each in doctor(lab)["findings"] if each["check"] == check)
+        assert "this host's firewall has" in found["problem"]
+        h1.run("sh", "-ec", found["remedy"].rpartition(": ")[2])
+        wait_until(lambda: doctor(lab)["well"], "the doctor finds nothing", timeout_s=90)
 
 
 @pytest.mark.skipif(not has_kernel_datapath(), reason="needs the kernel's datapath: see scripts/kernel")

@@ -1,18 +1,23 @@
 """The host uplink beside the real ufw and firewalld, which `make firewalls` unpacks into $FIREWALLS_ROOT."""
 
+import json
 import os
 import subprocess
+import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.host_uplink.conftest import Servers, connected, state
+from tests.lab.host_uplink.conftest import Servers, connected, soon, state
 from tests.lab.host_uplink.servers import is_silent, serving
 from tests.lab.host_uplink.test_host import works
+from tests.lab.mesh.devices import address_of
 
 from plait.intent.external.publishing import PortNumber
 from plait.lab import netns
+from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.processes import spawn
 from plait.lab.waiting import wait_until
@@ -36,6 +41,8 @@ touch "$3"
 for each in /run /var/log; do mount -t tmpfs tmpfs $each; done
 exec sleep infinity
 """
+_CLOSE = "from plait.cli.cluster import firewall, removal; firewall.close(removal.agent_options())"
+"""The part of `plait cluster leave` that leaves the lab's host in its cluster."""
 _BUS = """<busconfig><listen>unix:path=/run/bus</listen><policy context="default">
 <allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/></policy></busconfig>"""
 
@@ -78,10 +85,7 @@ def test_ufw_lets_it_pass_after_its_start_and_its_reload(firewalled: tuple[Serve
         protects_the_host_and_passes_containers(servers)
 
 
-def test_firewalld_lets_it_pass_after_its_start_and_its_reload(
-    firewalled: tuple[Servers, str], tmp_path: Path
-) -> None:
-    servers, on_h1 = firewalled
+def start_firewalld(servers: Servers, on_h1: str, tmp_path: Path) -> None:
     (tmp_path / "bus.conf").write_text(_BUS)
 
     def start(*command: str):
@@ -92,6 +96,70 @@ def test_firewalld_lets_it_pass_after_its_start_and_its_reload(
     start("dbus-daemon", "--nofork", f"--config-file={tmp_path / 'bus.conf'}")
     wait_until(lambda: not subprocess.run([on_h1, "test", "-S", "/run/bus"], check=False).returncode, "a bus")
     start("firewalld", "--nofork", "--nopid")
+
+
+def test_firewalld_lets_it_pass_after_its_start_and_its_reload(
+    firewalled: tuple[Servers, str], tmp_path: Path
+) -> None:
+    servers, on_h1 = firewalled
+    start_firewalld(servers, on_h1, tmp_path)
     protects_the_host_and_passes_containers(servers)
     subprocess.run(["firewall-cmd", "--complete-reload"], check=True)
     protects_the_host_and_passes_containers(servers)
+
+
+def shell(servers: Servers, on_h1: str, commands: str) -> str:
+    """Run commands on h1 beside its firewalls; return all of their output."""
+    path = f"{Path(plait_command()).parent}:/usr/sbin:/usr/bin"
+    environment = f"PATH={path}", f"PLAIT_CONFIG={servers.h1.agent_options}"
+    done = subprocess.run(
+        [on_h1, *environment, "sh", "-ec", f"exec 2>&1; {commands}"],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout
+    return done.stdout
+
+
+def opens_and_closes(servers: Servers, on_h1: str, *, reload: str, rules: str) -> None:
+    """h1 is a manager, with the operator's own rule for TCP 2379. `rules` lists the saved rules."""
+    run, h1, h2 = partial(shell, servers, on_h1), servers.h1, servers.h2
+    needed = (address_of(servers.lab, h1), 7947), (h1.address, 7950)
+    run("mkdir -p /etc/plait/pki; touch /etc/plait/pki/ca.key")
+    before = run(rules)
+    with serving(h1.namespace, "host", 7947), serving(h1.namespace, "host", 7950):
+        assert all(is_silent(h2.namespace, *each) for each in needed)
+        printed = json.loads(run("plait cluster firewall --dry-run -o json 2>/dev/null"))["commands"]
+        assert run(rules) == before
+        opened = run("plait cluster firewall")
+        assert [each for each in printed if each not in opened] == []
+        assert "drops packets" not in opened
+        assert "2379" not in "".join(printed)
+        assert "open the firewall" not in run(f"{reload}; plait cluster firewall")
+        for each in needed:
+            soon(h2.namespace, *each)
+        assert is_silent(h2.namespace, h1.address, 7947)
+        run(f"{sys.executable} -c '{_CLOSE}'")
+        assert run(rules) == before
+
+
+def test_ufw_is_opened_for_the_cluster_and_closed_again(firewalled: tuple[Servers, str]) -> None:
+    shell(*firewalled, "ufw allow from 172.16.0.0/24 to any port 2379 proto tcp; ufw --force enable")
+    opens_and_closes(*firewalled, reload="ufw reload", rules="ufw show added")
+
+
+def test_firewalld_is_opened_for_the_cluster_and_closed_again(
+    firewalled: tuple[Servers, str], tmp_path: Path
+) -> None:
+    start_firewalld(*firewalled, tmp_path)
+    wait_until(
+        lambda: "running" in shell(*firewalled, "firewall-cmd --state || true").split()[:1],
+        "firewalld runs",
+        timeout_s=60,
+    )
+    shell(*firewalled, "firewall-cmd --permanent --add-port=2379/tcp; firewall-cmd --reload")
+    rules = (
+        "for zone in public trusted; do firewall-cmd --permanent --zone=$zone --list-all | tail -n +2; done"
+    )
+    opens_and_closes(*firewalled, reload="firewall-cmd --reload", rules=rules)

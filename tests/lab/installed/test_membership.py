@@ -276,3 +276,28 @@ def test_an_etcd_without_tls_is_taken_over_and_runs_as_before_if_that_fails(boot
     h1.shell("until plait network show web; do [ $SECONDS -lt 60 ]; done; kill $(cat /run/rival.pid)")
     h1.shell(f"{INIT}; plait network show web")
     assert (list(members(h1).values()), warnings(h1)) == (["192.0.2.1"], "")
+
+
+@long
+def test_init_and_join_pass_on_the_mesh_and_print_commands_that_open_a_firewall(boot: Boot) -> None:
+    def paste(machine: Machine, output: str) -> None:
+        machine.shell("\n".join(line for line in output.splitlines() if line.startswith("    ")))
+
+    first, second = boot(), boot()
+    for each in (first, second):
+        each.shell("iptables -P INPUT DROP; iptables -A INPUT -i lo -j ACCEPT")
+        each.shell("iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT")
+    found = "plait cluster init --no-docker --name h1 --address 192.0.2.1 --mesh-network"
+    assert "overlaps 192.0.2." in first.run("bash", "-c", f"{found} 192.0.2.0/25").stderr
+    printed = first.shell(f"{found} 10.77.0.0/20 2>&1")
+    assert "UDP 7952 between all hosts" in printed
+    paste(first, printed)
+    token = first.shell("plait cluster token -q").split()[0]
+    paste(second, second.shell(f"plait cluster join {token} --no-docker --name h2 2>&1"))
+    for each, ports in ((first, 4), (second, 1)):
+        assert (
+            'mesh_port = 7952\nmesh_network = "10.77.0.0/20"'
+            in each.path("/etc/plait/cluster.toml").read_text()
+        )
+        assert each.shell("iptables -S INPUT").count("--dport") == ports
+        assert json.loads(each.shell("plait cluster firewall -o json 2>/dev/null"))["commands"] == []

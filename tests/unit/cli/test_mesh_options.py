@@ -65,7 +65,9 @@ async def test_the_operators_file_chooses_the_hosts_port_and_a_new_clusters_pref
         ("10.77.0.0/20", False, f"this cluster has the mesh {NEW_NETWORK}"),
     ],
 )
-def test_a_prefix_that_does_not_fit_is_refused(files: Files, network: str, is_new: bool, problem: str) -> None:
+def test_a_prefix_that_does_not_fit_is_refused(
+    files: Files, network: str, is_new: bool, problem: str
+) -> None:
     if not is_new:
         options.change(files, {"mesh_network": NEW_NETWORK})
     with pytest.raises(click.ClickException, match=problem):

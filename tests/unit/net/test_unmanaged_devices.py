@@ -18,7 +18,8 @@ AGENT = {"ovsdb": "unix:db.sock", "bridge": "br-int", "host": "h1"}
 
 
 @pytest.mark.parametrize(
-    ("file", "pattern"), [("05-plait.network", r"Name=(\S+)"), ("85-plait-unmanaged.rules", r'KERNEL=="(.+?)"')]
+    ("file", "pattern"),
+    [("05-plait.network", r"Name=(\S+)"), ("85-plait-unmanaged.rules", r'KERNEL=="(.+?)"')],
 )
 def test_the_patterns_match_plaits_devices_only(file: str, pattern: str) -> None:
     way = mesh_way.Way(digest_of(**AGENT), "", IPv4Network("198.19.0.0/18"), is_userspace=True)

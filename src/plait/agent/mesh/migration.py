@@ -91,7 +91,8 @@ class Migration:
         answers = dict(zip(unready, await asyncio.gather(*map(self._ask, unready)), strict=True))
         self._ready |= {host for host, answer in answers.items() if self._is_ready(host, answer)}
         if silent := [host.name for host, answer in answers.items() if answer is None]:
-            way_out = f"let UDP port {self._entered.settings.port} pass, with IP fragments"
+            port = self._entered.settings.port
+            way_out = f"let UDP port {port} pass, with IP fragments ('plait cluster firewall' on both hosts)"
             return f"no answer from {some('host', silent)} in the mesh: start the agent, and {way_out}"
         if behind := [host.name for host in unready if host not in self._ready]:
             return f"waiting for {some('host', behind)} to move into the mesh"

@@ -30,8 +30,8 @@ class EncryptionRow(TypedDict):
 def encrypt(session: Session, lower_mtu: bool) -> None:
     """Switch encryption on in a running cluster, without a gap; repeat it to see how far the hosts are.
 
-    Each host begins within 12 minutes, or at once by 'systemctl start plait-renew'. Firewalls between the
-    hosts have to allow the UDP port of option mesh_port.
+    Each host begins within 12 minutes, or at once by 'systemctl start plait-renew'. Then run 'plait cluster
+    firewall' on it. Firewalls between the hosts have to allow the UDP port of option mesh_port.
     """
     from plait.intent.cluster.encryption import obstacle, switch_on
     from plait.model.mesh import Encryption

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, TypeVar
 import click
 
 from plait.cli import interrupts
+from plait.cli.cluster import firewall
 from plait.cli.cluster.encryption import encrypt
 from plait.cli.declare import examples, refuse_given
 from plait.cli.lists import Listing, ListOf, list_options
@@ -85,6 +86,7 @@ def cluster() -> None:
 
 
 cluster.add_command(encrypt)
+cluster.add_command(firewall.firewall)
 
 
 @cluster.command(epilog=examples("plait cluster init --address 192.0.2.1"))
@@ -102,6 +104,7 @@ cluster.add_command(encrypt)
     help=f"The hosts' addresses inside the encryption, used nowhere else [default: {NEW_NETWORK}].",
 )
 @_no_docker
+@firewall.no_firewall
 @_dry_run
 @click.pass_obj
 def init(
@@ -111,6 +114,7 @@ def init(
     encryption: str | None,
     mesh_network: str | None,
     leaves_docker: bool,
+    leaves_firewall: bool,
     is_dry: bool,
 ) -> None:
     """Make this host the first of a cluster, and a manager: it has the store, and lets others join.
@@ -150,8 +154,10 @@ def init(
         _carry_out(founder.steps(), is_dry=is_dry)
         if not leaves_docker:
             _carry_out(docker.setup_steps(_say), is_dry=is_dry)
+    own_options = {"host": founder.host, "encryption": founder.encryption, **founder.mesh.as_options()}
+    firewall.open_for(own_options if is_dry else {}, is_manager=True, is_dry=is_dry, is_left=leaves_firewall)
     if is_dry:
-        _say_ports(founder.encryption)
+        firewall.say_ports(own_options)
     else:
         _invite(session, own, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
 
@@ -162,10 +168,17 @@ def init(
 @_name
 @_address
 @_no_docker
+@firewall.no_firewall
 @_dry_run
 @click.pass_obj
 def join(
-    session: Session, token: str, name: str | None, address: str | None, leaves_docker: bool, is_dry: bool
+    session: Session,
+    token: str,
+    name: str | None,
+    address: str | None,
+    leaves_docker: bool,
+    leaves_firewall: bool,
+    is_dry: bool,
 ) -> None:
     """Make this host a member of the cluster that TOKEN is for ('plait cluster token' on a manager).
 
@@ -209,7 +222,9 @@ def join(
             )
         if not leaves_docker:
             _carry_out(docker.setup_steps(_say), is_dry=is_dry)
-        _say_ports(options.read(files)["encryption"])
+        is_manager = may_manage or files.is_manager
+        firewall.open_for({}, is_manager=is_manager, is_dry=is_dry, is_left=leaves_firewall)
+        firewall.say_ports({})
         if may_manage:
             own = _manager_address(files, address, options.read(files)["store"])
             _carry_out(NewManager(files, host, own, read.secret).steps(), is_dry=is_dry)
@@ -266,9 +281,10 @@ def token(
 @shared_options
 @click.argument("token")
 @_address
+@firewall.no_firewall
 @_dry_run
 @click.pass_obj
-def promote(session: Session, token: str, address: str | None, is_dry: bool) -> None:
+def promote(session: Session, token: str, address: str | None, leaves_firewall: bool, is_dry: bool) -> None:
     """Make this member a manager, too, by a TOKEN of 'plait cluster token --manager'.
 
     Have one manager, three or five: of two, either one's loss stops all changes.
@@ -281,7 +297,8 @@ def promote(session: Session, token: str, address: str | None, is_dry: bool) -> 
     if not files.is_member:
         raise click.ClickException("this host is no member of a cluster: 'plait cluster join TOKEN'")
     own = _manager_address(files, address, session.store_url)
-    _say_ports(options.read(files)["encryption"])
+    firewall.open_for({}, is_manager=True, is_dry=is_dry, is_left=leaves_firewall)
+    firewall.say_ports({})
     with _running(files, "promote", is_dry=is_dry):
         _carry_out(NewManager(files, _member_name(files), own, secret).steps(), is_dry=is_dry)
     if not is_dry and len(options.managers(files)) % 2 == 0:
@@ -314,6 +331,8 @@ def demote(session: Session, host: str | None, is_dry: bool) -> None:
     # The demotion of another host leaves this one's record of unfinished commands alone.
     with _running(files, "demote", is_dry=is_dry or name != _member_name(files)):
         _carry_out(managing.demotion(files, name), is_dry=is_dry)
+    if name == _member_name(files):
+        firewall.close_for_managers(is_dry=is_dry)
     session.printer.name({"name": name})
 
 
@@ -500,10 +519,9 @@ def _row(admission: "Admission", alive: set[str]) -> AdmittedRow:
 
 def _invite(session: Session, address: str, *, lasts_s: float, uses: int | None, for_managers: bool) -> None:
     """Print the command by which others join, and what must be open for them."""
-    from plait.cluster import admission, certificates, etcd, options
+    from plait.cluster import admission, certificates, etcd
     from plait.cluster.conversation import JOIN_PORT
     from plait.cluster.files import Files
-    from plait.cluster.starting import OFF
     from plait.cluster.tokens import Token
 
     files = Files()
@@ -520,22 +538,7 @@ def _invite(session: Session, address: str, *, lasts_s: float, uses: int | None,
     session.printer.answer(invitation, [f"plait cluster join {token}"], of="token")
     if not session.is_json:
         _say("\nRun this on each other host.")
-        _say_ports(str(options.read(files).get("encryption", OFF)))
-
-
-def _say_ports(encryption: str) -> None:
-    """Report what firewalls must let pass."""
-    from plait.cli.cluster.mesh_options import options_with
-    from plait.cluster.conversation import JOIN_PORT
-    from plait.cluster.etcd import ETCD_PORT, PEER_PORT
-    from plait.cluster.starting import MIGRATE, OFF
-
-    mesh, plain = f"UDP {options_with({}).mesh_port}", "TCP 7947 and UDP 7947 to 7949"
-    between_hosts = {OFF: plain, MIGRATE: f"{mesh}, {plain}"}.get(encryption, mesh)
-    _say(
-        f"Let pass: TCP {JOIN_PORT} and {ETCD_PORT} to managers, TCP {PEER_PORT} between them, "
-        f"{between_hosts} between all hosts."
-    )
+        firewall.say_ports({})
 
 
 def _of_manager() -> "Files":

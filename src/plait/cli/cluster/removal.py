@@ -10,6 +10,7 @@ from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError
 from plait.agent.resolver.options import socket_of
 from plait.agent.switch import wires
+from plait.cli.cluster import firewall
 from plait.frontends.host_networks import interface_of
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.mesh import Encryption
@@ -30,11 +31,12 @@ def agent_options() -> Config:
 
 
 def leave_mesh(config: Config) -> None:
-    """Remove the mesh's keys and devices, the host uplink, and the namespace of the host's services.
+    """Remove the mesh's keys and devices, the host uplink, the services' namespace, and firewall rules.
 
     Their names follow from the host's name, which a member loses with the cluster's options. Raises
     ClickException.
     """
+    firewall.close(config)
     # The next cluster must not find this one's keys and peers.
     for file in (*config.state_dir.glob("mesh*"), *config.state_dir.glob("gossip-*")):
         file.unlink()

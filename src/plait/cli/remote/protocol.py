@@ -20,6 +20,7 @@ LOCAL = (
     "bundle",
     "cluster demote",
     "cluster etcdctl",
+    "cluster firewall",
     "cluster init",
     "cluster join",
     "cluster leave",

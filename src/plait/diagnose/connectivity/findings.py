@@ -128,5 +128,5 @@ def _underlay_advice(done: Conducted, check: Check, hosts: Sequence[str]) -> str
     if done.transport is TransportChoice.DIRECT:
         passage += " and the hosts' direct_ranges"
     if any(each.encryption for each in records):
-        passage = "WireGuard's UDP port (option mesh_port)"
+        passage = "WireGuard's UDP port (option mesh_port) and the mesh's devices ('plait cluster firewall')"
     return f"the underlay's links and routes to {where}, and firewalls for {passage} in both directions"

@@ -8,8 +8,9 @@ from plait.cluster.conversation import JOIN_PORT
 from plait.doctor import firewall
 from plait.doctor.checks.certificates import member_files
 from plait.doctor.facts import Facts
-from plait.doctor.finding import Results, error
+from plait.doctor.finding import Finding, Results
 from plait.intent.errors import counted, some
+from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
 
 _CONNECT_S = 4.0
@@ -27,11 +28,18 @@ async def gossip(facts: Facts) -> Results:
     if not isinstance(facts.agent, Exception):
         members = (await call(facts.config.socket, "gossip"))["members"]
         if silent := hosts.keys() - {each["name"] for each in members if each["state"] != "dead"}:
-            problem = f"gossip does not hear {some('host', sorted(silent))}{await firewall.hint('udp', port)}"
-            yield error(problem, f"allow UDP {port} both ways, and give all hosts the same gossip_port")
+            problem = f"gossip does not hear {some('host', sorted(silent))}"
+            yield await _closed_gossip(facts, problem, Opening("udp", port), min(silent))
     if closed := await _closed(hosts, port):
-        problem = f"TCP {port} is closed at {some('host', closed)}{await firewall.hint('tcp', port)}"
-        yield error(problem, f"allow TCP {port} both ways, and give all hosts the same gossip_port")
+        problem = f"TCP {port} is closed at {some('host', closed)}"
+        yield await _closed_gossip(facts, problem, Opening("tcp", port), closed[0])
+
+
+async def _closed_gossip(facts: Facts, problem: str, port: Opening, host: str) -> Finding:
+    # Inside the mesh only the firewalls of the two hosts see the port.
+    where = "" if facts.is_encrypted else f"allow {port} both ways, "
+    remedy = f"{where}give all hosts the same gossip_port, and on {host} run: {firewall.OPEN}"
+    return await firewall.between_hosts(facts, problem, remedy, port)
 
 
 async def managers(facts: Facts) -> Results:
@@ -40,11 +48,9 @@ async def managers(facts: Facts) -> Results:
     addresses = [] if files is None else options.managers(files)
     yield ", ".join(addresses) or "none: this host is no member of a 'plait cluster'"
     if closed := await _closed({each: each for each in addresses}, JOIN_PORT):
-        hint = await firewall.hint("tcp", JOIN_PORT)
-        problem = (
-            f"TCP {JOIN_PORT} is closed at {some('manager', closed)}, where certificates are renewed{hint}"
-        )
-        yield error(problem, f"allow TCP {JOIN_PORT} to managers, and start plait-manager there")
+        problem = f"TCP {JOIN_PORT} is closed at {some('manager', closed)}, where certificates are renewed"
+        remedy = f"allow TCP {JOIN_PORT} to managers, and there start plait-manager and run: {firewall.OPEN}"
+        yield await firewall.to_server(facts, problem, remedy, JOIN_PORT)
 
 
 async def _closed(addresses: dict[str, str], port: int) -> list[str]:

@@ -20,13 +20,17 @@ async def store(facts: Facts) -> Results:
     url = without_password(facts.config.store).partition("?")[0]
     if isinstance(facts.cluster, Exception):
         port = urlsplit(url).netloc.rpartition(":")[2]
-        hint = await firewall.hint("tcp", int(port)) if port.isdecimal() else ""
-        remedy = f"allow TCP {port} to the store" if hint else "start the store, or correct option store"
-        if not hint and member_files(facts.config):
+        problem = f"{url} gives no answer ({facts.cluster})"
+        remedy = "start the store, or correct option store"
+        if member_files(facts.config):
             remedy = (
                 "run 'systemctl start etcd' on the managers; 'journalctl -u etcd' there says why it ended"
             )
-        yield error(f"{url} gives no answer ({facts.cluster}){hint}", remedy)
+        yield (
+            await firewall.to_server(facts, problem, remedy, int(port))
+            if port.isdecimal()
+            else error(problem, remedy)
+        )
         return
     yield f"{url} answers"
     for problem in facts.cluster.overview.problems:

@@ -7,6 +7,7 @@ from plait.doctor import firewall
 from plait.doctor.commands import ip
 from plait.doctor.facts import Facts
 from plait.doctor.finding import Finding, Results, Skipped, error, warning
+from plait.doctor.openings import of_tunnel
 from plait.doctor.probes import Direction, Prober, Way
 from plait.flows.pipeline import Table
 from plait.intent.errors import counted, some
@@ -139,8 +140,8 @@ async def _silence(facts: Facts, silent: list[LiveHost]) -> Finding:
     problem = f"no tunnel carries a probe to {_named([each.name for each in silent])} and back"
     there = f"run plait doctor on {first.name}"
     if facts.is_encrypted:
-        port = facts.config.mesh_port
-        return error(problem + await firewall.hint("udp", port), f"allow UDP {port} both ways; {there}")
+        remedy = f"allow UDP {facts.config.mesh_port} both ways, and on {first.name} run: {firewall.OPEN}"
+        return await firewall.between_hosts(facts, problem, remedy)
     if facts.is_switch_local and isinstance(facts.address, str):
         routes, device = await ip("route", "get", first.vtep), device_with_address(facts.address)
         if device is None:
@@ -151,23 +152,28 @@ async def _silence(facts: Facts, silent: list[LiveHost]) -> Finding:
             remedy = f"give {other} other addresses, or route {first.vtep} by {device}"
             return error(f"{problem}; the route to {first.vtep} leads by {other}", remedy)
     offered = [Tunnel(each, first.port(each)) for each in first.transports]
-    remedy = f"allow {', '.join(map(_packets, offered))} both ways; if its agent or link is down, {there}"
-    return error(problem + await _hint(facts, offered[0]), remedy)
+    ports = ", ".join(str(of_tunnel(each)) for each in offered)
+    remedy = f"allow {ports} both ways; if its agent or link is down, {there}"
+    return await _dropped(facts, problem, remedy, *offered)
 
 
 async def _blockage(facts: Facts, tunnel: Tunnel, way: str) -> Finding:
     problem = f"{tunnel} are dropped on the way {way}"
-    remedy = f"allow {_packets(tunnel)} in all firewalls on that way"
+    remedy = f"allow {of_tunnel(tunnel)} in all firewalls on that way"
+    if facts.is_encrypted:  # Only the firewalls of the two hosts see inside the mesh.
+        remedy = f"on both hosts run: {firewall.OPEN}"
     networks = _tunnelled(facts)
     if networks and not any(each.transport is tunnel.transport for each in networks):
-        unused = f"{problem}, but no network uses them{await _hint(facts, tunnel)}"
-        return warning(unused, f"{remedy}, or leave {tunnel.transport} out of option transports")
-    return error(problem + await _hint(facts, tunnel), remedy)
+        found = await _dropped(facts, f"{problem}, but no network uses them", remedy, tunnel)
+        return warning(found.problem, f"leave {tunnel.transport} out of option transports, or {found.remedy}")
+    return await _dropped(facts, problem, remedy, tunnel)
 
 
-async def _hint(facts: Facts, tunnel: Tunnel) -> str:
+async def _dropped(facts: Facts, problem: str, remedy: str, *tunnels: Tunnel) -> Finding:
     """The userspace datapath takes its tunnels before this host's firewall sees them."""
-    return "" if facts.is_userspace() else await firewall.hint("udp" if tunnel.port else "gre", tunnel.port)
+    if facts.is_userspace():
+        return error(problem, remedy)
+    return await firewall.between_hosts(facts, problem, remedy, *map(of_tunnel, tunnels))
 
 
 def _missing_transports(facts: Facts) -> Iterator[Finding]:
@@ -224,10 +230,6 @@ def _mtu_bytes(facts: Facts) -> int:
 def _tunnelled(facts: Facts) -> list[Network]:
     networks = () if isinstance(facts.cluster, Exception) else facts.cluster.networks
     return [each for each in networks if each.physical is None]
-
-
-def _packets(tunnel: Tunnel) -> str:
-    return f"UDP {tunnel.port}" if tunnel.port else "IP protocol 47"
 
 
 def _named(hosts: list[str]) -> str:

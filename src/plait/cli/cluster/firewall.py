@@ -1,0 +1,122 @@
+"""`plait cluster firewall`, and the same work for the commands that make and end members."""
+
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, TypedDict
+
+import click
+
+from plait.cli.declare import answers, examples
+from plait.cli.rendering.output import remark
+from plait.cli.session import Session, shared_options
+
+if TYPE_CHECKING:
+    from plait.agent.options.config import Config
+    from plait.cluster.firewall import Firewall
+    from plait.net.firewall.openings import Needs
+
+
+class FirewallAnswer(TypedDict):
+    """The ports and devices that this host needs, and the commands that the operator still has to run."""
+
+    needs: list[str]
+    commands: list[str]
+
+
+no_firewall = click.option(
+    "--no-firewall",
+    "leaves_firewall",
+    is_flag=True,
+    help="Don't change this host's ufw or firewalld: only print the commands.",
+)
+
+
+@click.command(epilog=examples("plait cluster firewall --dry-run"))
+@shared_options
+@click.option("--dry-run", "is_dry", is_flag=True, help="Only say what would be done.")
+@answers(FirewallAnswer)
+@click.pass_obj
+def firewall(session: Session, is_dry: bool) -> None:
+    """Open this host's ufw or firewalld for the cluster; for other firewalls, print the commands.
+
+    'init', 'join' and 'promote' do the same, and 'leave' undoes it. Run it when a firewall comes later, or
+    when the agent's options have changed. Ports of unencrypted tunnels are printed, and never opened.
+    """
+    from plait.cluster.files import Files
+
+    if os.geteuid() != 0:
+        raise click.ClickException("only root may do that: use sudo")
+    answer = open_for({}, is_manager=Files().is_manager, is_dry=is_dry)
+    session.printer.answer(answer, [f"this host needs {', '.join(answer['needs'])}"])
+
+
+def open_for(
+    changes: Mapping[str, object], *, is_manager: bool, is_dry: bool = False, is_left: bool = False
+) -> FirewallAnswer:
+    """Open the firewall unless it `is_left`, and print the commands for the rest.
+
+    `changes`: options that the agent's files don't have yet. Raises ClickException.
+    """
+    config = _options(changes)
+    needs = _needs(config, is_manager=is_manager)
+    with _firewall(config, is_dry=is_dry) as opened:
+        if not is_left:
+            opened.open(needs)
+        return {"needs": list(map(str, needs)), "commands": opened.missing(needs)}
+
+
+def close(config: "Config") -> None:
+    """Close all that Plait has opened. Raises ClickException."""
+    with _firewall(config, is_dry=False) as opened:
+        opened.close()
+
+
+def close_for_managers(*, is_dry: bool) -> None:
+    """Close the ports that only a manager needs. Raises ClickException."""
+    config = _options({})
+    with _firewall(config, is_dry=is_dry) as opened:
+        opened.close(but=_needs(config, is_manager=False).keys())
+
+
+def say_ports(changes: Mapping[str, object]) -> None:
+    """Report the ports that firewalls outside of the hosts must allow."""
+    from plait.doctor import openings
+    from plait.doctor.facts import last_living
+
+    config = _options(changes)
+    between_hosts = openings.between_hosts(config, last_living(config.state_dir))
+    to, among, between = (
+        ", ".join(map(str, each)) for each in (openings.TO_MANAGERS, openings.BETWEEN_MANAGERS, between_hosts)
+    )
+    remark(
+        f"Firewalls outside of the hosts, such as a provider's, must allow {to} to managers; "
+        f"{among} between managers; {between} between all hosts."
+    )
+
+
+def _options(changes: Mapping[str, object]) -> "Config":
+    from plait.cli.cluster.mesh_options import options_with
+
+    return options_with(changes)
+
+
+def _needs(config: "Config", *, is_manager: bool) -> "Needs":
+    from plait.doctor import openings
+    from plait.doctor.facts import last_living
+
+    return openings.needs(config, last_living(config.state_dir), is_manager=is_manager)
+
+
+@contextmanager
+def _firewall(config: "Config", *, is_dry: bool) -> Iterator["Firewall"]:
+    from plait.cluster.firewall import Firewall
+
+    def say(text: str) -> None:
+        for line in text.split("\n"):
+            remark(line)
+
+    try:
+        yield Firewall(config.state_dir, say, is_dry=is_dry)
+    except OSError as error:
+        raise click.ClickException(str(error)) from None

@@ -1,0 +1,131 @@
+"""Open this host's ufw or firewalld for the cluster, and close it again.
+
+Rule 1: a rule of the operator's for the same port or device is neither widened nor removed.
+Rule 2: ports that don't authenticate their senders are never opened: any host could send into networks.
+Rule 3: other firewalls are not changed, because their rules are saved in files of the operator's.
+Rule 4: the undoing command is recorded before the change, so an interrupted run leaves nothing unknown.
+"""
+
+import re
+import shlex
+import shutil
+import subprocess
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+import msgspec
+
+from plait.cluster.files import write
+from plait.cluster.steps import Say
+from plait.net.firewall import listing
+from plait.net.firewall.openings import Change, Command, Needs, Opening, blocks, by_ufw, commands
+
+_TIMEOUT_S = 60
+
+Record = list[tuple[Opening, Command]]
+"""The openings that Plait has made, each with a command that undoes it."""
+
+
+class Firewall:
+    """This host's firewall. `state_dir` has the record of Plait's changes. Calls block; raise OSError."""
+
+    def __init__(self, state_dir: Path, say: Say, *, is_dry: bool = False) -> None:
+        self._file = state_dir / "firewall"
+        self._say = say
+        self._is_dry = is_dry
+
+    def open(self, needs: Needs) -> None:
+        """Allow the needed packets in ufw and firewalld, and close earlier openings that are not needed."""
+        self.close(but=needs.keys())
+        for opening, change in _changes({key: each for key, each in needs.items() if key.is_authenticated}):
+            self._say(f"{'would ' if self._is_dry else ''}open the firewall: {shlex.join(change.do)}")
+            if not self._is_dry:
+                self._write([*self._read(), (opening, change.undo)])
+                self._run(change.do)
+
+    def close(self, *, but: Collection[Opening] = ()) -> None:
+        """Undo Plait's changes. One that fails is reported, and stays in the record."""
+        for entry in self._read():
+            opening, undo = entry
+            if opening not in but:
+                self._say(f"{'would ' if self._is_dry else ''}close the firewall: {shlex.join(undo)}")
+                if not self._is_dry and self._run(undo):
+                    self._write([each for each in self._read() if each != entry])
+
+    def missing(self, needs: Needs) -> list[str]:
+        """Return the commands that the operator still has to run, and report them."""
+        blocked = blocks(listing.read(), needs)
+        if not blocked:
+            return []
+        lines = list(commands(blocked))
+        is_saved = all(each.is_ufw or each.is_firewalld for each in blocked)
+        saving = "" if is_saved else ", and add them to its saved rules"
+        self._say(f"This host's firewall drops packets of the cluster. Run these commands{saving}:")
+        self._say("\n".join(f"    {each}" for each in lines))
+        if not all(each.opening.is_authenticated for each in blocked):
+            self._say("Tunnels are not encrypted: limit their rules to the addresses of the other hosts.")
+        return lines
+
+    def _run(self, command: Command) -> bool:
+        try:
+            _output(*command)
+        except OSError as error:
+            self._say(f"'{shlex.join(command)}' failed ({error}): run it yourself")
+            return False
+        return True
+
+    def _read(self) -> Record:
+        try:
+            return msgspec.json.decode(self._file.read_bytes(), type=Record)
+        except FileNotFoundError:
+            return []
+        except msgspec.DecodeError:
+            raise OSError(f"{self._file} is damaged: remove it, and Plait's rules of the firewall") from None
+
+    def _write(self, record: Record) -> None:
+        if record:
+            write(self._file, msgspec.json.encode(list(dict.fromkeys(record))), mode=0o600)
+        else:
+            self._file.unlink(missing_ok=True)
+
+
+def _changes(needs: Needs) -> Iterator[tuple[Opening, Change]]:
+    """An inactive ufw gets the rules, too, so that a later `ufw enable` cuts nothing."""
+    if shutil.which("ufw") is not None:
+        try:
+            added = _output("ufw", "show", "added")
+        except OSError:
+            pass  # `Firewall.missing` names the commands if this ufw drops anything.
+        else:
+            yield from ((each, by_ufw(each)) for each in needs if not _has_rule(added, each))
+    for block in blocks(listing.read(), needs):
+        if block.is_firewalld and not block.drop.chain.name.endswith("_deny"):
+            yield from ((block.opening, each) for each in block.changes)
+
+
+def _has_rule(added: str, opening: Opening) -> bool:
+    """Return whether the output of `ufw show added` has an incoming rule for this port or device."""
+    rules = [line.partition(" comment ")[0] for line in added.splitlines() if line.startswith("ufw ")]
+    for words in (each.split() for each in rules if not {"out", "route"} & set(each.split())):
+        if opening.device:
+            if opening.device in words:
+                return True
+        elif {"udp", "tcp"} & set(re.split(r"[ /]", " ".join(words))) <= {opening.protocol}:
+            lists = (each for each in words if re.fullmatch(r"[0-9,:]+(/udp|/tcp)?", each))
+            ranges = re.findall(r"([0-9]+)(?::([0-9]+))?", " ".join(lists))
+            if any(int(first) <= opening.port <= int(last or first) for first, last in ranges):
+                return True
+    return False
+
+
+def _output(*command: str) -> str:
+    """Return a command's output. Raises OSError with the last line of its error output."""
+    try:
+        done = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=_TIMEOUT_S
+        )
+    except subprocess.TimeoutExpired:
+        raise OSError(f"no answer within {_TIMEOUT_S} s") from None
+    if done.returncode:
+        raise OSError((done.stderr.strip().splitlines() or [f"status {done.returncode}"])[-1])
+    return done.stdout
