@@ -6,6 +6,7 @@ from itertools import combinations
 
 import click
 import pytest
+from tests.api.tour import KEY
 
 from plait.cli.main import cli
 from plait.cli.remote.protocol import find_command
@@ -85,6 +86,15 @@ def test_the_agent_takes_a_store_that_stands_before_its_name(plait, monkeypatch)
 
     monkeypatch.setattr("plait.agent.preflight.findings", findings)
     assert "sqlite:///other.db" in plait.ok("--store", "sqlite:///other.db", "agent", "--check").out
+
+
+def test_metadata_set_names_the_ssh_keys_that_it_replaced(plait, tmp_path) -> None:
+    for name in ("ana", "ben"):
+        (tmp_path / name).write_text(f"{KEY.rpartition(' ')[0]} {name}")
+    plait.ok("network", "create", "n")
+    plait.ok("port", "create", "p", "--network", "n", "--ssh-key", str(tmp_path / "ana"))
+    answer = plait("metadata", "set", "p", "--ssh-key", str(tmp_path / "ben"))
+    assert answer.err.endswith(" ana: the new list replaced the old\n")
 
 
 def test_set_names_the_items_that_a_new_list_removed(plait) -> None:

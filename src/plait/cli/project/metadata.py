@@ -4,6 +4,7 @@ import click
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
+from plait.cli.parameters import replaces_lists
 from plait.cli.project.metadata_options import metadata_settings
 from plait.cli.rendering.rows import NamedRow
 from plait.cli.session import Session, shared_options
@@ -25,6 +26,11 @@ def metadata() -> None:
     """Metadata that guests read about themselves when they boot. PORT is a name or an id."""
 
 
+async def _lists(intent: Intent, ref: str) -> MetadataRow:
+    return _row((await intent.ports.get(ref)).name, await intent.metadata.get(ref))
+
+
+@replaces_lists(_lists)
 @metadata.command(name="set", epilog=examples("plait metadata set vm-1 --user-data cloud-init.yaml"))
 @shared_options
 @click.argument("port", shell_complete=names_of("port"))
