@@ -12,7 +12,10 @@ Rule 2: after a write, `settle` reads both sides again, until they are equal. So
 last state, whatever the order of events and however many servers write.
 Rule 3: an audit compares everything, at the start and every few minutes, and settles what differs. It mends
 what a crash, a lost store or a restored backup left behind.
-Rule 4: a request never waits for Plait. Whatever Plait can't do is refused before Neutron commits it.
+Rule 4: a request never waits for Plait. Whatever Plait can't do is refused before Neutron commits it. If it
+becomes impossible by a change of another thing, `wanted` leaves that part out, and `left_out` names it.
+Rule 5: a part that closes is written even if Plait refuses another part of the same thing.
+Rule 6: `plait status` shows every thing that stays different, and every part that is left out.
 
 A thing's name in Plait is its id in Neutron, and all of a cloud is in one project of Plait.
 

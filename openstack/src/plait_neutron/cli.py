@@ -57,14 +57,17 @@ async def _sync(*, check: bool) -> int:
     store = Unsealed(open_store(cfg.CONF.plait.store))
     with ThreadPoolExecutor(4) as executor:
         settler = sync.worker.settler(store, Neutron(executor))
-        differing = await Audit(settler).differing()
+        audit = Audit(settler)
+        differing = await audit.differing()
+        for ref, note in audit.left_out.items():
+            click.echo(f"warning: {ref.kind} {ref.id}: {note.text}", err=True)
         count = 0
         async for line in differences(settler, differing):
             click.echo(line)
             count += 1
         if not check and differing:
-            failures = await settler.settle(differing)
-            click.echo(f"{count - len(failures)} of {count} settled")
+            failures = await audit.settle(differing)
+            click.echo(f"{max(count - len(failures), 0)} of {count} settled")
             for ref, error in failures.items():
                 click.echo(f"{ref.kind} {ref.id}: {reason(error)}", err=True)
             count = len(failures)

@@ -1,7 +1,6 @@
 """Routers in Plait have what Neutron's API shows of them."""
 
 import asyncio
-from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle
 from typing import Any, ClassVar
@@ -27,19 +26,8 @@ from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.kind import Ref
 from plait_neutron.sync.neutron import Neutron
 from plait_neutron.sync.settler import Settler
-from plait_neutron.sync.worker import Worker
+from tests.l3.followed import Told
 from tests.unit.neutron_case import Cloud, WithPlait, with_settler
-
-
-class Told(Worker):
-    """Keeps what it has to settle."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.refs: list[Ref] = []
-
-    def changed(self, refs: Iterable[Ref]) -> None:
-        self.refs.extend(refs)
 
 
 class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):

@@ -12,6 +12,7 @@ from plait.model.policy import AddressEntry, AddressGroup
 from plait.store import keys
 from plait_neutron.kinds.entities import named
 from plait_neutron.sync.kind import Kind, Row
+from plait_neutron.sync.parts import Parts
 
 
 class AddressGroupSpec(msgspec.Struct, frozen=True):
@@ -44,8 +45,12 @@ class AddressGroupKind(Kind[AddressGroupSpec]):
             await plait.address_groups.create(id, sorted(spec.prefixes))
 
     async def change(self, plait: Intent, id: str, before: AddressGroupSpec, after: AddressGroupSpec) -> None:
-        await plait.address_groups.add(id, sorted(after.prefixes - before.prefixes))
-        await plait.address_groups.remove(id, sorted(before.prefixes - after.prefixes))
+        parts = Parts()
+        with parts.one():
+            await plait.address_groups.add(id, sorted(after.prefixes - before.prefixes))
+        with parts.one():
+            await plait.address_groups.remove(id, sorted(before.prefixes - after.prefixes))
+        parts.raise_refusal()
 
     async def remove(self, plait: Intent, id: str) -> None:
         await plait.address_groups.delete(id)

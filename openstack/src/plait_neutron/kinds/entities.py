@@ -12,10 +12,10 @@ from plait.intent import Intent
 from plait.intent.lookup.names import Named, find_all, read_all, record_key
 from plait.model.checks import MAX_TITLE
 from plait.model.codec import decode
-from plait.model.entities import DEFAULT_PROJECT, Entity
+from plait.model.entities import DEFAULT_PROJECT
 from plait_neutron.sync.kind import Row
 
-E = TypeVar("E", bound=Entity)
+T = TypeVar("T")
 
 
 async def named(plait: Intent, kind: type[Named], ids: Collection[str]) -> list[Named]:
@@ -42,6 +42,6 @@ def title(row: Row) -> str:
     return "".join(each if each.isprintable() else " " for each in row["name"])[:MAX_TITLE]
 
 
-def changes(before: E, after: E, settings: Iterable[str]) -> dict[str, Any]:
+def changes(before: T, after: T, settings: Iterable[str]) -> dict[str, Any]:
     """Return the settings that differ, as a method `set` takes them."""
     return {name: getattr(after, name) for name in settings if getattr(before, name) != getattr(after, name)}

@@ -17,6 +17,7 @@ from plait.model.segments import segment_of
 from plait_neutron.kinds.entities import changes, named, spec_of, title
 from plait_neutron.kinds.limits import LimitedKind, set_limits
 from plait_neutron.sync.kind import Row
+from plait_neutron.sync.parts import Parts
 
 TUNNELS = {str(transport): transport for transport in Transport}
 """Neutron's types of networks in tunnels; Plait calls them the same."""
@@ -111,13 +112,20 @@ class NetworkKind(LimitedKind[Network]):
             )
 
     async def change(self, plait: Intent, id: str, before: Network, after: Network) -> None:
+        parts = Parts()
+        if before.enabled != after.enabled:
+            with parts.one():
+                await plait.networks.set(id, enabled=after.enabled)
         if before.vni != after.vni or bool(before.segments) != bool(after.segments):
             await self.remove(plait, id)  # to be made anew
             return
-        settings = ("transport", "mtu_bytes", "enabled", "title", "segments")
-        await plait.networks.set(id, **changes(before, after, settings))
+        if settings := changes(before, after, ("transport", "mtu_bytes", "title", "segments")):
+            with parts.one():
+                await plait.networks.set(id, **settings)
         if before.qos != after.qos:
-            await set_limits(plait, Limited.NETWORK, id, after.qos)
+            with parts.one():
+                await set_limits(plait, Limited.NETWORK, id, after.qos)
+        parts.raise_refusal()
 
     async def remove(self, plait: Intent, id: str) -> None:
         """With its ports and subnets, which Neutron does not have any more either."""

@@ -1,10 +1,10 @@
 """Ports that are plugged in somewhere."""
 
-import ipaddress
-from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Collection, Hashable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
+import sqlalchemy
 from neutron.db import models_v2
 from neutron.db.qos.models import QosPortPolicyBinding
 from neutron_lib import constants
@@ -15,25 +15,29 @@ from neutron_lib.plugins import directory
 from oslo_config import cfg
 from oslo_utils.uuidutils import is_uuid_like
 
-from plait.intent import Intent, NotFound, PortSpec, Taken
+from plait.intent import Intent, IntentError, InUse, NotFound, PortSpec, Taken
 from plait.intent.closing import closed_group
 from plait.intent.lookup.names import read_all
+from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.qos import Kind as Limited
 from plait.intent.ports.address_pairs import canonical_pairs
-from plait.intent.ports.port_spec import MAX_POLICY_GROUPS, PortSettings, check_policy
+from plait.intent.ports.port_spec import MAX_POLICY_GROUPS, PortSettings, check_counts, check_policy
 from plait.intent.ports.port_status import port_statuses
+from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.entities import AddressPair, FixedAddress, Network, Port, PortState, Subnet
+from plait.model.entities import FixedAddress, Network, Port, PortState, Subnet
 from plait.model.metadata import Metadata, MetadataSettings
 from plait.model.policy import CLOSED, PERSONAL, Group
 from plait.store import keys
-from plait_neutron.kinds import logs, subports
+from plait_neutron import sync
+from plait_neutron.kinds import claims, logs, subports
 from plait_neutron.kinds.dhcp_options import known_options
 from plait_neutron.kinds.entities import changes, named, neutron_ids, spec_of, title
 from plait_neutron.kinds.limits import LimitedKind, set_limits
 from plait_neutron.kinds.subnet import is_routable
 from plait_neutron.sync.kind import Ref, Row
 from plait_neutron.sync.neutron import Neutron
+from plait_neutron.sync.parts import Parts
 
 DRIVER = "plait"
 """The mechanism driver's name in `[ml2] mechanism_drivers`."""
@@ -44,6 +48,8 @@ _SPEC = tuple(
     name for name in PortSpec.__struct_fields__ if name in Port.__struct_fields__ and name != "addresses"
 )
 _SETTINGS = tuple(name for name in PortSettings.__annotations__ if name not in ("name", "addresses"))
+_PLACE = ("host", "device", "parent", "vlan")
+"""Settings that Plait checks against each other."""
 
 
 class PluggedPort(Port, frozen=True, kw_only=True, gc=False):
@@ -66,8 +72,15 @@ class PortKind(LimitedKind[PluggedPort]):
     batch = 1000
 
     def versions(self, context: Context) -> dict[str, Hashable]:
-        """Return versions with the group that logs the port. A subport is where its parent is."""
+        """Return versions with the log group and the taken pairs. A subport is where its parent is."""
         versions = super().versions(context)
+        of = models_v2.IPAllocation.port_id
+        with db_api.CONTEXT_READER.using(context):  # A subnet of SLAAC takes its addresses along.
+            for id, count in context.session.query(of, sqlalchemy.func.count()).group_by(of):
+                if id in versions:
+                    versions[id] = versions[id], count
+        for id, taken in claims.taken(context).items():
+            versions[id] = versions.get(id), taken
         for id, group in logs.groups_of_ports(context).items():
             versions[id] = versions.get(id), group
         for id, parent, vlan in subports.read(context):
@@ -75,10 +88,15 @@ class PortKind(LimitedKind[PluggedPort]):
         return versions
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
-        """Return ports, each with its `log_group`, subports with their `parent` and the `vlan` by which it
-        tells them apart."""
+        """Return ports, each with its `log_group` and with what others have `taken` of its pairs.
+
+        A subport has its `parent`, and the `vlan` by which that tells it apart.
+        """
         logged = logs.groups_of_ports(context, ids)
         rows = {row["id"]: {**row, "log_group": logged.get(row["id"])} for row in super().read(context, ids)}
+        with_pairs = [id for id, row in rows.items() if row.get("allowed_address_pairs")]
+        for id, taken in claims.taken(context, with_pairs).items() if with_pairs else ():
+            rows[id]["taken"] = dict(taken)
         places = {id: (parent, vlan) for id, parent, vlan in subports.read(context, ids)}
         parents = {row["id"]: row for row in super().read(context, {parent for parent, _ in places.values()})}
         for id, (parent, vlan) in places.items():
@@ -88,6 +106,10 @@ class PortKind(LimitedKind[PluggedPort]):
 
     def wanted(self, row: Row) -> PluggedPort | None:
         return port_of(row) if _is_bound(row.get("parent", row)) else None
+
+    def left_out(self, row: Row) -> Iterable[str]:
+        for value, owner in row.get("taken", {}).items() if self.wanted(row) is not None else ():
+            yield f"the address pair with {value} is left out, because that belongs to {owner}: remove it"
 
     def needs(self, row: Row) -> Iterable[Ref]:
         if "parent" in row:
@@ -144,23 +166,36 @@ class PortKind(LimitedKind[PluggedPort]):
         if before.network != after.network:
             await self.remove(plait, id)  # to be made anew
             return
-        await _prepare(plait, [after])
-        settings: Any = changes(before, after, _SETTINGS)
-        if after.parent is None:
-            settings.pop("vlan", None)  # it goes with the parent
-        if before.addresses != after.addresses:
-            settings["addresses"] = after.ips
-        await plait.ports.set(id, **settings)
+        parts = Parts()
+        with parts.one():
+            await _prepare(plait, [after])
+        async with _released(plait, id, {*before.ips, *before.shared_ips} - {*after.ips, *after.shared_ips}):
+            try:
+                await plait.ports.set(id, **_settings(before, after))
+            except (IntentError, Invalid):
+                if before.mac != after.mac:
+                    await self.remove(plait, id)  # It was on no host meanwhile, and is made anew.
+                    return
+                await _set_in_parts(plait, before, after, parts)
         if before.qos != after.qos:
-            await set_limits(plait, Limited.PORT, id, after.qos)
+            with parts.one():
+                await set_limits(plait, Limited.PORT, id, after.qos)
         if _machine(before) != _machine(after):
-            if after.has_metadata:
-                await plait.metadata.set(id, **_machine(after))
-            else:
-                await plait.metadata.unset(id)
+            with parts.one():
+                if after.has_metadata:
+                    await plait.metadata.set(id, **_machine(after))
+                else:
+                    await plait.metadata.unset(id)
+        parts.raise_refusal()
 
     async def remove(self, plait: Intent, id: str) -> None:
-        await plait.ports.delete(id)
+        port = await plait.ports.get(id)
+        async with _released(plait, id, {*port.ips, *port.shared_ips}):
+            try:
+                await plait.ports.delete(id)
+            except InUse:  # Its subports go first.
+                await plait.ports.set(id, enabled=False)
+                raise
 
     async def settled(self, plait: Intent, neutron: Neutron, rows: Mapping[str, Row]) -> None:
         """Give Neutron the status of ports: ACTIVE once their packets flow.
@@ -190,7 +225,8 @@ def port_of(row: Row) -> PluggedPort:
     """Return a port as Plait has it once it is plugged in. Raises Invalid."""
     is_secured = row.get("port_security_enabled", True)
     parent = row.get("parent")
-    pairs = (_pair(each) for each in row.get("allowed_address_pairs") or ())
+    asked = map(claims.pair_of, row.get("allowed_address_pairs") or ())
+    pairs = (each for each in asked if {each.address, each.mac}.isdisjoint(row.get("taken", ())))
     is_machine = row["device_owner"].startswith(_MACHINES) and is_uuid_like(row["device_id"])
     # Neutron lets nothing through to a port with port security and without groups.
     groups = row["security_groups"] or [CLOSED]
@@ -223,7 +259,66 @@ def port_of(row: Row) -> PluggedPort:
         tenant=row["project_id"] if is_machine else None,
     )
     check_policy(port)
+    check_counts(len(port.addresses), 0)
     return port
+
+
+def _settings(before: Port, after: Port) -> Any:
+    """Return the settings that differ, as `Ports.set` takes them."""
+    settings = changes(before, after, _SETTINGS)
+    if after.parent is None:
+        settings.pop("vlan", None)  # it goes with the parent
+    if before.addresses != after.addresses:
+        settings["addresses"] = after.ips
+    return settings
+
+
+async def _set_in_parts(plait: Intent, before: Port, after: Port, parts: Parts) -> None:
+    """Write all that Plait takes of a change that it has refused as a whole; first the parts that close."""
+    id, settings = after.name, _settings(before, after)
+    if before.enabled and not after.enabled:
+        with parts.one():
+            await plait.ports.set(id, enabled=False)
+    # Two ports may each wait for an address that the other one gives up.
+    pairs = tuple(each for each in before.address_pairs if each in after.address_pairs)
+    with parts.one():
+        await plait.ports.set(
+            id, address_pairs=pairs, addresses=tuple(filter(after.ips.__contains__, before.ips))
+        )
+    with parts.one():
+        try:
+            await plait.ports.set(id, security=after.security, groups=after.groups)
+        except NotFound:
+            await closed_group(plait)
+            kept = set(before.groups) & set(after.groups)
+            await plait.ports.set(id, security=True, groups=tuple(sorted(kept or {CLOSED})))
+            raise
+    rest = settings.keys() - {"security", "groups", *_PLACE}
+    for names in (_PLACE, *((name,) for name in sorted(rest))):
+        if some := {name: settings[name] for name in names if name in settings}:
+            with parts.one():
+                await plait.ports.set(id, **some)
+
+
+@asynccontextmanager
+async def _released(plait: Intent, id: str, addresses: Collection[str]) -> AsyncIterator[None]:
+    """Release the floating IPs and forwardings of addresses that a port loses; they are settled next."""
+    if not addresses:
+        yield
+        return
+    uses = await uses_of(plait.store, (await plait.ports.get(id)).id)
+    floating = [each.name for each in uses.floating if each.inside in addresses]
+    published = [each for each in uses.publications if any(one in addresses for one in each.inside)]
+    try:
+        for name in floating:
+            with suppress(IntentError):  # Another process was faster.
+                await plait.floating.release(name)
+        with suppress(NotFound):
+            await plait.published.unpublish_all([each.id for each in published])
+        yield
+    finally:
+        sync.changed("floatingip", *floating)
+        sync.changed("port_forwarding", *{each.name.partition(".")[0] for each in published})
 
 
 def _plugged(port: Port, metadata: Metadata | None, **fields: Any) -> PluggedPort:
@@ -282,11 +377,6 @@ def _hostname(row: Row) -> str | None:
         address = str(fixed["ip_address"])
         return "host-" + address.replace(".", "-").replace(":", "-")
     return None
-
-
-def _pair(pair: Mapping[str, Any]) -> AddressPair:
-    prefix = ipaddress.ip_network(pair["ip_address"], strict=False)
-    return AddressPair(str(prefix), pair.get("mac_address"))
 
 
 def _ordered(addresses: Iterable[FixedAddress]) -> tuple[FixedAddress, ...]:

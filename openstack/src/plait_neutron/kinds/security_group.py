@@ -4,11 +4,13 @@ from collections.abc import Collection, Hashable, Iterable, Mapping
 from contextlib import suppress
 
 import msgspec
+import sqlalchemy
 from neutron.db.models import securitygroup as models
 from neutron_lib import constants
 from neutron_lib.context import Context
+from neutron_lib.db import api as db_api
 
-from plait.intent import Intent
+from plait.intent import Intent, NotFound
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -17,6 +19,7 @@ from plait.store import keys
 from plait_neutron.kinds import logs
 from plait_neutron.kinds.entities import changes, named, neutron_ids, spec_of, title
 from plait_neutron.sync.kind import Kind, Ref, Row
+from plait_neutron.sync.parts import Parts
 
 _SETTINGS = ("ingress", "egress", "title", "stateful", "log")
 
@@ -35,9 +38,14 @@ class SecurityGroupKind(Kind[SecurityGroupSpec]):
     model = models.SecurityGroup
 
     def versions(self, context: Context) -> dict[str, Hashable]:
-        """Return versions with what is logged."""
-        logged = logs.read(context)
-        return {id: (version, logged.get(id)) for id, version in super().versions(context).items()}
+        """Return versions with what is logged, and with the number of rules.
+
+        The database deletes a rule with its remote group, and does not raise the revision of its own group.
+        """
+        logged, of = logs.read(context), models.SecurityGroupRule.security_group_id
+        with db_api.CONTEXT_READER.using(context):
+            rules = dict(context.session.query(of, sqlalchemy.func.count()).group_by(of).all())
+        return {id: (each, logged.get(id), rules.get(id)) for id, each in super().versions(context).items()}
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
         """Return security groups, each with what is `logged` of its ports."""
@@ -55,6 +63,13 @@ class SecurityGroupKind(Kind[SecurityGroupSpec]):
             log=row.get("logged"),
         )
         return SecurityGroupSpec(group, frozenset(_possible(row["security_group_rules"])))
+
+    def left_out(self, row: Row) -> Iterable[str]:
+        for rule in row["security_group_rules"]:
+            try:
+                wanted_rule(rule)
+            except Invalid as error:
+                yield f"rule {rule['id']} is left out: {error}"
 
     def needs(self, row: Row) -> Iterable[Ref]:
         for rule in row["security_group_rules"]:
@@ -94,34 +109,46 @@ class SecurityGroupKind(Kind[SecurityGroupSpec]):
         for id, spec in specs.items():
             settings = {name: getattr(spec.group, name) for name in _SETTINGS}
             await plait.groups.create(id, isolated=True, **settings)
-            await self._add(plait, id, spec.rules)
+            await self.change(plait, id, SecurityGroupSpec(spec.group, frozenset()), spec)
 
     async def change(
         self, plait: Intent, id: str, before: SecurityGroupSpec, after: SecurityGroupSpec
     ) -> None:
-        await plait.groups.set(id, **changes(before.group, after.group, _SETTINGS))
+        parts = Parts()
         for rule in before.rules - after.rules:
-            await plait.rules.remove(id, rule.name)
-        await self._add(plait, id, after.rules - before.rules)
+            with parts.one():
+                await plait.rules.remove(id, rule.name)
+        if settings := changes(before.group, after.group, _SETTINGS):
+            with parts.one():
+                await plait.groups.set(id, **settings)
+        for rule in after.rules - before.rules:
+            with parts.one():
+                await _add(plait, id, rule)
+        parts.raise_refusal()
 
     async def remove(self, plait: Intent, id: str) -> None:
+        """Remove also the rules that have it as their remote group: Neutron deletes them without an event."""
+        prefix = keys.reference_prefix((await plait.groups.get(id)).id)
+        for key in (await plait.store.snapshot(prefix)).items:
+            with suppress(NotFound):
+                await plait.rules.remove(*key.removeprefix(prefix).split("/"))
         await plait.groups.delete(id)
 
-    async def _add(self, plait: Intent, id: str, rules: Iterable[Rule]) -> None:
-        for rule in rules:
-            await plait.rules.add(
-                id,
-                rule.direction,
-                name=rule.name,
-                family=rule.family,
-                protocol=rule.exact_protocol,
-                ports=rule.ports,
-                icmp_type=rule.icmp_type,
-                icmp_code=rule.icmp_code,
-                cidr=rule.cidr,
-                remote_group=rule.remote_group,
-                address_group=rule.address_group,
-            )
+
+async def _add(plait: Intent, group: str, rule: Rule) -> None:
+    await plait.rules.add(
+        group,
+        rule.direction,
+        name=rule.name,
+        family=rule.family,
+        protocol=rule.exact_protocol,
+        ports=rule.ports,
+        icmp_type=rule.icmp_type,
+        icmp_code=rule.icmp_code,
+        cidr=rule.cidr,
+        remote_group=rule.remote_group,
+        address_group=rule.address_group,
+    )
 
 
 def _possible(rows: Iterable[Row]) -> Iterable[Rule]:

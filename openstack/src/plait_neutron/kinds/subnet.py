@@ -1,13 +1,14 @@
 """Subnets."""
 
 import ipaddress
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Hashable, Iterable, Mapping
 from typing import Any
 
 import msgspec
 from neutron.db import models_v2, segments_db
 from neutron_lib import constants
 from neutron_lib.context import Context
+from neutron_lib.db import api as db_api
 from neutron_lib.plugins import directory
 from neutron_lib.plugins.ml2 import api
 from oslo_config import cfg
@@ -18,6 +19,7 @@ from plait.intent.networks.subnets import make_subnet
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import HostRoute, Ipv6Mode, Network, Subnet
+from plait_neutron.kinds import claims
 from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.entities import changes, named, neutron_ids, spec_of, title
 from plait_neutron.kinds.network import NOT_OUTSIDE, NetworkKind
@@ -28,26 +30,44 @@ _IPV6_MODES = {
     constants.DHCPV6_STATELESS: Ipv6Mode.STATELESS,
     constants.DHCPV6_STATEFUL: Ipv6Mode.STATEFUL,
 }
+IPAM = "Neutron"
 _ROUTER = {"ip_version": 4, "opt_name": "router"}
+_DEFAULT = "0.0.0.0/0"
 _NO_SERVERS = ("0.0.0.0", "::")
 """As the only DNS server of a subnet: its endpoints get none."""
 
 
 class SubnetKind(Kind[Subnet]):
-    """Subnets. Neutron chooses addresses, so its pools are not Plait's matter."""
+    """Subnets. Neutron gives out all their addresses, so Plait chooses none and needs no pools."""
 
     name = "subnet"
     model = models_v2.Subnet
+    depends_on = ("network",)
+
+    def versions(self, context: Context) -> dict[str, Hashable]:
+        """Return versions with that of the network, and with whether a machine is the gateway."""
+        networks, of_machines = NetworkKind().versions(context), claims.gateways_of_machines(context)
+        with db_api.CONTEXT_READER.using(context):
+            of = dict(context.session.query(self.model.id, self.model.network_id).all())
+        own = super().versions(context)
+        return {id: (each, networks.get(of.get(id, "")), id in of_machines) for id, each in own.items()}
+
+    def depending(self, context: Context, kind: str, rows: Mapping[str, Row]) -> Iterable[str]:
+        return [id for row in rows.values() for id in row["subnets"]]
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
-        """Return subnets, each with its `network`, and the `physical` one that its segment is on."""
+        """Return subnets, each with its `network`, the `physical` one that its segment is on, and whether
+        it `has_machine_as_gateway`."""
         subnets = list(super().read(context, ids))
         of = {"id": list({subnet["network_id"] for subnet in subnets})}
         networks = {each["id"]: each for each in directory.get_plugin().get_networks(context, filters=of)}
         physicals = physicals_of(context, networks)
+        inside = [id for id, each in networks.items() if not each.get("router:external")]
+        of_machines = claims.gateways_of_machines(context, inside)
         return [
             {
                 **subnet,
+                "has_machine_as_gateway": subnet["id"] in of_machines,
                 "network": networks[subnet["network_id"]],
                 "physical": physicals.get(subnet.get("segment_id")),
             }
@@ -63,7 +83,9 @@ class SubnetKind(Kind[Subnet]):
             raise Invalid(NOT_OUTSIDE)
         settings = _settings(row, network)
         subnet = make_subnet(network, row["cidr"], name=row["id"], gateway=_gateway(row), **settings)
-        return msgspec.structs.replace(subnet, id=row["id"], title=title(row), physical=row["physical"])
+        return msgspec.structs.replace(
+            subnet, id=row["id"], title=title(row), physical=row["physical"], ipam=IPAM
+        )
 
     def needs(self, row: Row) -> Iterable[Ref]:
         return [Ref("network", row["network_id"])]
@@ -88,11 +110,12 @@ class SubnetKind(Kind[Subnet]):
                 gateway=spec.gateway,
                 title=spec.title,
                 physical=spec.physical,
+                ipam=spec.ipam,
                 **settings,
             )
 
     async def change(self, plait: Intent, id: str, before: Subnet, after: Subnet) -> None:
-        settings = ("title", "gateway", "pool", "physical", *EndpointSettings.__annotations__)
+        settings = ("title", "gateway", "pool", "physical", "ipam", *EndpointSettings.__annotations__)
         await plait.subnets.set(id, **changes(before, after, settings))
 
     async def remove(self, plait: Intent, id: str) -> None:
@@ -116,7 +139,7 @@ def is_routable(prefix: str) -> bool:
 
 def _gateway(row: Row) -> str | None:
     """Return the gateway, if Plait takes it: Neutron has no objection to any address."""
-    if row["gateway_ip"] is None:
+    if row["gateway_ip"] is None or row.get("has_machine_as_gateway"):
         return None
     prefix, gateway = checks.prefix(row["cidr"]), checks.ip(row["gateway_ip"])
     ends = (prefix.network_address, prefix.broadcast_address) if prefix.version == 4 else ()
@@ -149,6 +172,10 @@ def _settings(row: Row, network: Network) -> EndpointSettings:
         settings["dhcp"] = row["enable_dhcp"]
         if row["gateway_ip"] is not None and _gateway(row) is None:
             settings["dhcp_options"] = dhcp_options([_ROUTER | {"opt_value": row["gateway_ip"]}])
+        if row.get("has_machine_as_gateway") and _is_next_hop(row["gateway_ip"], prefix):
+            # A client that receives classless routes ignores the router option (RFC 3442).
+            has_default = any(each.destination == _DEFAULT for each in settings["routes"])
+            settings["routes"] += () if has_default else (HostRoute(_DEFAULT, row["gateway_ip"]),)
     else:
         settings["ipv6_mode"] = _ipv6_mode(row, network)
     return settings

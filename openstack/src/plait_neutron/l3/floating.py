@@ -1,11 +1,10 @@
 """Floating addresses."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Hashable, Iterable, Mapping
 from typing import NamedTuple
 
 from neutron.db import models_v2
 from neutron.db.models import l3 as models
-from neutron.db.models.allowed_address_pair import AllowedAddressPair
 from neutron.db.qos.models import QosFIPPolicyBinding, QosNetworkPolicyBinding
 from neutron_lib import constants
 from neutron_lib.context import Context
@@ -20,7 +19,6 @@ from plait.model.external import FloatingAddress
 from plait.model.qos import Qos
 from plait_neutron.kinds.entities import named, neutron_ids
 from plait_neutron.kinds.limits import LimitedKind, set_limits
-from plait_neutron.kinds.port import PortKind
 from plait_neutron.l3.leading_in import LeadsIn
 from plait_neutron.sync.kind import Ref, Row
 from plait_neutron.sync.neutron import Neutron
@@ -38,10 +36,7 @@ class FloatingSpec(NamedTuple):
 
 
 class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
-    """Floating addresses. One leads to a port as soon as that is plugged in.
-
-    The address of a port on no host is a virtual one: it leads to a port that has it as an address pair.
-    """
+    """Floating addresses. One leads to a port as soon as that is plugged in."""
 
     name = "floatingip"
     plugin = plugins.L3
@@ -49,6 +44,7 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
     binding = QosFIPPolicyBinding
     bound = "fip_id"
     to = "fixed_port_id"
+    at = "fixed_ip_address"
 
     def policies(self, context: Context, ids: Collection[str] | None = None) -> dict[str, str]:
         """Return also the policy of the external network, for addresses without one of their own."""
@@ -60,26 +56,18 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
             inherited = dict((found if ids is None else found.filter(self.model.id.in_(ids))).all())
         return inherited | super().policies(context, ids)
 
+    def versions(self, context: Context) -> dict[str, Hashable]:
+        """Return versions with the MAC."""
+        macs = _macs(context)
+        return {id: (each, macs.get(id)) for id, each in super().versions(context).items()}
+
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
         """Return floating addresses, each with its MAC and the ports that it may lead to (`leads_to`)."""
         rows = list(super().read(context, ids))
         macs = _macs(context, ids)
-        holders = {
-            row["id"]: [row["port_id"], *_sharing(context, row["port_id"], row["fixed_ip_address"])]
-            for row in rows
-            if row["port_id"] is not None
-        }
-        every = {id for each in holders.values() for id in each}
-        ports = {port["id"]: port for port in PortKind().read(context, every)} if every else {}
-        return [
-            {
-                **row,
-                "mac_address": macs[row["id"]],
-                "leads_to": [ports[id] for id in holders.get(row["id"], ()) if id in ports],
-            }
-            for row in rows
-            if row["id"] in macs  # else it is being deleted
-        ]
+        # One without a MAC is being deleted.
+        living = [{**row, "mac_address": macs[row["id"]]} for row in rows if row["id"] in macs]
+        return self.with_holders(context, living)
 
     def wanted(self, row: Row) -> FloatingSpec:
         reserved = FloatingSpec(
@@ -88,10 +76,8 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
             row["mac_address"],
             limits=row.get("limits"),
         )
-        for port in row["leads_to"]:
-            if PortKind().wanted(port) is not None:
-                return reserved._replace(port=port["id"], inside=row["fixed_ip_address"])
-        return reserved
+        port = self.holder(row)
+        return reserved if port is None else reserved._replace(port=port, inside=row[self.at])
 
     def needs(self, row: Row) -> Iterable[Ref]:
         yield Ref("network", row["floating_network_id"])
@@ -144,27 +130,14 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
                 await neutron.call(_update_status, id, status)
 
 
-def _macs(context: Context, ids: Collection[str]) -> dict[str, str]:
+def _macs(context: Context, ids: Collection[str] | None = None) -> dict[str, str]:
     """Return the MAC of each floating address, which is that of a port of Neutron's own."""
     floating, port = models.FloatingIP, models_v2.Port
     with db_api.CONTEXT_READER.using(context):
         found = context.session.query(floating.id, port.mac_address).join(
             port, port.id == floating.floating_port_id
         )
-        return dict(found.filter(floating.id.in_(ids)).all())
-
-
-def _sharing(context: Context, port: str, address: str) -> list[str]:
-    """Return the ids of ports that have an address of `port` as an address pair."""
-    pair, holder = AllowedAddressPair, models_v2.Port
-    with db_api.CONTEXT_READER.using(context):
-        network = context.session.query(holder.network_id).filter_by(id=port).scalar_subquery()
-        found = (
-            context.session.query(pair.port_id)
-            .join(holder, holder.id == pair.port_id)
-            .filter(pair.ip_address == address, holder.network_id == network)
-        )
-        return [id for (id,) in found]
+        return dict((found if ids is None else found.filter(floating.id.in_(ids))).all())
 
 
 def _update_status(context: Context, id: str, status: str) -> None:

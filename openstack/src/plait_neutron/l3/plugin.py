@@ -37,13 +37,17 @@ from neutron_lib.context import Context
 from neutron_lib.plugins import constants as plugins
 from neutron_lib.plugins import directory
 from neutron_lib.services import base
+from oslo_utils.uuidutils import is_uuid_like
 
+from plait.intent.routing.interfaces import MAX_BESIDE
 from plait.model.checks import Invalid
+from plait.model.topology import span
 from plait_neutron import sync
+from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.network import NOT_ROUTED
 from plait_neutron.l3.floating import FloatingKind
 from plait_neutron.l3.gateway_hosts import follow_uplinks
-from plait_neutron.l3.router import RouterKind
+from plait_neutron.l3.router import RouterKind, router_hops, routes
 from plait_neutron.ml2.zones import refuse_unknown
 from plait_neutron.sync.kind import Row
 
@@ -114,6 +118,29 @@ class PlaitRouterPlugin(
         updated: dict[str, Any] = super().update_router(context, id, router)
         return updated
 
+    def _update_extra_routes(self, context: Context, router: models.Router, wanted: list[Row]) -> Any:
+        """Refuse a new route that Plait can't follow. Removing routes is always possible."""
+        (row,) = RouterKind().read(context.elevated(), [router.id])
+        added, removed = super()._update_extra_routes(context, router, wanted)
+        if added:
+            hops = router_hops(context, [each["nexthop"] for each in wanted])
+            known = routes(row).left_out
+            for to, why in routes({**row, "routes": wanted, "router_hops": hops}).left_out.items():
+                if to not in known:
+                    raise sync.Impossible(reason=f"the route to {to[0]} by {to[1]} is not possible: {why}")
+        return added, removed
+
+    def _update_fip_assoc(self, context: Context, fip: Row, floating: Any) -> Any:
+        """Refuse a second floating IP of an address. Neutron allows one of each external network."""
+        before = floating.fixed_port_id, floating.fixed_ip_address
+        event = super()._update_fip_assoc(context, fip, floating)
+        port, address = floating.fixed_port_id, floating.fixed_ip_address
+        if port is not None and (port, address) != before:
+            filters = {"port_id": [port], "fixed_ip_address": [str(address)]}
+            if any(each["id"] != floating.id for each in self.get_floatingips(context.elevated(), filters)):
+                raise sync.Impossible(reason=f"{address} has a floating IP already: disassociate that first")
+        return event
+
     def _make_router_dict(self, *arguments: Any, **options: Any) -> dict[str, Any]:
         """Return a router as it is, whatever Neutron's database has from before Plait."""
         made: dict[str, Any] = super()._make_router_dict(*arguments, **options)
@@ -144,10 +171,23 @@ class PlaitRouterPlugin(
 
     @registry.receives(resources.ROUTER_INTERFACE, [events.BEFORE_CREATE])
     def _check_interface(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:
-        ids = [each["subnet_id"] for each in payload.metadata["port"]["fixed_ips"]]
-        subnets = directory.get_plugin().get_subnets(payload.context, filters={"id": ids})
+        core, admin, port = directory.get_plugin(), payload.context.elevated(), payload.metadata["port"]
+        subnets = core.get_subnets(admin, filters={"id": [each["subnet_id"] for each in port["fixed_ips"]]})
         if any(each.get("segment_id") for each in subnets):
             raise sync.Impossible(reason=NOT_ROUTED)
+        filters = {"network_id": [port["network_id"]], "device_owner": constants.ROUTER_INTERFACE_OWNERS}
+        if (
+            len({each["device_id"] for each in core.get_ports(admin, filters)} - {payload.resource_id})
+            > MAX_BESIDE
+        ):
+            raise sync.Impossible(reason=f"the network has {MAX_BESIDE + 1} routers: use another network")
+        # Neutron compares only with the external subnets that the router has an address of.
+        out = self.get_router(admin, payload.resource_id)["external_gateway_info"]
+        for outside in core.get_subnets(admin, {"network_id": [out["network_id"]]}) if out else ():
+            for each in subnets:
+                if span(each["cidr"]).overlaps(span(outside["cidr"])):
+                    problem = f"subnet {each['cidr']} overlaps {outside['cidr']} of the external network"
+                    raise sync.Impossible(reason=f"{problem}: choose another prefix")
 
     # Changes
 
@@ -163,12 +203,12 @@ class PlaitRouterPlugin(
 
     @registry.receives(resources.PORT, [events.AFTER_UPDATE])
     def _port_changed(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:
-        """A router's port may have got another address, and a machine's another host."""
+        """The port of a router or a floating IP may have got another address or MAC."""
         port = payload.latest_state
-        if port["device_owner"] in constants.ROUTER_INTERFACE_OWNERS:
+        if port["device_owner"] in OF_ROUTERS:
             sync.changed("router", port["device_id"])
-        else:
-            sync.changed("floatingip", *FloatingKind.of_port(payload.context, port["id"]))
+        elif port["device_owner"] == constants.DEVICE_OWNER_FLOATINGIP and is_uuid_like(port["device_id"]):
+            sync.changed("floatingip", port["device_id"])
 
 
 def _refuse_less(request: Row) -> None:

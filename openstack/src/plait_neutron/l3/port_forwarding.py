@@ -3,9 +3,10 @@
 Each number is a published port of Plait. It has the forwarding's id as its name, and of a range `ID.NUMBER`.
 """
 
-from collections.abc import Collection, Iterable, Mapping
-from typing import NamedTuple
+from collections.abc import Collection, Hashable, Iterable, Mapping
+from typing import Any, NamedTuple
 
+from neutron.db.models import l3
 from neutron.db.models import port_forwarding as models
 from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
@@ -21,8 +22,8 @@ from plait.model.policy import Protocol
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS
 from plait_neutron.kinds.entities import neutron_ids
-from plait_neutron.kinds.port import PortKind
 from plait_neutron.l3.leading_in import LeadsIn
+from plait_neutron.l3.router import RouterKind
 from plait_neutron.sync.kind import Ref, Row
 from plait_neutron.sync.settler import portions
 
@@ -45,19 +46,43 @@ class PortForwardingKind(LeadsIn[PortForwardingSpec]):
     name = "port_forwarding"
     model = models.PortForwarding
     to = "internal_neutron_port_id"
+    at = "internal_ip_address"
+    depends_on = ("port", "router")
+
+    def versions(self, context: Context) -> dict[str, Hashable]:
+        """Return versions with whether the router has gateway hosts."""
+        routers = self._routers(context)
+        served = _with_gateway_hosts(context, routers.values())
+        return {id: (each, routers.get(id) in served) for id, each in super().versions(context).items()}
+
+    def depending(self, context: Context, kind: str, rows: Mapping[str, Row]) -> Iterable[str]:
+        if kind == RouterKind.name:
+            return self._routers(context, l3.FloatingIP.router_id.in_(list(rows)))
+        return super().depending(context, kind, rows)
+
+    def _routers(self, context: Context, *conditions: Any) -> dict[str, str]:
+        """Return the router of each port forwarding that meets conditions of SQL."""
+        with db_api.CONTEXT_READER.using(context):
+            found = context.session.query(self.model.id, l3.FloatingIP.router_id)
+            found = found.join(l3.FloatingIP, l3.FloatingIP.id == self.model.floatingip_id)
+            return dict(found.filter(l3.FloatingIP.router_id.is_not(None), *conditions).all())
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
-        """Return the columns of each, with its `port`."""
+        """Return the columns of each, with `leads_to`, its `router`, and whether that `has_gateway_hosts`."""
         with db_api.CONTEXT_READER.using(context):
             found = context.session.query(self.model).filter(self.model.id.in_(ids)).all()
             rows = [
                 {column.name: getattr(each, column.name) for column in each.__table__.c} for each in found
             ]
-        ports = {row["id"]: row for row in PortKind().read(context, {row[self.to] for row in rows})}
-        return [{**row, "port": ports[row[self.to]]} for row in rows if row[self.to] in ports]
+        routers = self._routers(context, self.model.id.in_(ids))
+        served = _with_gateway_hosts(context, routers.values())
+        for row in rows:
+            row["router"] = routers.get(row["id"])
+            row["has_gateway_hosts"] = row["router"] in served
+        return self.with_holders(context, rows)
 
     def wanted(self, row: Row) -> PortForwardingSpec | None:
-        if PortKind().wanted(row["port"]) is None:
+        if (port := self.holder(row)) is None or not row["has_gateway_hosts"]:
             return None
         outside = range(row["external_port_start"], row["external_port_end"] + 1)
         first, last = row["internal_port_start"], row["internal_port_end"]
@@ -66,13 +91,21 @@ class PortForwardingKind(LeadsIn[PortForwardingSpec]):
             protocol=_PROTOCOLS[row["protocol"]],
             # A range leads to one as long, or to a single number.
             numbers=tuple((number, min(first + step, last)) for step, number in enumerate(outside)),
-            port=row[self.to],
-            inside=row["internal_ip_address"],
+            port=port,
+            inside=row[self.at],
         )
+
+    def left_out(self, row: Row) -> Iterable[str]:
+        if not row["has_gateway_hosts"]:
+            yield (
+                f"it is left out, because no host translates for router {row['router']}: enable the router's "
+                "SNAT, and the agent of a host with an uplink"
+            )
 
     def needs(self, row: Row) -> Iterable[Ref]:
         yield Ref("floatingip", row["floatingip_id"])
-        yield Ref("port", row[self.to])
+        yield from (Ref("port", port["id"]) for port in row["leads_to"])
+        yield Ref("router", row["router"])
 
     async def found(self, plait: Intent, ids: Collection[str] | None) -> dict[str, PortForwardingSpec]:
         published = await plait.published.list() if ids is None else await _published(plait, ids)
@@ -111,6 +144,13 @@ class PortForwardingKind(LeadsIn[PortForwardingSpec]):
 
     async def remove(self, plait: Intent, id: str) -> None:
         await plait.published.unpublish_all([each.id for each in await _published(plait, [id])])
+
+
+def _with_gateway_hosts(context: Context, routers: Iterable[str]) -> set[str]:
+    """Return those of the routers that have gateway hosts, which answer for a forwarded floating IP."""
+    kind, ids = RouterKind(), set(routers)
+    gateways = {row["id"]: kind.wanted(row).gateway for row in kind.read(context, ids)} if ids else {}
+    return {id for id, each in gateways.items() if each is not None and each.hosts}
 
 
 async def _published(plait: Intent, ids: Collection[str]) -> list[Publication]:

@@ -4,7 +4,7 @@ from typing import Any
 
 from neutron.services.portforwarding import constants
 from neutron.services.portforwarding.pf_plugin import PortForwardingPlugin
-from neutron_lib.callbacks import events, registry, resources
+from neutron_lib.callbacks import events, registry
 from neutron_lib.context import Context
 from neutron_lib.plugins import constants as plugins
 from neutron_lib.plugins import directory
@@ -55,9 +55,3 @@ class PlaitPortForwardingPlugin(PortForwardingPlugin):
         forwarding = payload.latest_state
         sync.changed("port_forwarding", forwarding.id)
         sync.changed("floatingip", forwarding.floatingip_id)
-
-    @registry.receives(resources.PORT, [events.AFTER_UPDATE])
-    def _port_changed(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:
-        """A machine is plugged in, or was."""
-        forwardings = PortForwardingKind.of_port(payload.context, payload.latest_state["id"])
-        sync.changed("port_forwarding", *forwardings)

@@ -1,11 +1,14 @@
 """Routers, with their interfaces, routes and way out."""
 
 from collections.abc import Collection, Hashable, Iterable, Mapping
+from dataclasses import replace
 from typing import NamedTuple
 
+from neutron.db import models_v2
 from neutron.db.models import l3 as models
 from neutron_lib import constants
 from neutron_lib.context import Context
+from neutron_lib.db import api as db_api
 from neutron_lib.plugins import constants as plugins
 from neutron_lib.plugins import directory
 
@@ -14,11 +17,15 @@ from plait.intent.routing.router_checks import RouterState, read_router
 from plait.model import checks
 from plait.model.entities import Network, Subnet
 from plait.model.routers import Router, StaticRoute
-from plait_neutron.kinds.entities import named, neutron_ids, title
+from plait.model.topology import span
+from plait_neutron.kinds.claims import OF_ROUTERS
+from plait_neutron.kinds.entities import changes, named, neutron_ids, title
 from plait_neutron.kinds.subnet import is_routable
 from plait_neutron.l3.gateway_hosts import gateway_hosts, read_uplinks
+from plait_neutron.l3.routes import Links, Routes, routes_of
 from plait_neutron.sync.kind import Kind, Ref, Row
 from plait_neutron.sync.neutron import Neutron
+from plait_neutron.sync.parts import Parts
 
 
 class Interface(NamedTuple):
@@ -60,53 +67,56 @@ class RouterKind(Kind[RouterSpec]):
     model = models.Router
 
     def versions(self, context: Context) -> dict[str, Hashable]:
-        """Return versions that change with the hosts, since gateway hosts are chosen among them."""
-        uplinks = read_uplinks(context)
-        return {id: (version, uplinks) for id, version in super().versions(context).items()}
+        """Return a new version each time: a router depends on hosts, ports, subnets and other routers."""
+        return {id: object() for id in super().versions(context)}
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
-        """Return routers, each with its `ports`, its `gateway_hosts`, and the prefixes `on_link`."""
+        """Return routers, each with its `ports`, its `gateway_hosts`, the `subnets` of its ports' networks by
+        id, and the subnet and address of each next hop that is a router (`router_hops`)."""
         routers = list(super().read(context, ids))
         ports = _ports(context, ids)
         core = directory.get_plugin()
         networks = {port["network_id"] for each in ports.values() for port in each}
-        subnets = core.get_subnets(context, filters={"network_id": list(networks)}) if networks else ()
+        subnets: dict[str, list[Row]] = {}
+        for subnet in core.get_subnets(context, filters={"network_id": list(networks)}) if networks else ():
+            subnets.setdefault(subnet["network_id"], []).append(subnet)
+        hops = router_hops(context, {route["nexthop"] for each in routers for route in each["routes"]})
         outside = {out["network_id"] for each in routers if (out := each["external_gateway_info"])}
         physical = {
             each["id"]: [on["provider:physical_network"] for on in each.get("segments") or [each]]
             for each in (core.get_networks(context, filters={"id": list(outside)}) if outside else ())
         }
         uplinks = read_uplinks(context) if outside else ()
+        rows = []
         for router in routers:
             out = router["external_gateway_info"]
             there = physical.get(out["network_id"], ()) if out and out["enable_snat"] else ()
             zones = router.get("availability_zone_hints") or ()
             hosts = gateway_hosts(router["id"], there, zones=zones, among=uplinks)
-            joined = {each["subnet_id"] for port in ports[router["id"]] for each in port["fixed_ips"]}
-            leads_to = out["network_id"] if out else None
-            yield {
-                **router,
-                "ports": ports[router["id"]],
-                "gateway_hosts": hosts,
-                "on_link": [
-                    each["cidr"] for each in subnets if each["id"] in joined or each["network_id"] == leads_to
-                ],
-            }
+            own = ports[router["id"]]
+            near = {each["id"]: each for port in own for each in subnets.get(port["network_id"], ())}
+            rows.append(
+                {**router, "ports": own, "gateway_hosts": hosts, "subnets": near, "router_hops": hops}
+            )
+        return rows
 
     def wanted(self, row: Row) -> RouterSpec:
         return RouterSpec(
             title=title(row),
-            interfaces=frozenset(
-                Interface(each["subnet_id"], each["ip_address"], port["mac_address"])
-                for port in row["ports"]
-                if port["device_owner"] != constants.DEVICE_OWNER_ROUTER_GW
-                for each in port["fixed_ips"]
-                if is_routable(each["ip_address"])
-            ),
-            routes=frozenset(_routes(row)),
+            interfaces=frozenset(_interfaces(row)[0]),
+            routes=routes(row).followed,
             gateway=_gateway(row),
             enabled=row["admin_state_up"],
         )
+
+    def left_out(self, row: Row) -> Iterable[str]:
+        for each in _interfaces(row)[1]:
+            yield (
+                f"its address {each.address} is left out, because it is on a subnet with these addresses "
+                "already: remove that address from its port"
+            )
+        for (destination, hop), reason in routes(row).left_out.items():
+            yield f"the route to {destination} by {hop} is left out: {reason}"
 
     def needs(self, row: Row) -> Iterable[Ref]:
         for port in row["ports"]:
@@ -127,33 +137,47 @@ class RouterKind(Kind[RouterSpec]):
             await plait.routers.create(id, title=spec.title)
 
     async def change(self, plait: Intent, id: str, before: RouterSpec, after: RouterSpec) -> None:
-        """Remove first what other things may take the place of."""
+        """Disable and remove first: these close, and other things may take the place of what goes."""
+        parts = Parts()
+        # Neutron accepts routes in a circle.
+        static = replace(plait.routes, refuses_loops=False)
+        interfaces = replace(plait.interfaces, refuses_loops=False)
+        if (before.title, before.enabled) != (after.title, after.enabled):
+            with parts.one():
+                await plait.routers.set(id, **changes(before, after, ("title", "enabled")))
         if before.gateway not in (None, after.gateway):
-            await plait.gateways.unset(id)
+            with parts.one():
+                await plait.gateways.unset(id)
         left = before.interfaces - after.interfaces
         # A route keeps the interface that leads to its next hop.
         kept = frozenset() if left else before.routes & after.routes
         for route in before.routes - kept:
-            await plait.routes.remove(id, route.destination)
+            with parts.one():
+                await static.remove(id, route.destination)
         for interface in left:
-            await plait.interfaces.remove(id, interface.subnet)
+            with parts.one():
+                await interfaces.remove(id, interface.subnet)
         for interface in after.interfaces - before.interfaces:
-            await plait.interfaces.add(id, interface.subnet, address=interface.address, mac=interface.mac)
+            with parts.one():
+                await interfaces.add(id, interface.subnet, address=interface.address, mac=interface.mac)
         if (out := after.gateway) not in (None, before.gateway):
-            await plait.gateways.set(
-                id, out.network, snat=bool(out.hosts), hosts=out.hosts, addresses=out.addresses, mac=out.mac
-            )
+            with parts.one():
+                await plait.gateways.set(
+                    id,
+                    out.network,
+                    snat=bool(out.hosts),
+                    hosts=out.hosts,
+                    addresses=out.addresses,
+                    mac=out.mac,
+                )
         for route in after.routes - kept:
-            await plait.routes.add(id, route.destination, next_hops=route.next_hops)
-        settings = {
-            name: getattr(after, name)
-            for name in ("title", "enabled")
-            if getattr(before, name) != getattr(after, name)
-        }
-        if settings:
-            await plait.routers.set(id, **settings)
+            with parts.one():
+                await static.add(id, route.destination, next_hops=route.next_hops)
+        parts.raise_refusal()
 
     async def remove(self, plait: Intent, id: str) -> None:
+        for before in (await self.found(plait, [id])).values():
+            await self.change(plait, id, before, RouterSpec(before.title))
         await plait.routers.delete(id, cascade=True)
 
     async def settled(self, plait: Intent, neutron: Neutron, rows: Mapping[str, Row]) -> None:
@@ -181,25 +205,64 @@ def _gateway(row: Row) -> Gateway | None:
 
 def _ports(context: Context, routers: Collection[str]) -> dict[str, list[Row]]:
     """Return the ports of each router."""
-    owners = [*constants.ROUTER_INTERFACE_OWNERS, constants.DEVICE_OWNER_ROUTER_GW]
-    filters = {"device_id": list(routers), "device_owner": owners}
+    filters = {"device_id": list(routers), "device_owner": list(OF_ROUTERS)}
     ports: dict[str, list[Row]] = {id: [] for id in routers}
     for port in directory.get_plugin().get_ports(context, filters=filters):
         ports[port["device_id"]].append(port)
     return ports
 
 
-def _routes(row: Row) -> Iterable[StaticRoute]:
-    """Return one route for each destination. Neutron has one for each of its next hops.
+def router_hops(context: Context, hops: Collection[str]) -> frozenset[tuple[str, str]]:
+    """Return the subnet and the address of routers' ports that have one of these addresses."""
+    if not hops:
+        return frozenset()
+    fixed, port = models_v2.IPAllocation, models_v2.Port
+    with db_api.CONTEXT_READER.using(context):
+        found = context.session.query(fixed.subnet_id, fixed.ip_address).join(port, port.id == fixed.port_id)
+        return frozenset(
+            map(tuple, found.filter(fixed.ip_address.in_(hops), port.device_owner.in_(OF_ROUTERS)))
+        )
 
-    It also keeps those whose next hop went with the way out.
+
+def _outside(row: Row) -> list[checks.IPNetwork]:
+    """Return the prefixes of a router's external network."""
+    network = (row["external_gateway_info"] or {}).get("network_id")
+    there = (each["cidr"] for each in row["subnets"].values() if each["network_id"] == network)
+    return [checks.prefix(each) for each in there if is_routable(each)]
+
+
+def _interfaces(row: Row) -> tuple[dict[Interface, checks.IPNetwork], list[Interface]]:
+    """Return a router's interfaces with their prefixes, and those that overlap another of its subnets.
+
+    Neutron does not check for overlaps when a router's port gets another address.
     """
-    on_link = [checks.prefix(each) for each in row["on_link"]]
-    hops: dict[str, set[str]] = {}
-    for route in row["routes"]:
-        if any(checks.ip(route["nexthop"]) in prefix for prefix in on_link):
-            hops.setdefault(str(checks.prefix(route["destination"])), set()).add(route["nexthop"])
-    return (StaticRoute(destination, tuple(sorted(each))) for destination, each in hops.items())
+    asked = {
+        Interface(each["subnet_id"], each["ip_address"], port["mac_address"]): subnet
+        for port in row["ports"]
+        if port["device_owner"] != constants.DEVICE_OWNER_ROUTER_GW
+        for each in port["fixed_ips"]
+        if is_routable(each["ip_address"]) and (subnet := row["subnets"].get(each["subnet_id"]))
+    }
+    kept: dict[Interface, checks.IPNetwork] = {}
+    outside = _outside(row)
+    for each in sorted(asked, key=lambda each: (each.address != asked[each]["gateway_ip"], each)):
+        prefix = checks.prefix(asked[each]["cidr"])
+        if not any(span(str(prefix)).overlaps(span(str(other))) for other in (*outside, *kept.values())):
+            kept[each] = prefix
+    return kept, [each for each in asked if each not in kept]
+
+
+def routes(row: Row) -> Routes:
+    """Return the routes of a router that Plait follows, and those that it leaves out."""
+    interfaces, _ = _interfaces(row)
+    subnets = {each.subnet for each in interfaces}
+    links = Links(
+        inside=tuple(interfaces.values()),
+        outside=tuple(_outside(row)),
+        own=frozenset(each["ip_address"] for port in row["ports"] for each in port["fixed_ips"]),
+        routers=frozenset(address for subnet, address in row["router_hops"] if subnet in subnets),
+    )
+    return routes_of(row["routes"], links)
 
 
 def _spec(
@@ -209,14 +272,14 @@ def _spec(
     interfaces = (
         Interface(subnets.get(each.subnet, each.subnet), each.address, each.mac) for each in state.interfaces
     )
-    routes = (
+    static = (
         StaticRoute(each.destination, tuple(sorted(each.next_hops)), each.router) for each in router.routes
     )
     gateway = None
     if out is not None:
         addresses = tuple(sorted(each.address for each in out.addresses))
         gateway = Gateway(networks.get(out.network, out.network), out.hosts, addresses, out.mac)
-    return RouterSpec(router.title, frozenset(interfaces), frozenset(routes), gateway, router.enabled)
+    return RouterSpec(router.title, frozenset(interfaces), frozenset(static), gateway, router.enabled)
 
 
 def _update_status(context: Context, port: str, status: str) -> None:

@@ -5,20 +5,24 @@ from collections.abc import Mapping
 from typing import Any
 
 from neutron import policy
+from neutron.common import ipv6_utils
 from neutron_lib import constants
 from neutron_lib.api.definitions import extra_dhcp_opt, portbindings
 from neutron_lib.callbacks import events, registry, resources
+from neutron_lib.context import get_admin_context
 from neutron_lib.plugins import directory
 from neutron_lib.plugins.ml2 import api
 from oslo_config import cfg
 
 from plait_neutron import config, sync
+from plait_neutron.kinds import claims
 from plait_neutron.kinds.address_group import AddressGroupKind
 from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.network import NOT_ROUTED, TUNNELS, NetworkKind
 from plait_neutron.kinds.port import PortKind, port_of
 from plait_neutron.kinds.security_group import SecurityGroupKind, wanted_rule
 from plait_neutron.kinds.subnet import SubnetKind, physicals_of
+from plait_neutron.ml2 import external
 from plait_neutron.ml2.agents import AGENT_TYPE, report_hosts, uplinks_of
 from plait_neutron.ml2.port_statuses import follow_port_statuses
 from plait_neutron.ml2.zones import offer_zones
@@ -64,8 +68,10 @@ class PlaitMechanismDriver(api.MechanismDriver):
     def create_network_precommit(self, context: api.NetworkContext) -> None:
         sync.refuse_impossible(NetworkKind().wanted, context.current)
 
-    update_network_precommit = create_network_precommit
-    """Also before a segment comes or goes."""
+    def update_network_precommit(self, context: api.NetworkContext) -> None:
+        """Also called before a segment comes or goes."""
+        self.create_network_precommit(context)
+        sync.refuse_impossible(external.check_network, context)
 
     def create_network_postcommit(self, context: api.NetworkContext) -> None:
         sync.changed("network", context.current["id"])
@@ -77,6 +83,7 @@ class PlaitMechanismDriver(api.MechanismDriver):
         physicals = physicals_of(context.plugin_context, [network["id"]]) if segment else {}
         row = {**context.current, "network": network, "physical": physicals.get(segment)}
         sync.refuse_impossible(SubnetKind().wanted, row)
+        sync.refuse_impossible(external.check_subnet, context)
 
     def update_subnet_precommit(self, context: api.SubnetContext) -> None:
         self.create_subnet_precommit(context)
@@ -89,6 +96,15 @@ class PlaitMechanismDriver(api.MechanismDriver):
 
     def create_subnet_postcommit(self, context: api.SubnetContext) -> None:
         sync.changed("subnet", context.current["id"])
+        admin, network = get_admin_context(), context.current["network_id"]
+        if context.original is None and ipv6_utils.is_auto_address_subnet(context.current):
+            # Ports get and lose their address of such a subnet without an event of their own.
+            ports = directory.get_plugin().get_ports(admin, {"network_id": [network]}, fields=["id"])
+            sync.changed("port", *(port["id"] for port in ports))
+        if context.network.current.get("router:external"):
+            sync.changed("router", *external.routers_to(admin, network))
+            gateways = {each["gateway_ip"] for each in (context.current, context.original) if each}
+            claims.changed(admin, network, gateways - {None})
 
     update_subnet_postcommit = delete_subnet_postcommit = create_subnet_postcommit
 
@@ -96,6 +112,7 @@ class PlaitMechanismDriver(api.MechanismDriver):
 
     def create_port_precommit(self, context: api.PortContext) -> None:
         sync.refuse_impossible(port_of, context.current)
+        sync.refuse_impossible(external.check_port, context)
         options = context.current.get(extra_dhcp_opt.EXTRADHCPOPTS) or []
         if context.original is None or options != context.original.get(extra_dhcp_opt.EXTRADHCPOPTS):
             sync.refuse_impossible(dhcp_options, options)
@@ -105,6 +122,10 @@ class PlaitMechanismDriver(api.MechanismDriver):
     def create_port_postcommit(self, context: api.PortContext) -> None:
         trunk = context.current.get("trunk_details") or {"sub_ports": ()}
         sync.changed("port", context.current["id"], *(each["port_id"] for each in trunk["sub_ports"]))
+        states = [each for each in (context.current, context.original) if each]
+        if len({_claim(each) for each in states}) == len(states):
+            values = {value for each in states for value in claims.values_of(each)}
+            claims.changed(get_admin_context(), context.current["network_id"], values)
 
     update_port_postcommit = delete_port_postcommit = create_port_postcommit
 
@@ -142,6 +163,12 @@ class PlaitMechanismDriver(api.MechanismDriver):
 
     def _check_rule(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:
         sync.refuse_impossible(wanted_rule, payload.latest_state)
+
+
+def _claim(port: Mapping[str, Any]) -> tuple[object, ...]:
+    """Return all of a port that decides which addresses it claims; most updates change only its status."""
+    fixed = frozenset(each["ip_address"] for each in port["fixed_ips"])
+    return port["device_owner"], port.get(portbindings.HOST_ID), fixed, frozenset(claims.values_of(port))
 
 
 def _fits(context: api.PortContext, segment: Mapping[str, Any]) -> bool:

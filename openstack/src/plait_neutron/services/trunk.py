@@ -4,10 +4,13 @@ from neutron.services.trunk.drivers import base
 from neutron_lib import exceptions
 from neutron_lib.api.definitions import portbindings
 from neutron_lib.callbacks import events, registry, resources
+from neutron_lib.context import get_admin_context
+from neutron_lib.plugins import directory
 from neutron_lib.services.trunk import constants
 
 from plait.intent.ports.port_spec import MAX_SUBPORTS
 from plait_neutron import sync
+from plait_neutron.kinds import claims
 
 
 class TooManySubports(exceptions.Conflict):
@@ -39,9 +42,16 @@ class PlaitTrunkDriver(base.DriverBase):
     def _subports_changed(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:
         trunk = payload.latest_state
         removed = (payload.metadata or {}).get("subports", ())
-        sync.changed("port", *{subport.port_id for subport in (*trunk.sub_ports, *removed)})
+        _changed({subport.port_id for subport in (*trunk.sub_ports, *removed)})
         trunk.update(status=constants.TRUNK_ACTIVE_STATUS)
 
     @registry.receives(resources.TRUNK, [events.AFTER_DELETE])
     def _trunk_deleted(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:
-        sync.changed("port", *(subport.port_id for subport in payload.latest_state.sub_ports))
+        _changed({subport.port_id for subport in payload.latest_state.sub_ports})
+
+
+def _changed(subports: set[str]) -> None:
+    sync.changed("port", *subports)
+    admin = get_admin_context()
+    for port in directory.get_plugin().get_ports(admin, filters={"id": list(subports)}) if subports else ():
+        claims.changed(admin, port["network_id"], claims.values_of(port))

@@ -3,6 +3,8 @@
 kind.py      a kind of thing that both have: subclass it to add one
 settler.py   makes some things equal
 audit.py     finds all that differ
+parts.py     a change in several writes
+problems.py  disagreements, for `plait status`
 queue.py     things to settle, and when to try again
 worker.py    the thread that does all this in each process
 vnis.py      those that Neutron does not give out

@@ -32,13 +32,14 @@ class Kind(ABC, Generic[Spec]):
     """One kind. Both sides are compared by its `Spec`: a frozen value that holds all that Plait should have.
 
     `name` is that of Neutron's API, such as "port"; `plugin` has its methods, and `model` is its table.
-    `batch` is how many things `create` can make at once.
+    `batch` is how many things `create` can make at once. `depends_on`: see `depending`.
     """
 
     name: ClassVar[str]
     plugin: ClassVar[str] = constants.CORE
     model: ClassVar[Any]
     batch: ClassVar[int] = 1
+    depends_on: ClassVar[tuple[str, ...]] = ()
 
     # Neutron's side. These block, and are called in a thread of their own.
 
@@ -61,11 +62,22 @@ class Kind(ABC, Generic[Spec]):
         rows: Iterable[Row] = getattr(plugin, f"get_{self.name}s")(context, filters={"id": list(ids)})
         return rows
 
+    def depending(self, context: Context, kind: str, rows: Mapping[str, Row]) -> Iterable[str]:
+        """Return the things whose `wanted` reads these things, of a kind in `depends_on`.
+
+        They are settled next.
+        """
+        return ()
+
     # From one to the other: pure.
 
     @abstractmethod
     def wanted(self, row: Row) -> Spec | None:
         """Return what Plait should have for a thing; None: nothing. Raises Invalid if Plait can't do it."""
+
+    def left_out(self, row: Row) -> Iterable[str]:
+        """Return the parts of a thing that `wanted` leaves out, each with its reason and remedy."""
+        return ()
 
     def needs(self, row: Row) -> Iterable[Ref]:
         """Return the things that have to be in Plait before this one."""

@@ -44,10 +44,14 @@ class Queue:
                 self._failures.pop(ref, None)
                 continue
             failures = self._failures[ref] = self._failures.get(ref, 0) + 1
-            self._due.setdefault(ref, now + min(FIRST_RETRY_S * 2.0 ** (failures - 1), LAST_RETRY_S))
+            self._due.setdefault(ref, now + min(FIRST_RETRY_S * 2.0 ** min(failures - 1, 16), LAST_RETRY_S))
             if failures == PATIENCE:
                 reported.append(ref)
         return reported
+
+    def is_lasting(self, ref: Ref) -> bool:
+        """Whether a thing has failed too often to be waiting for another one."""
+        return self._failures.get(ref, 0) >= PATIENCE
 
     def postpone(self, taken: Iterable[Ref], until: float) -> None:
         """None of these could be tried."""

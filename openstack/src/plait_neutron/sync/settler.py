@@ -13,6 +13,7 @@ from plait.intent import Intent, IntentError, NotFound
 from plait.store.api import StoreError
 from plait_neutron.sync.kind import Kind, Ref, Row
 from plait_neutron.sync.neutron import Neutron
+from plait_neutron.sync.problems import Note, Problems
 
 READ_TOGETHER = 500
 """Things that one request asks Neutron's database for."""
@@ -56,11 +57,16 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class Settler:
-    """Both sides, and the kinds: each after those that it needs."""
+    """Both sides, and the kinds: each after those that it needs.
+
+    `changed` receives the things that depend on settled ones. `problems` receives what is left out.
+    """
 
     plait: Intent
     neutron: Neutron
     kinds: Sequence[Kind[Any]]
+    changed: Callable[[Iterable[Ref]], None] | None = None
+    problems: Problems | None = None
 
     async def settle(self, refs: Iterable[Ref]) -> Failures:
         """Make these things equal. Return those that are not, with the reason: try them again.
@@ -103,6 +109,7 @@ class Settler:
             now = await self.compare(kind, ids)
             failures |= {Ref(kind.name, id): error for id, error in now.impossible.items()}
             await kind.settled(self.plait, self.neutron, now.equal)
+            await self._report(kind, ids, now)
             for id, difference in now.differences.items():
                 if written.get(id) == difference:
                     failures[Ref(kind.name, id)] = _unsettled(kind, id, difference)
@@ -110,6 +117,21 @@ class Settler:
             failures |= await self._write(kind, written, now.rows)
             ids = [id for id in written if Ref(kind.name, id) not in failures]
         return failures
+
+    async def _report(self, kind: Kind[Any], ids: Collection[str], now: Comparison) -> None:
+        """Update the notes of the things that are equal, and have those settled that depend on them."""
+        equal = now.equal
+        if self.problems is not None:
+            agreed = (id for id in ids if id not in now.differences and id not in now.impossible)
+            await self.problems.write(
+                {Ref(kind.name, id): note_of(kind, equal[id]) if id in equal else None for id in agreed}
+            )
+        if self.changed is None:
+            return
+        for other in (each for each in self.kinds if kind.name in each.depends_on):
+            for some in portions(list(equal.items()), READ_TOGETHER):
+                depending = await self.neutron.call(other.depending, kind.name, dict(some))
+                self.changed(Ref(other.name, id) for id in depending)
 
     async def _remove_gone(self, kind: Kind[Any], ids: Collection[str]) -> None:
         now = await self.compare(kind, ids)
@@ -184,6 +206,14 @@ class Settler:
         except Exception as error:
             return error
         return None
+
+
+def note_of(kind: Kind[Any], row: Row) -> Note | None:
+    """Return the first part that is left out of a thing, with the number of others."""
+    parts = sorted(kind.left_out(row))
+    if not parts:
+        return None
+    return Note(parts[0] if len(parts) == 1 else f"one of {len(parts)} parts: {parts[0]}", is_warning=True)
 
 
 def _unsettled(kind: Kind[Any], id: str, difference: Difference) -> Unsettled:

@@ -2,16 +2,19 @@
 
 import asyncio
 import logging
+import os
+import socket
 import threading
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any
 
 from oslo_config import cfg
 
 from plait.intent import Intent
 from plait.retry import Retry
-from plait.store.api import Store
+from plait.store.api import Store, StoreError
 from plait.store.open import open_store
 from plait.store.seal import Unsealed
 from plait_neutron.sync import vnis
@@ -19,6 +22,7 @@ from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.election import Election
 from plait_neutron.sync.kind import Kind, Ref
 from plait_neutron.sync.neutron import Neutron
+from plait_neutron.sync.problems import Note, Problems
 from plait_neutron.sync.queue import Queue
 from plait_neutron.sync.report import reason
 from plait_neutron.sync.settler import Failures, Settler
@@ -29,6 +33,9 @@ Duty = Callable[[Intent, Neutron], Coroutine[None, None, None]]
 
 _CALLS_AT_ONCE = 4
 """Calls to Neutron's plugins, each with a connection to its database."""
+
+_SERVER = "server"
+"""In place of a kind, for the problem of a process."""
 
 
 class Worker:
@@ -44,6 +51,7 @@ class Worker:
         self._wake = asyncio.Event()
         self._queue = Queue()
         self._election: Election | None = None
+        self._outages: set[str] = set()
 
     @property
     def is_store_away(self) -> bool:
@@ -64,19 +72,21 @@ class Worker:
     async def run(self, store: Store, neutron: Neutron) -> None:
         """Settle changes, and take part in the election for the rest; for ever."""
         self._loop = asyncio.get_running_loop()
-        settler = self.settler(store, neutron)
-        self._election = Election(store, f"neutron-{cfg.CONF.plait.project}")
+        problems = Problems(store, cfg.CONF.plait.project)
+        settler = self.settler(store, neutron, problems)
+        self._election = Election(store, _work())
         try:
             async with asyncio.TaskGroup() as group:
+                group.create_task(problems.run())
                 group.create_task(self._settle_changes(settler, group))
                 group.create_task(self._election.run(lambda: self._do_duties(settler)))
         finally:
             self._loop = None
 
-    def settler(self, store: Store, neutron: Neutron) -> Settler:
+    def settler(self, store: Store, neutron: Neutron, problems: Problems | None = None) -> Settler:
         """Return a settler of all kinds."""
         plait = Intent(store, project=cfg.CONF.plait.project, vnis=vnis.configured())
-        return Settler(plait, neutron, tuple(self.kinds.values()))
+        return Settler(plait, neutron, tuple(self.kinds.values()), self.changed, problems)
 
     def _run_thread(self, loop: asyncio.AbstractEventLoop) -> None:
         with ThreadPoolExecutor(_CALLS_AT_ONCE, "plait-neutron") as executor:
@@ -108,15 +118,37 @@ class Worker:
             failures = await settler.settle(taken)
         except Exception as error:
             log.log(outage.level, "%d things wait for a store or database: %s", len(taken), reason(error))
+            await self._note_outage(settler, "changes", error)
             self._queue.postpone(taken, clock() + outage.next_delay_s())
         else:
             outage.succeeded()
-            self._report(failures, self._queue.finish(taken, failures, clock()))
+            await self._note_outage(settler, "changes", None)
+            await self._note_failures(settler, failures)
+            for ref in self._queue.finish(taken, failures, clock()):
+                log.warning("%s %s differs in Plait: %s", ref.kind, ref.id, reason(failures[ref]))
         self._wake.set()
 
-    def _report(self, failures: Failures, refs: Iterable[Ref]) -> None:
-        for ref in refs:
-            log.warning("%s %s differs in Plait: %s", ref.kind, ref.id, reason(failures[ref]))
+    async def _note_failures(self, settler: Settler, failures: Failures) -> None:
+        """Write the lasting failures for `plait status`; if the store is unreachable, the next retry does."""
+        lasting = {ref: each for ref, each in failures.items() if self._queue.is_lasting(ref)}
+        if lasting and settler.problems is not None:
+            with suppress(StoreError):
+                await settler.problems.write(
+                    {ref: Note(f"differs from Neutron: {reason(each)}") for ref, each in lasting.items()}
+                )
+
+    async def _note_outage(self, settler: Settler, work: str, error: Exception | None) -> None:
+        """Write for `plait status` that a work of this process fails as a whole, or succeeds again."""
+        is_news = error is not None or work in self._outages
+        if settler.problems is None or not is_news or isinstance(error, StoreError):
+            return
+        self._outages.add(work)
+        text = f"can't follow Neutron ({error and reason(error)}): see the log of that server"
+        ref = Ref(_SERVER, f"{socket.gethostname()}-{os.getpid()}-{work}")
+        with suppress(StoreError):
+            await settler.problems.write({ref: None if error is None else Note(text)})
+            if error is None:
+                self._outages.discard(work)
 
     # What one process does for all
 
@@ -132,17 +164,23 @@ class Worker:
         while True:
             begun = clock()
             try:
+                if settler.problems is not None:
+                    await settler.problems.expect_server(_work())
                 differing = await audit.differing()
+                noted = {} if settler.problems is None else await settler.problems.read()
             except Exception as error:
                 log.log(retry.level, "can't compare Neutron with Plait: %s", reason(error))
+                await self._note_outage(settler, "audit", error)
                 await asyncio.sleep(retry.next_delay_s())
                 continue
             retry.succeeded()
+            await self._note_outage(settler, "audit", None)
             level = logging.INFO if differing else logging.DEBUG
             log.log(
                 level, "%d things differ between Neutron and Plait (%.1f s)", len(differing), clock() - begun
             )
             self._add(differing)
+            self._add(ref for ref, _ in noted.items() ^ audit.left_out.items() if ref.kind != _SERVER)
             await asyncio.sleep(cfg.CONF.plait.audit_interval)
 
     async def _repeat(self, duty: Duty, settler: Settler) -> None:
@@ -154,3 +192,8 @@ class Worker:
             except Exception as error:
                 log.log(retry.level, "%s: %s", duty.__name__, reason(error))
             await asyncio.sleep(retry.next_delay_s())
+
+
+def _work() -> str:
+    """Return the name of the work that one process is elected for."""
+    return f"neutron-{cfg.CONF.plait.project}"
