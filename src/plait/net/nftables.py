@@ -1,5 +1,6 @@
 """A table of Plait's in nftables, and notices of other programs' changes. Source: nft(8)."""
 
+import re
 import socket
 
 from plait.net.namespaces import output, run
@@ -8,6 +9,7 @@ from plait.net.netlink_messages import messages
 _NETLINK_NETFILTER, _NFNLGRP_NFTABLES = 12, 7
 _OF_RULES = {10 << 8 | kind for kind in (0, 2, 3, 5, 6, 8)}
 """NFT_MSG_NEW* and NFT_MSG_DEL* of tables, chains and rules. Sets change often, and matter to no check."""
+_RULE = re.compile(r"[^{] # handle \d+$", re.MULTILINE)
 
 
 class Table:
@@ -26,12 +28,13 @@ class Table:
         if script == self._script and is_intact:
             return
         self._script = self._listed = ""
-        # The listing is part of no transaction: an empty one means that another program was faster.
         run("nft", "--file", "-", lines=script)
-        self._script, self._listed = script, self._list()
+        # The listing is part of no transaction: without a rule, another program has flushed the table since.
+        listed = self._list()
+        self._script, self._listed = script, listed if _RULE.search(listed) else ""
 
     def _list(self) -> str:
-        return output("nft", f"list table {self._name}", may_fail=True)
+        return output("nft", "--handle", f"list table {self._name}", may_fail=True)
 
 
 def script(table: str, *chains: str) -> str:

@@ -57,7 +57,7 @@ WhyAnswer = TypedDict(
     epilog=examples(
         "plait why web-1 db-1 --port 5432",
         "plait why --from-outside 198.51.100.7 203.0.113.20:443",
-        "plait why --from-outside 198.51.100.7 shop",
+        "plait why --from-outside 198.51.100.7 db-1 --port 5432",
     )
 )
 @shared_options

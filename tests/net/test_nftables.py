@@ -1,0 +1,31 @@
+"""Plait's tables in a real kernel, beside programs that flush them."""
+
+import os
+
+import pytest
+from tests.net.conftest import run
+
+from plait.net import nftables
+from plait.net.namespaces import inside
+
+NAME = "inet plait-test"
+SCRIPT = nftables.script(NAME, "chain come { type filter hook input priority 0; udp dport { 1, 2 } drop; }")
+
+
+@pytest.mark.parametrize("other", ["", "flush", "delete"])
+def test_a_table_is_intact_unless_another_program_emptied_it_right_after_the_write(
+    other: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def racing(*command: str, lines: str) -> None:
+        write(*command, lines=lines)
+        if other:
+            write("nft", f"{other} table {NAME}")
+
+    write, table, host = nftables.run, nftables.Table(NAME), f"nftables-{os.getpid()}"
+    monkeypatch.setattr(nftables, "run", racing)
+    run("ip", "netns", "add", host)
+    try:
+        inside(host, lambda: table.write(SCRIPT, is_intact=False))
+        assert inside(host, table.is_intact) == (not other)
+    finally:
+        run("ip", "netns", "del", host)
