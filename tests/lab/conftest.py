@@ -36,6 +36,20 @@ MakeEndpoint = Callable[..., Endpoint]
 MakeContainer = Callable[[], str]
 
 
+class Folder(pytest.Package):
+    """A folder without `__init__.py`, with whose last test the fixtures of the scope "package" end.
+
+    A folder's own lab has this scope, because idle labs together took a quarter of the processors.
+    """
+
+    def setup(self) -> None:
+        """Import nothing."""
+
+
+def pytest_collect_directory(path: Path, parent: pytest.Collector) -> pytest.Collector:
+    return Folder.from_parent(parent, path=path)
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """All tests below this folder need a lab; where none can be, they are skipped and say why.
 

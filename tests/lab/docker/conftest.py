@@ -27,7 +27,7 @@ Engines = dict[str, Engine]
 MakeNetwork = Callable[..., str]
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def lab() -> Iterator[Lab]:
     """Three hosts with uplinks and agents, shared by all tests that leave them as they found them."""
     try:
@@ -39,18 +39,18 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def underlay() -> None:
     """Not judged in this lab."""
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def internet(lab: Lab) -> Network:
     """The external network that the lab's gateway is on."""
     return external(lab)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def all_engines(lab: Lab) -> Engines:
     # The group stays: it is no container's.
     lab.frontend.run(closed_group)

@@ -8,12 +8,12 @@ from tests.lab.conftest import three_hosts
 from plait.lab.lab import Lab
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def lab() -> Iterator[Lab]:
     with three_hosts() as lab:
         yield lab
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def underlay() -> None:
     """Not judged."""

@@ -23,7 +23,7 @@ _numbers = count(1)
 OPTIONS = {"docker": True}
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def lab() -> Iterator[Lab]:
     with Lab.up(lab_name(), hosts=2, provider=True, encryption=True) as lab:
         lab.start_agents(**OPTIONS)
@@ -31,7 +31,7 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def underlay() -> None:
     """Not judged in this lab."""
 

@@ -65,7 +65,7 @@ def do(lab: Lab, *lines: str) -> None:
         assert plait(lab, line)[0] == 0, line
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def lab() -> Iterator[Lab]:
     store = os.environ.get("PLAIT_OBSERVED_STORE", "sqlite")
     with Lab.up(lab_name(), hosts=2, store=store, outside=True, fast_path=not has_kernel_datapath()) as lab:
@@ -73,7 +73,7 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def ends(lab: Lab) -> Ends:
     do(lab, *_WORLD.strip().splitlines())
     made = {

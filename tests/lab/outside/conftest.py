@@ -10,7 +10,7 @@ from plait.lab.lab import Lab
 from plait.model.entities import Network
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def lab() -> Iterator[Lab]:
     """Two hosts with agents and uplinks, shared by all tests that leave them as they found them."""
     with Lab.up(lab_name(), hosts=2, outside=True) as lab:
@@ -35,6 +35,6 @@ def inside(lab: Lab, internet: Network) -> Iterator[Inside]:
     made.remove()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def underlay() -> None:
     """Not judged in this lab."""

@@ -19,7 +19,7 @@ from plait.model.entities import Network
 Podmans = dict[str, Podman]
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def lab() -> Iterator[Lab]:
     if ROOT not in os.environ:
         pytest.skip(
@@ -30,13 +30,13 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def internet(lab: Lab) -> Network:
     """The external network that the lab's gateway is on."""
     return external(lab)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def podmans(lab: Lab) -> Iterator[Podmans]:
     """By host. Not in pytest's folder: with sockets of more than 107 bytes podman waits for 20 s."""
     with tempfile.TemporaryDirectory(prefix="plait-") as folder, ExitStack() as stack:
