@@ -56,7 +56,7 @@ async def hosts(cluster) -> AsyncIterator[Lab]:
 def start_agent(lab: Lab, files: Files) -> None:
     chosen = options.read(files)
     # The earlier agent would refuse the lab's values of these options.
-    lab.host(chosen["host"]).start_agent(store=chosen["store"], **AS_INSTALLED)
+    lab.host(chosen["host"]).start_agent(store=chosen["store"], self_checks=None, **AS_INSTALLED)
     lab.wait_ready(chosen["host"], timeout_s=90)
 
 

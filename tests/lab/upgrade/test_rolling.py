@@ -64,7 +64,7 @@ class Cluster:
     def start_agent(self, host: LabHost, version: Path) -> None:
         with pytest.MonkeyPatch.context() as patched:
             patched.setenv("PYTHONPATH", str(version))
-            host.start_agent(reach=self._reach, lease_ttl_s=60, **AS_INSTALLED)
+            host.start_agent(reach=self._reach, lease_ttl_s=60, self_checks=None, **AS_INSTALLED)
 
     def command(self, version: Path, *lines: str) -> None:
         for line in lines:
