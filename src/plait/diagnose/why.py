@@ -73,7 +73,7 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def conditions(self) -> tuple[str, ...]:
-        """What routers outside must do for it to pass, which Plait can't see."""
+        """Return the demands on routers outside, which Plait can't check."""
         if not self.passes and not self.is_only_down:
             return ()
         leaving, entering = None if self.there is None else self.there.leaving, self.entering

@@ -46,7 +46,7 @@ class GatewayProbes:
         self._is_connected = is_connected
         self._probes = UnansweredProbes[_Gateway](ROUNDS)
         self._macs: dict[_Gateway, str | None] = {}
-        """Of gateways that answered the last probe: the next one is no broadcast."""
+        """The MACs of gateways that answered the last probe: the next one is no broadcast."""
 
     def receive(self, punted: Punted) -> None:
         """Take a neighbour's answer. Raises MalformedMessage."""

@@ -31,7 +31,7 @@ WIDE = ("underlay", "encryption", "version", "controller")
 SPARE = ("datapath", "fast", "components")
 PAIRS_SHOWN = 10
 PROBLEMS_SHOWN = 10
-"""Of each kind of object but hosts."""
+"""The number of problems that are printed for each kind of object but hosts."""
 RETRY_S = 0.5
 """Between attempts at a store that does not answer, while waiting."""
 
