@@ -27,7 +27,7 @@ UPDATES = 20 if ALL else 2
 SERVER = "sleep 1; httpd -f -h / -p 80 & trap 'sleep 1; kill $!; sleep 1; exit' TERM; wait"
 """Listens from 1 s after its start until 1 s after SIGTERM, and ends another second later."""
 ABRUPT = "sleep 1; httpd -f -h / -p 80 & trap 'kill $!; sleep 2; exit' TERM; wait"
-"""Closes its port at SIGTERM. Its kernel then resets a connection whose SYN it has just answered."""
+"""Closes its port at SIGTERM."""
 CHECKED = ("--health-cmd=wget -qO- http://127.0.0.1/", "--health-interval=500ms", "--health-retries=100")
 SERVED = ("plait.service=shop:80", "plait.publish=8080:80", "plait.health=tcp")
 
@@ -91,9 +91,6 @@ def test_rolling_updates_lose_no_request(
         for number in range(UPDATES):
             release(number + 1)
             hosts[number % 2].docker("stop", f"v{number}")
-    if server == ABRUPT:
-        # No load balancer can save a connection that the server has opened. Refusals would be one an update.
-        assert sum(counts.pop(each) for each in list(counts) if "ConnectionResetError" in each) <= UPDATES / 4
     assert set(counts) == {"service answered", "published answered"}, counts
 
 
