@@ -28,11 +28,18 @@ LEAST = 19
 COMPUTING = {Path(__file__).parent / name for name in ("histories", "trace", "test_kernel_datapath.py")}
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--slow", action="store_true", help="also run the tests that are marked `slow`")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Have one process compute for long while others have labs, which mostly wait.
 
     The largest group is handed out first.
     """
+    if not config.getoption("slow"):
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("slow")])
+        items[:] = [item for item in items if not item.get_closest_marker("slow")]
     for item in items:
         if not COMPUTING.isdisjoint((item.path, item.path.parent)):
             item.add_marker(pytest.mark.xdist_group("computing"))
