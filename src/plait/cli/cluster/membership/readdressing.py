@@ -1,0 +1,40 @@
+"""`plait cluster set-address`."""
+
+import click
+
+from plait.cli.cluster.membership.steps import carry_out, dry_run_option, running
+from plait.cli.cluster.membership.this_host import check_machine, member_name, own_address
+from plait.cli.cluster.membership.tokens import DURATIONS, invite
+from plait.cli.declare import examples
+from plait.cli.session import Session, shared_options
+
+
+@click.command(name="set-address", epilog=examples("plait cluster set-address 192.0.2.7"))
+@shared_options
+@click.argument("address", required=False)
+@dry_run_option
+@click.pass_obj
+def set_address(session: Session, address: str | None, is_dry: bool) -> None:
+    """Move this member to another ADDRESS of its host [default: the one that it has now].
+
+    A manager needs this after its address has changed; so does a host that joined with --address.
+    """
+    from plait.cluster import condition, options
+    from plait.cluster.files import Files
+    from plait.cluster.readdressing import NewAddress
+    from plait.net.netlink import device_with_address
+
+    files = Files()
+    if not files.is_member:
+        raise click.ClickException("this host is no member of a cluster: 'plait cluster join TOKEN'")
+    check_machine()
+    former = condition.etcd_address(files.folder)
+    kept = former if former and device_with_address(former) else None
+    own, name = own_address(address or kept, session.store_url), member_name(files)
+    with running(files, "set-address", is_dry=is_dry):
+        carry_out(NewAddress(files, name, own, is_named=address is not None).steps(), is_dry=is_dry)
+    if former is None or is_dry or len(options.managers(files)) > 1:
+        session.printer.name({"name": name})
+    else:
+        # The other hosts know no manager that could give them the new address.
+        invite(session, own, lasts_s=DURATIONS["d"], uses=None, for_managers=False)

@@ -1,0 +1,68 @@
+"""`plait cluster status`."""
+
+import time
+from typing import TYPE_CHECKING, TypedDict
+
+import click
+
+from plait.cli.cluster.membership.steps import say
+from plait.cli.declare import examples
+from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.rendering.output import Columns
+from plait.cli.session import shared_options
+from plait.store.api import Reader
+
+if TYPE_CHECKING:
+    from plait.model.membership import Admission
+
+
+class AdmittedRow(TypedDict):
+    """A member of the cluster, with its certificate and its rights in the store."""
+
+    name: str
+    role: str
+    state: str
+    address: str
+    certificate: str
+    rights: str
+
+
+MEMBERS = ListOf(
+    AdmittedRow,
+    Columns(("name", "role", "state", "address", "certificate", "rights")),
+    filters={"state": ("state",), "address": ("address",)},
+    states=("alive", "dead"),
+    key=("name",),
+)
+
+
+@click.command(epilog=examples("plait cluster status"))
+@shared_options
+@list_options(MEMBERS)
+def status(listed: Listing) -> None:
+    """Show the cluster's members: who manages, and until when each host's certificate lasts."""
+
+    async def work(store: Reader, _: str | None) -> list[AdmittedRow]:
+        from plait.intent.cluster.host_states import host_states
+        from plait.model.codec import decode
+        from plait.model.membership import Admission
+        from plait.store import keys
+
+        alive = {each.host.name for each in await host_states(store) if each.alive}
+        found = (await store.snapshot(keys.ADMITTED)).items.values()
+        if not found:
+            say("this store needs no certificates: 'plait cluster init' changes that")
+        return [_row(decode(Admission, item.value), alive) for item in found]
+
+    listed.read(work)
+
+
+def _row(admission: "Admission", alive: set[str]) -> AdmittedRow:
+    return {
+        "name": admission.host,
+        "role": "manager" if admission.is_manager else "host",
+        "state": "alive" if admission.host in alive else "dead",
+        "address": admission.address,
+        "certificate": time.strftime("until %Y-%m-%d", time.gmtime(admission.expires_at)),
+        "rights": "all" if admission.is_manager else "limited" if admission.is_limited else "not limited",
+    }

@@ -1,0 +1,66 @@
+"""How `plait cluster` runs its steps: one command at a time, with progress and one-line errors."""
+
+import errno
+from collections.abc import Coroutine, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from plait.cli.rendering.output import remark
+from plait.cli.session import Session
+
+if TYPE_CHECKING:
+    from plait.cluster.files import Files
+    from plait.cluster.steps import Step
+
+R = TypeVar("R")
+
+
+dry_run_option = click.option("--dry-run", "is_dry", is_flag=True, help="Only say what would be done.")
+
+
+@contextmanager
+def running(files: "Files", command: str, *, is_dry: bool) -> Iterator[None]:
+    """Have later commands report `command` unless the block ends well; refuse a second one meanwhile."""
+    from plait.cluster import condition
+
+    with refusals(), nullcontext() if is_dry else condition.running(files.folder, command):
+        yield
+
+
+def carry_out(steps: "Sequence[Step]", *, is_dry: bool = False) -> None:
+    from plait.cluster.steps import carry_out as run_steps
+
+    run(run_steps(steps, say, is_dry=is_dry))
+
+
+def say(text: str) -> None:
+    """Report progress, apart from the answer."""
+    for each in text.split("\n"):
+        remark(each)
+
+
+def run(work: Coroutine[Any, Any, R]) -> R:
+    """Raises ClickException for what the machine or a manager refuses."""
+    with refusals():
+        return Session().wait(work)
+
+
+@contextmanager
+def refusals() -> Iterator[None]:
+    """Raise ClickException for the errors of this machine, and for a manager's refusal."""
+    from plait.cluster.condition import Busy
+    from plait.cluster.conversation import NotAdmitted
+    from plait.cluster.services import MachineError
+
+    try:
+        yield
+    except Busy:
+        raise click.ClickException("another 'plait cluster' runs on this host: wait until it ends") from None
+    except (MachineError, NotAdmitted) as error:
+        raise click.ClickException(str(error)) from None
+    except OSError as error:
+        where = f"{error.filename}: " if error.filename else ""
+        remedy = ": make room, then repeat this" if error.errno == errno.ENOSPC else ""
+        raise click.ClickException(f"{where}{error.strerror or error}{remedy}") from None

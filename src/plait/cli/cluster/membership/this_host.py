@@ -1,0 +1,74 @@
+"""This host as `plait cluster` sees it: its name, its address and its role."""
+
+import os
+import socket
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from plait.model import checks
+
+if TYPE_CHECKING:
+    from plait.cluster.files import Files
+
+name_option = click.option("--name", metavar="HOST", help="This host's name [default: the machine's].")
+
+
+address_option = click.option(
+    "--address", metavar="IP", help="This host's address for the others [default: that of the default route]."
+)
+
+
+def check_machine() -> None:
+    if os.geteuid() != 0:
+        raise click.ClickException("only root may do that: use sudo")
+    if not Path("/run/systemd/system").exists():
+        raise click.ClickException(
+            "this machine has no systemd to start the cluster's services: "
+            "docs/how-to/cluster.md has them by hand"
+        )
+
+
+def manager_files() -> "Files":
+    from plait.cluster.files import Files
+
+    files = Files()
+    if not files.is_manager:
+        raise click.ClickException("this host is no manager: 'plait cluster status' shows those that are")
+    return files
+
+
+def member_name(files: "Files") -> str:
+    from plait.cluster import options
+
+    return str(options.read(files)["host"])
+
+
+def hostname() -> str:
+    return socket.gethostname().partition(".")[0]
+
+
+def own_address(address: str | None, store: str) -> str:
+    from plait.agent.switch.underlay import underlay_address
+
+    try:
+        return str(checks.ip(address)) if address else underlay_address(None, store)
+    except OSError:
+        raise click.ClickException(
+            "this host has no route to others: name its address by --address"
+        ) from None
+
+
+def manager_address(files: "Files", address: str | None, store: str) -> str:
+    """Return the address for this host's etcd. That of a manager changes only by `set-address`."""
+    from plait.cluster import condition, options
+
+    present = condition.etcd_address(files.folder)
+    if present is None or present not in options.managers(files):
+        return own_address(address, store)
+    if (own := own_address(address or present, store)) != present:
+        raise click.ClickException(
+            f"this host is a manager at {present}: run 'plait cluster set-address {own}'"
+        )
+    return present
