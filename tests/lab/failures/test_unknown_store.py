@@ -160,7 +160,7 @@ def test_an_older_backup_is_followed_once_it_was_accepted(cluster: Lab, older: P
     restart(cluster.host("h1"))
     assert one.ping(three.v4).lost == 0
     assert "lacks 1 port of it" in held(cluster)["h2"]
-    assert plait(cluster, "store", "accept", "--all").count("goes on with this store") == 2
+    assert plait(cluster, "store", "accept", "--all").count("accepts this store") == 2
     cluster.wait_ready("h1", "h2")
     wait_until(lambda: not one.reaches(three.v4), "the port that the store lacks is unplugged")
 

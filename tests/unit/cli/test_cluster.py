@@ -27,11 +27,11 @@ def test_a_store_without_a_cluster_says_how_to_make_one(plait) -> None:
     ("command", "says"),
     [
         (("join", TOKEN.replace("plait-1", "plait-2")), "this is no token of a cluster"),
-        (("promote", TOKEN), "this host is no member of a cluster"),
-        (("leave",), "this host is no member of a cluster"),
-        (("demote",), "this host is no manager"),
-        (("token",), "this host is no manager"),
-        (("replace-authority",), "this host is no manager"),
+        (("promote", TOKEN), "this host is not a member of a cluster"),
+        (("leave",), "this host is not a member of a cluster"),
+        (("demote",), "this host is not a manager"),
+        (("token",), "this host is not a manager"),
+        (("replace-authority",), "this host is not a manager"),
     ],
 )
 def test_commands_for_members_say_what_comes_first(refused, command: tuple[str, ...], says: str) -> None:
@@ -40,7 +40,12 @@ def test_commands_for_members_say_what_comes_first(refused, command: tuple[str, 
 
 def test_a_token_lasts_for_a_time_with_a_unit(refused) -> None:
     refused(
-        "cluster", "token", "--lasts", "soon", code=2, says="'soon' is no time: write it like 30m, 12h or 7d"
+        "cluster",
+        "token",
+        "--lasts",
+        "soon",
+        code=2,
+        says="'soon' is not a duration: write it like 30m, 12h or 7d",
     )
 
 

@@ -107,7 +107,7 @@ def test_hosts_that_do_not_follow_the_store_are_named_with_the_way_out(plait) ->
         1,
         "plait: host 'h3' does not wait for this store: 2 hosts (h1, h4) do\n",
     )
-    assert plait.ok("store", "accept", "h1").out == "host h1 goes on with this store\n"
+    assert plait.ok("store", "accept", "h1").out == "host h1 accepts this store\n"
     assert [row["host"] for row in plait.ok("store", "accept", "--all", "-o", "json").json] == ["h1", "h4"]
     identity = plait.stored()[keys.STORE_IDENTITY].value
     assert plait.stored()[keys.accepted("h4")].value in identity
@@ -116,4 +116,4 @@ def test_hosts_that_do_not_follow_the_store_are_named_with_the_way_out(plait) ->
 def test_without_an_agent_here_hosts_have_to_be_named(plait, tmp_path) -> None:
     answer = plait("store", "accept", "--socket", f"{tmp_path}/none.sock")
     assert answer.code == 1
-    assert "name hosts, or all by --all" in answer.err
+    assert "name hosts, or give --all" in answer.err

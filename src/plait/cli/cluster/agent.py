@@ -1,4 +1,4 @@
-"""`plait agent`: reads the configuration, runs the agent, and prints in one line why it can't."""
+"""`plait agent`: reads the configuration, runs the agent, and reports a failure in one line."""
 
 import asyncio
 import dataclasses
@@ -31,9 +31,12 @@ ADDRESS_WITHIN_S = 60.0
 
 @click.pass_obj
 def _run(session: Session, /, config_file: Path | None, check: bool, **flags: str | None) -> None:
-    """Run the agent of this host until SIGTERM. Needs Open vSwitch; traffic goes on when it stops."""
+    """Run the agent of this host until SIGTERM.
+
+    The agent needs Open vSwitch. Traffic keeps flowing while the agent is stopped.
+    """
     if not check:
-        # The agent and systemd know an end by SIGTERM from a failure.
+        # The agent handles SIGTERM itself, so that systemd can tell a stop from a failure.
         interrupts.leave()
     if flags["store"] is None:
         flags["store"] = session.store_option
@@ -60,12 +63,12 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     except* (StoreError, OSError, SocketUnusable) as group:
         _refuse("; ".join(str(error) for error in group.exceptions), code=1)
     if begins_anew:
-        # As after any restart: with the last view, and with nothing that was open.
+        # As after any restart: from the state cache, and without the open files and sockets.
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 
 
 def _frontends(config: Config, load_again: Callable[[], Config]) -> "MakeFrontends":
-    """Return the maker of the parts that are built on the agent: its frontends, and the doctor's checks."""
+    """Return the factory of the parts that are built on the agent: its frontends, and the doctor's checks."""
     from plait.frontends.all import frontends
 
     if not config.self_checks:
@@ -128,7 +131,7 @@ agent = click.Command(
         click.Option(
             ["--config", "config_file"],
             type=click.Path(path_type=Path, dir_okay=False),
-            help="Configuration file (TOML); default /etc/plait/plait.toml, if there is one.",
+            help="The configuration file, in TOML [default: /etc/plait/plait.toml, if it exists].",
         ),
         *(
             click.Option(

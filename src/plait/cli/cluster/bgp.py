@@ -1,4 +1,4 @@
-"""`plait bgp`: what the BGP daemon of this host knows, as its agent sees it."""
+"""`plait bgp`: the neighbors and routes of this host's BGP daemon, read through the agent."""
 
 from typing import TypedDict
 
@@ -23,7 +23,7 @@ class NeighborRow(TypedDict):
 
 
 class BgpRouteRow(TypedDict):
-    """An EVPN route. `network` takes it; `refused` is the reason why none does."""
+    """An EVPN route. `network` is the network that imports it; `refused` is the reason why none does."""
 
     type: str
     mac: str | None
@@ -60,7 +60,7 @@ ROUTES = ListOf(
 
 @click.group()
 def bgp() -> None:
-    """BGP EVPN on this host, where its agent takes part in the reach plane `evpn`."""
+    """Show the BGP EVPN state of this host, if its agent uses the reach plane `evpn`."""
 
 
 @bgp.command(epilog=examples("plait bgp neighbors --watch"))
@@ -70,7 +70,7 @@ def bgp() -> None:
 def neighbors(listed: Listing) -> None:
     """List the BGP neighbors of this host's GoBGP, and how many routes they exchange.
 
-    REFUSED counts routes that the agent can't use: `plait bgp routes` says why.
+    REFUSED counts routes that the agent can't use: 'plait bgp routes' shows why.
     """
     listed.ask(lambda: listed.session.ask("bgp_neighbours"))
 
@@ -82,6 +82,7 @@ def neighbors(listed: Listing) -> None:
 def routes(listed: Listing) -> None:
     """List the EVPN routes that this host has received, and its own.
 
-    NETWORK is empty where no network of this host takes a route: none has its route target, or it is REFUSED.
+    NETWORK is empty if no network on this host imports the route: either none has its route target, or the
+    agent has REFUSED it.
     """
     listed.ask(lambda: listed.session.ask("bgp_routes"))

@@ -25,7 +25,7 @@ def put_plugin(file: Path) -> Path:
         file.parent.mkdir(parents=True, exist_ok=True)
         written.write_bytes((files("plait.frontends.cni") / PLUGIN).read_bytes())
         written.chmod(0o755)
-        # A runtime that starts it meanwhile has the old one or the new one.
+        # A runtime that starts it meanwhile gets either the old file or the new one.
         os.replace(written, file)
     except OSError as error:
         raise click.ClickException(
@@ -36,7 +36,7 @@ def put_plugin(file: Path) -> Path:
 
 @click.group()
 def cni() -> None:
-    """Networks for containerd, Kubernetes and podman up to 4.4."""
+    """Set up the CNI plugin for containerd, Kubernetes and podman up to 4.4."""
 
 
 @cni.command(epilog=examples("plait cni install"))
@@ -44,10 +44,10 @@ def cni() -> None:
 @click.argument("directory", type=click.Path(path_type=Path), required=False)
 @click.pass_obj
 def install(session: Session, directory: Path | None) -> None:
-    """Put the CNI plugin where container runtimes look for it.
+    """Install the CNI plugin where container runtimes look for it.
 
-    Without DIRECTORY: into /opt/cni/bin, into /usr/lib/cni and /usr/libexec/cni if they exist, and into the
-    folders that containerd's configuration names.
+    Without DIRECTORY, the plugin is written into /opt/cni/bin, into /usr/lib/cni and /usr/libexec/cni if they
+    exist, and into the folders that containerd's configuration names.
     """
     configured = [] if directory else _folders_of_containerd()
     usual = [FOLDERS[0], *(each for each in FOLDERS[1:] if each.is_dir()), *configured]
@@ -81,7 +81,11 @@ def _folders_of_containerd() -> list[Path]:
 @shared_options
 @click.argument("network", shell_complete=names_of("network"))
 @click.option(
-    "--group", "groups", multiple=True, metavar="GROUP", help="Group for every container; repeatable."
+    "--group",
+    "groups",
+    multiple=True,
+    metavar="GROUP",
+    help="A security group for every container; repeatable.",
 )
 @click.option(
     "--external",
@@ -92,13 +96,13 @@ def _folders_of_containerd() -> list[Path]:
     "--no-publish",
     "is_silent",
     is_flag=True,
-    help="Leave ports of containers to another one of their networks.",
+    help="Do not publish the ports of containers: another of their networks does that.",
 )
 @click.pass_obj
 def config(
     session: Session, network: str, groups: tuple[str, ...], external: str | None, is_silent: bool
 ) -> None:
-    """Print the network configuration (a .conflist) for a network of Plait's."""
+    """Print the network configuration (a .conflist) for a Plait network."""
     if external is not None and is_silent:
         raise click.UsageError("ports are published here or elsewhere: leave out --external or --no-publish")
     capabilities = CAPABILITIES if is_silent else (*CAPABILITIES, "portMappings")

@@ -29,7 +29,7 @@ class SettingRow(TypedDict):
 
 @click.group()
 def config() -> None:
-    """The settings of commands and of the agent on this host."""
+    """Show the settings of commands and of the agent on this host."""
 
 
 @config.command(
@@ -40,7 +40,7 @@ def config() -> None:
 @shared_options
 @socket_option
 @click.argument("names", metavar="[SETTING...]", nargs=-1)
-@click.option("--changed", is_flag=True, help="Only those that are not left at their default.")
+@click.option("--changed", is_flag=True, help="Show only the settings that are not left at their default.")
 @answers(list[SettingRow])
 @click.pass_obj
 def show(session: Session, names: tuple[str, ...], changed: bool) -> None:
@@ -56,8 +56,8 @@ def show(session: Session, names: tuple[str, ...], changed: bool) -> None:
     wanted = [name.lower().replace("-", "_") for name in names] or list(rows)
     for name in wanted:
         if name not in rows:
-            way_out = keyword_question(name, rows) or "'plait config show' shows those that exist"
-            raise click.ClickException(f"there is no setting {name!r}: {way_out}")
+            remedy = keyword_question(name, rows) or "'plait config show' lists all settings"
+            raise click.ClickException(f"there is no setting {name!r}: {remedy}")
     shown = [rows[name] for name in wanted if not changed or rows[name]["source"] != "default"]
     session.printer.listing(shown, Columns(("name", "value", "source")))
 

@@ -29,12 +29,12 @@ _authority_option = click.option(
     type=_FOLDER,
     default=AUTHORITY_FOLDER,
     show_default=True,
-    help="The folder of the pool's authority, the same files for all controllers.",
+    help="The folder of the pool's certificate authority (CA). All controllers need the same files.",
 )
 
 
 class ControllerRow(TypedDict):
-    """A living controller: the numbers of hosts that it drives and that call it, and its targets."""
+    """A running controller: how many hosts it drives, how many connect to it, and its targets."""
 
     name: str
     drives: int
@@ -58,53 +58,73 @@ class AddedHost(TypedDict):
     epilog=examples("plait controller init", "plait controller --address 192.0.2.1", "plait controller list"),
 )
 @shared_options
-@click.option("--name", help="Its name in the pool; default: the machine's, up to the first dot.")
-@click.option("--address", help="The address that hosts call; default: the one that reaches the store.")
-@click.option("--listen", metavar="ADDRESS", help="The address to listen at, if it is another: behind a NAT.")
-@click.option("--openflow-port", type=_PORT, default=OPENFLOW_PORT, show_default=True, help="For OpenFlow.")
-@click.option("--ovsdb-port", type=_PORT, default=OVSDB_PORT, show_default=True, help="For OVSDB.")
+@click.option(
+    "--name", help="The controller's name in the pool [default: the hostname, up to the first dot]."
+)
+@click.option(
+    "--address", help="The address to which hosts connect [default: the one that reaches the store]."
+)
+@click.option(
+    "--listen",
+    metavar="ADDRESS",
+    help="The address to listen on, if it differs from --address, as behind a NAT.",
+)
+@click.option(
+    "--openflow-port", type=_PORT, default=OPENFLOW_PORT, show_default=True, help="The TCP port for OpenFlow."
+)
+@click.option(
+    "--ovsdb-port", type=_PORT, default=OVSDB_PORT, show_default=True, help="The TCP port for OVSDB."
+)
 @_authority_option
 @click.option(
     "--sockets",
     type=_FOLDER,
     default=SOCKET_FOLDER,
     show_default=True,
-    help="The folder for HOST.sock of each host that it drives, which answers as an agent's socket does.",
+    help="The folder for one HOST.sock for each driven host, which works like an agent's socket.",
 )
 @click.option(
     "--lease-ttl-s",
     type=click.IntRange(2, 300),
     default=int(LEASE_TTL_S),
     show_default=True,
-    help="Seconds from its death until others take its hosts.",
+    help="Seconds after this controller fails until other controllers take over its hosts.",
 )
 @click.option(
     "--grace-s",
     type=click.IntRange(2, 3600),
     default=int(GRACE_S),
     show_default=True,
-    help="Seconds until a host that calls no controller counts as dead.",
+    help="Seconds until a host that is connected to no controller counts as dead.",
 )
-@click.option("--dns-zone", default="plait.internal", show_default=True, help="As the agents' option.")
+@click.option(
+    "--dns-zone",
+    default="plait.internal",
+    show_default=True,
+    help="The DNS zone of the endpoints' names, as for agents.",
+)
 @click.option(
     "--dns-upstream",
     "dns_upstreams",
     multiple=True,
     metavar="ADDRESS",
-    help="A server for other names; repeatable. Default: those in /etc/resolv.conf.",
+    help="A DNS server for all other names; repeatable [default: those in /etc/resolv.conf].",
 )
 @click.option(
     "--log-level",
     type=click.Choice(("debug", "info", "warning", "error")),
     default="info",
-    help="As the agents' option.",
+    help="The lowest level that is logged.",
 )
 @click.option(
-    "--log-format", type=click.Choice(("text", "json")), default="text", help="As the agents' option."
+    "--log-format", type=click.Choice(("text", "json")), default="text", help="The format of log lines."
 )
 @click.pass_context
 def controller(ctx: click.Context, /, log_level: str, log_format: str, **given: Any) -> None:
-    """Drive the switches of hosts without an agent, until SIGTERM. Their traffic goes on when it stops."""
+    """Drive the switches of hosts without an agent, until SIGTERM.
+
+    Their traffic keeps flowing while the controller is stopped.
+    """
     if ctx.invoked_subcommand is not None:
         return
     import asyncio
@@ -134,9 +154,9 @@ def _options(
     except ConfigError as error:
         raise click.UsageError(str(error)) from None
     except OSError:
-        raise click.UsageError("this machine has no route to others: say --address") from None
+        raise click.UsageError("this machine has no route to other hosts: give --address") from None
     if called.is_unspecified:
-        raise click.UsageError(f"no host can call {called}: say '--address ADDRESS --listen {called}'")
+        raise click.UsageError(f"no host can connect to {called}: use '--address ADDRESS --listen {called}'")
     return Options(
         name=name or socket.gethostname().partition(".")[0],
         store=store,
@@ -151,13 +171,16 @@ def _options(
 @_authority_option
 @click.pass_obj
 def init(session: Session, authority: Path) -> None:
-    """Make the authority of a new pool. Copy its folder to every machine that runs a controller."""
+    """Create the certificate authority (CA) of a new pool of controllers.
+
+    Copy its folder to every machine that runs a controller.
+    """
     from plait.controller.authority import Authority
 
     made = Authority.create(authority, time.time())
     session.printer.answer(
         {"folder": str(authority), "fingerprint": made.fingerprint},
-        [f"the pool's authority is in {authority}: copy this folder to all controllers, and to nobody else"],
+        [f"the pool's CA is in {authority}: copy this folder to all controllers, and keep it secret"],
         of="folder",
     )
 
@@ -167,7 +190,7 @@ def init(session: Session, authority: Path) -> None:
 @answers(list[ControllerRow])
 @click.pass_obj
 def list_(session: Session) -> None:
-    """List the living controllers."""
+    """List the running controllers."""
     columns = Columns(("name", "drives", "callers", "openflow", "ovsdb"), wide=("version",))
     session.printer.listing(_rows(session.read(read_pool)), columns)
 
@@ -190,50 +213,57 @@ def _rows(pool: Pool) -> list[ControllerRow]:
 @click.command(epilog=examples("plait host add h4 --underlay-address 192.0.2.4"))
 @shared_options
 @click.argument("name")
-@click.option("--underlay-address", required=True, metavar="ADDRESS", help="Where others send its tunnels.")
-@click.option("--underlay-mtu", default=1500, show_default=True, metavar="BYTES", help="The MTU there.")
+@click.option(
+    "--underlay-address", required=True, metavar="ADDRESS", help="The host's tunnel endpoint (VTEP) address."
+)
+@click.option(
+    "--underlay-mtu", default=1500, show_default=True, metavar="BYTES", help="The MTU of the host's underlay."
+)
 @click.option(
     "--datapath",
     type=click.Choice(DATAPATHS),
     default="system",
     show_default=True,
-    help="The kernel's, or the userspace one, with which the host lacks more.",
+    help="The datapath of Open vSwitch: the kernel's, or the userspace one, which has fewer features here.",
 )
-@click.option("--bridge", default="br-int", show_default=True, help="Plait's own bridge there.")
+@click.option("--bridge", default="br-int", show_default=True, help="The name of Plait's bridge on the host.")
 @click.option(
     "--bridge-mapping",
     "bridge_mappings",
     multiple=True,
     metavar="PHYSICAL:BRIDGE",
-    help="A physical network that it reaches; repeatable.",
+    help="A physical network and the host's bridge that is connected to it; repeatable.",
 )
 @click.option(
     "--direct-range",
     "direct_ranges",
     multiple=True,
     metavar="PREFIX",
-    help="Its addresses for the transport direct, on the physical network 'underlay'; one a family.",
+    help="The host's addresses for the direct transport, on the physical network 'underlay'; one for "
+    "each IP version.",
 )
 @click.option(
     "--direct-gateway",
     "direct_gateways",
     multiple=True,
     metavar="ADDRESS",
-    help="The router of their link; one a family.",
+    help="The gateway on the link of --direct-range; one for each IP version.",
 )
 @click.option(
     "--direct-nat",
     multiple=True,
     metavar="ADDRESS",
-    help="Behind a NAT: where other hosts see its single address; one a family.",
+    help="Behind a NAT: the public address of the host's single address; one for each IP version.",
 )
 @click.option(
-    "--files", type=_FOLDER, help="The folder to write its key and certificates into; default ./NAME."
+    "--files", type=_FOLDER, help="The folder for the host's key and certificates [default: ./NAME]."
 )
 @click.option(
-    "--docker", is_flag=True, help="Let its Docker make networks and ports, by 'plait docker relay'."
+    "--docker",
+    is_flag=True,
+    help="Let the host's Docker create networks and ports through 'plait docker relay'.",
 )
-@click.option("--replace", is_flag=True, help="Give an added host these options and a new certificate.")
+@click.option("--replace", is_flag=True, help="Give an existing host these options and a new certificate.")
 @_authority_option
 @answers(AddedHost)
 @click.pass_obj
@@ -247,7 +277,7 @@ def add(
     authority: Path,
     **given: Any,
 ) -> None:
-    """Add a host without an agent, and print the commands that make its switch call the controllers."""
+    """Add a host without an agent, and print the commands that connect its switch to the controllers."""
     from plait.controller.authority import Authority
     from plait.controller.enrolment import ON_HOST, commands, enrol
 

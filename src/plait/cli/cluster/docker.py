@@ -18,8 +18,10 @@ _OVERRIDE = "compose.plait.yaml"
 
 @click.group()
 def docker() -> None:
-    """Make Docker of this host use Plait. Networks are Docker's own command: docker network create -d
-    plait."""
+    """Set up this host's Docker to use Plait.
+
+    Create networks with Docker's own command: 'docker network create -d plait NAME'.
+    """
 
 
 @docker.command(epilog=examples("plait docker setup", "plait docker setup --undo"))
@@ -30,17 +32,18 @@ def docker() -> None:
     type=click.Path(path_type=Path, dir_okay=False),
     default=Path("/etc/docker/daemon.json"),
     show_default=True,
-    help="Docker's configuration.",
+    help="Docker's configuration file.",
 )
 @click.option("--undo", is_flag=True, help="Restore Docker's configuration instead.")
 @click.pass_obj
 def setup(session: Session, file: Path, undo: bool) -> None:
-    """Make Docker of this host ready for Plait; 'plait cluster init' and 'join' do so if Docker is there.
+    """Configure this host's Docker for Plait; 'plait cluster init' and 'join' do so if Docker is installed.
 
-    The agent gets the option docker, by which it offers networks. Docker resolves the names of this host's
-    containers itself, and forwards all other queries: Plait's resolver, which knows the containers of other
-    hosts, is put before the DNS servers that Docker used so far, or else those of this host. Other settings
-    stay. Docker reads them only when it starts, so it is restarted, unless containers run.
+    This sets the agent's option 'docker', which enables the network driver, and adds Plait's DNS resolver to
+    Docker's configuration. Docker resolves the names of this host's containers itself and forwards all other
+    queries. Plait's resolver, which knows the containers of other hosts, is listed before Docker's previous
+    DNS servers, or else before this host's. Other settings are kept. Docker reads its configuration only when
+    it starts, so it is restarted, unless containers are running.
 
     With another --file, only that file is changed.
     """
@@ -87,7 +90,8 @@ def setup(session: Session, file: Path, undo: bool) -> None:
 def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple[Path, ...]) -> None:
     """Print an override file that moves a Compose project from Docker's bridges to Plait.
 
-    Hosts that run the project with this file share its networks. Its head has the command that uses it.
+    Hosts that run the project with this file share its networks. The comment at its top has the command that
+    uses it.
     """
     from plait.compose.files import STANDARD_INPUT, find
     from plait.compose.override import override_of
@@ -117,11 +121,11 @@ def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple
     type=click.Path(path_type=Path),
     default=Path("/run/plait/swarm.sock"),
     show_default=True,
-    help="Where the agent answers swarms: beside its own socket.",
+    help="The agent's socket for swarm requests, which is next to its main socket.",
 )
 @click.pass_obj
 def plugin(session: Session, folder: Path, agent: Path) -> None:
-    """Make the plugin that a swarm's hosts need, as a new FOLDER; without a registry or any other network."""
+    """Build the plugin that a swarm's hosts need in a new FOLDER, without a registry or network access."""
     from plait.frontends.docker.package import write_package
 
     write_package(folder, agent)
@@ -135,7 +139,7 @@ def plugin(session: Session, folder: Path, agent: Path) -> None:
     "--ovsdb",
     default="unix:/var/run/openvswitch/db.sock",
     show_default=True,
-    help="This host's switch, which has the controllers' addresses and the certificate.",
+    help="The OVSDB socket of this host's switch, which has the controllers' addresses and the certificate.",
 )
 @click.option(
     "--plugins",
@@ -152,7 +156,7 @@ def plugin(session: Session, folder: Path, agent: Path) -> None:
     help="Docker's socket.",
 )
 def relay(ovsdb: str, plugins: Path, engine: Path) -> None:
-    """Be Docker's plugin on a host without an agent, until SIGTERM: pass its calls to the controllers."""
+    """Relay Docker's plugin calls to the controllers until SIGTERM, on a host without an agent."""
     import asyncio
 
     from plait.agent import log

@@ -23,15 +23,17 @@ class EncryptionRow(TypedDict):
 @click.option(
     "--lower-mtu",
     is_flag=True,
-    help="Once all hosts are sealed: make room for WireGuard, which is faster. Then restart all endpoints.",
+    help="Lower the MTU by WireGuard's overhead, which is faster. All hosts must show SEALED first. "
+    "Restart all endpoints afterwards.",
 )
 @answers(list[EncryptionRow])
 @click.pass_obj
 def encrypt(session: Session, lower_mtu: bool) -> None:
-    """Switch encryption on in a running cluster, without a gap; repeat it to see how far the hosts are.
+    """Turn on encryption in a running cluster without an outage; run it again to see the progress.
 
-    Each host begins within 12 minutes, or at once by 'systemctl start plait-renew'. Then run 'plait cluster
-    firewall' on it. Firewalls between the hosts have to allow the UDP port of option mesh_port.
+    Each host begins within 12 minutes, or at once after 'systemctl start plait-renew'. Then run 'plait
+    cluster firewall' on it. Firewalls between the hosts must allow the UDP port of the option mesh_port. A
+    host is SEALED once it accepts only encrypted tunnels.
     """
     from plait.intent.cluster.encryption import obstacle, switch_on
     from plait.model.mesh import Encryption

@@ -1,4 +1,4 @@
-"""`plait cluster firewall`, and the same work for the commands that make and end members."""
+"""`plait cluster firewall`, and the same work for the commands that add and remove members."""
 
 import os
 from collections.abc import Iterator, Mapping
@@ -34,19 +34,20 @@ no_firewall = click.option(
 
 @click.command(epilog=examples("plait cluster firewall --dry-run"))
 @shared_options
-@click.option("--dry-run", "is_dry", is_flag=True, help="Only say what would be done.")
+@click.option("--dry-run", "is_dry", is_flag=True, help="Print what would be done, and change nothing.")
 @answers(FirewallAnswer)
 @click.pass_obj
 def firewall(session: Session, is_dry: bool) -> None:
     """Open this host's ufw or firewalld for the cluster; for other firewalls, print the commands.
 
-    'init', 'join' and 'promote' do the same, and 'leave' undoes it. Run it when a firewall comes later, or
-    when the agent's options have changed. Ports of unencrypted tunnels are printed, and never opened.
+    'init', 'join' and 'promote' do the same, and 'leave' undoes it. Run it after you have installed a
+    firewall, or when the agent's options have changed. Ports of unencrypted tunnels are printed, and never
+    opened.
     """
     from plait.cluster.files import Files
 
     if os.geteuid() != 0:
-        raise click.ClickException("only root may do that: use sudo")
+        raise click.ClickException("this command needs root: use sudo")
     answer = open_for({}, is_manager=Files().is_manager, is_dry=is_dry)
     session.printer.answer(answer, [f"this host needs {', '.join(answer['needs'])}"])
 
@@ -67,7 +68,7 @@ def open_for(
 
 
 def close(config: "Config") -> None:
-    """Close all that Plait has opened. Raises ClickException."""
+    """Close all ports that Plait has opened. Raises ClickException."""
     with _firewall(config, is_dry=False) as opened:
         opened.close()
 

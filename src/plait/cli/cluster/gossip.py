@@ -40,7 +40,7 @@ class GossipReport(TypedDict):
 
 
 class KeyRow(TypedDict):
-    """A key by its name, with the number of living hosts that have it."""
+    """A key's name, with the number of live hosts that have it."""
 
     key: str
     seals: bool
@@ -59,7 +59,7 @@ MEMBERS = ListOf(
 
 @click.group()
 def gossip() -> None:
-    """The gossip between hosts, as this host's agent sees it (reach = "gossip")."""
+    """Show the gossip between hosts, as this host's agent sees it (reach = "gossip")."""
 
 
 @gossip.command(epilog=examples("plait gossip members"))
@@ -70,7 +70,7 @@ def gossip() -> None:
 def members(listed: Listing) -> None:
     """List the hosts that gossip, and count the packets that this one refused.
 
-    `resting`: the agent was stopped on purpose, traffic goes on.
+    The state 'resting' means that the host's agent was stopped on purpose and its switch still forwards.
     """
     session, report = listed.session, dict[str, Any]()
 
@@ -88,12 +88,25 @@ def members(listed: Listing) -> None:
 @gossip.command(epilog=examples("plait gossip keys", "plait gossip keys --rotate"))
 @shared_options
 @socket_option
-@click.option("--rotate", is_flag=True, help="Take a new key, and forget the old one once all hosts have it.")
-@click.option("--timeout", "timeout_s", type=float, default=60, show_default=True, metavar="SECONDS")
+@click.option(
+    "--rotate", is_flag=True, help="Create a new key, and remove the old one once all hosts have the new one."
+)
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=float,
+    default=60,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait for the rotation.",
+)
 @answers(list[KeyRow])
 @click.pass_obj
 def keys(session: Session, rotate: bool, timeout_s: float) -> None:
-    """List the keys that gossip is sealed by, by name, and which hosts have them."""
+    """List the names of the keys that encrypt gossip, and which hosts have them.
+
+    SEALS marks the key with which hosts encrypt the packets that they send.
+    """
     from plait.intent.cluster import gossip_keys
 
     async def work(intent: "Intent") -> tuple["KeyRing", "Held"]:
@@ -126,7 +139,7 @@ def keys(session: Session, rotate: bool, timeout_s: float) -> None:
 
 
 async def _held(session: Session) -> "Held":
-    """A host that is dead or rests reads the keys when it returns."""
+    """Return the keys of each live host. A dead or resting host reads the keys when it returns."""
     rows = (await _report(session))["members"]
     return {row["name"]: row["keys"] for row in rows if row["state"] == "alive"}
 

@@ -14,9 +14,9 @@ from plait.model.host_uplink import ABILITY
 
 
 class HostUplinkRow(TypedDict):
-    """Whether the cluster has the host uplink, and the project's networks that have egress by it.
+    """Whether the cluster has the host uplink, and the project's networks that have egress through it.
 
-    `hosts_without`: the living hosts that can't have it: those without an agent, or with an earlier one.
+    `hosts_without`: the live hosts that do not support it, because they have no agent or an older one.
     """
 
     enabled: bool
@@ -29,7 +29,7 @@ _networks = click.argument("networks", metavar="[NETWORK]...", nargs=-1, shell_c
 
 @click.group(name="host-uplink")
 def host_uplink() -> None:
-    """Egress and published ports by each host's own routes and addresses, with NAT."""
+    """Give networks egress (SNAT) and published ports through each host's own routes and addresses."""
 
 
 @host_uplink.command(
@@ -39,13 +39,18 @@ def host_uplink() -> None:
 )
 @shared_options
 @_networks
-@click.option("--all", "is_all", is_flag=True, help="All isolated networks of the project but internal ones.")
+@click.option(
+    "--all",
+    "is_all",
+    is_flag=True,
+    help="Connect all isolated networks of the project, except internal ones.",
+)
 @answers(HostUplinkRow)
 @click.pass_obj
 def enable(session: Session, networks: tuple[str, ...], is_all: bool) -> None:
-    """Switch the host uplink on, and give these NETWORKs egress by it.
+    """Turn on the host uplink, and give these NETWORKs egress through it.
 
-    From then on the networks that Docker and podman create have it, except internal ones. Other networks
+    From then on the networks that Docker and podman create have egress, except internal ones. Other networks
     stay isolated until they are named here.
     """
     if networks and is_all:
@@ -69,7 +74,10 @@ def enable(session: Session, networks: tuple[str, ...], is_all: bool) -> None:
 @answers(HostUplinkRow)
 @click.pass_obj
 def disable(session: Session, networks: tuple[str, ...]) -> None:
-    """Isolate these NETWORKs. Without any: isolate those of all projects, and remove it from all hosts."""
+    """Disconnect these NETWORKs from the host uplink.
+
+    Without a NETWORK, disconnect the networks of all projects, and remove the host uplink from all hosts.
+    """
 
     async def work(intent: Intent) -> HostUplinkRow:
         chosen = [await intent.networks.get(each) for each in networks]

@@ -33,7 +33,7 @@ LIST = ListOf(
 
 @click.group()
 def host() -> None:
-    """Hosts that the cluster knows, alive or not. They belong to no project."""
+    """Manage the cluster's hosts, alive or not. Hosts belong to no project."""
 
 
 host.add_command(controller.add)
@@ -61,7 +61,7 @@ def _labels(ctx: click.Context, param: click.Parameter, values: tuple[str, ...])
 @answers(HostRow)
 @click.pass_obj
 def create(session: Session, name: str, labels: dict[str, str]) -> None:
-    """Make a host known before its agent first runs."""
+    """Register a host before its agent first runs."""
 
     async def work(intent: Intent) -> HostRow:
         return host_row(HostState(host=await intent.hosts.create(name, labels=labels)))
@@ -124,12 +124,13 @@ def set_(session: Session, host: str, labels: dict[str, str], dropped: tuple[str
 @click.option(
     "--force",
     is_flag=True,
-    help="On a manager: shut out hosts that run, too, as after a break-in. Their ports stay, down.",
+    help="Also revoke running hosts, for example after a break-in; run this on a manager. Their ports "
+    "remain, but are down.",
 )
 @answers(list[HostRow])
 @click.pass_obj
 def delete(session: Session, hosts: tuple[str, ...], force: bool) -> None:
-    """Forget hosts that have no agent running and no ports. Their certificates open nothing any more."""
+    """Delete hosts that have no running agent and no ports, and revoke their certificates."""
 
     async def work(intent: Intent) -> list[HostRow]:
         found = [await _known_or_admitted(intent, each) for each in dict.fromkeys(hosts)]

@@ -20,7 +20,7 @@ _PAUSE_S = 0.5
 
 
 class HostKeyRow(TypedDict):
-    """A host's key of the mesh. `made`: the day, in UTC; None if the host's agent is too old to report it."""
+    """A host's WireGuard key. `made` is its creation date in UTC, or None if the agent is too old."""
 
     name: str
     state: Literal["in use", "requested", "changing"]
@@ -33,7 +33,7 @@ class HostKeyRow(TypedDict):
 @answers(list[HostKeyRow])
 @click.pass_obj
 def keys(session: Session) -> None:
-    """List the public keys by which hosts encrypt. Each host replaces its key after 90 days."""
+    """List the hosts' public WireGuard keys. Each host replaces its key after 90 days."""
     rows = [_row(each) for each in session.read(host_keys).values()]
     session.printer.listing(rows, COLUMNS)
 
@@ -41,9 +41,9 @@ def keys(session: Session) -> None:
 @click.command(epilog=examples("plait host rotate-key h1", "plait host rotate-key --all"))
 @shared_options
 @click.argument("hosts", metavar="[HOST]...", nargs=-1, shell_complete=names_of("host"))
-@click.option("--all", "is_for_all", is_flag=True, help="Of all hosts, at once.")
+@click.option("--all", "is_for_all", is_flag=True, help="Rotate the keys of all hosts at once.")
 @click.option(
-    "--force", is_flag=True, help="Go on without stopped or older agents, whose hosts lose packets."
+    "--force", is_flag=True, help="Do not wait for stopped or older agents. Their hosts lose packets."
 )
 @click.option(
     "--timeout",
@@ -52,14 +52,14 @@ def keys(session: Session) -> None:
     default=120,
     show_default=True,
     metavar="SECONDS",
-    help="How long to wait for the new keys; 0: not at all.",
+    help="How long to wait for the new keys; 0 does not wait.",
 )
 @answers(list[HostKeyRow])
 @click.pass_obj
 def rotate_key(
     session: Session, hosts: tuple[str, ...], is_for_all: bool, force: bool, timeout_s: float
 ) -> None:
-    """Have hosts replace the keys by which they encrypt, without a lost packet.
+    """Rotate the WireGuard keys of hosts, without packet loss.
 
     A host whose agent does not run stays `requested`, and replaces its key when it returns.
     """

@@ -31,7 +31,7 @@ def for_init(network: str | None, *, is_new: bool) -> MeshOptions:
     if config.mesh.overlaps(RESERVED_V4):
         raise click.ClickException(
             f"the mesh {config.mesh} overlaps {RESERVED_V4}, which the host uplink uses: "
-            "choose another prefix by --mesh-network"
+            "choose another prefix with --mesh-network"
         )
     return MeshOptions(NEW_PORT, str(config.mesh))
 
@@ -44,7 +44,7 @@ def refuse_overlap(host: str, encryption: str, mesh: MeshOptions, remedy: str) -
     digest = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=host)
     if (rival := mesh_way.rival(config.mesh, digest)) is not None:
         raise click.ClickException(
-            f"the mesh {config.mesh} overlaps {rival.prefix}, which this host has by {rival.device}: {remedy}"
+            f"the mesh {config.mesh} overlaps {rival.prefix}, which this host has on {rival.device}: {remedy}"
         )
 
 

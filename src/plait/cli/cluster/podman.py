@@ -1,4 +1,4 @@
-"""`plait podman`: what podman needs to use Plait's networks by its own commands."""
+"""`plait podman`: the plugin with which podman's own commands use Plait's networks."""
 
 from pathlib import Path
 
@@ -16,8 +16,10 @@ DRIVER = "plait"
 
 @click.group()
 def podman() -> None:
-    """Make podman of this host use Plait. Networks are podman's own command: podman network create -d
-    plait."""
+    """Set up this host's podman to use Plait.
+
+    Create networks with podman's own command: 'podman network create -d plait NAME'.
+    """
 
 
 @podman.command(epilog=examples("plait podman install"))
@@ -25,7 +27,7 @@ def podman() -> None:
 @click.argument("directory", type=click.Path(path_type=Path), default=Path("/usr/local/lib/netavark"))
 @click.pass_obj
 def install(session: Session, directory: Path) -> None:
-    """Put the netavark plugin where podman looks for it [default: /usr/local/lib/netavark]."""
+    """Install the netavark plugin where podman looks for it [default: /usr/local/lib/netavark]."""
     file = str(put_plugin(directory / DRIVER))
     session.printer.answer({"file": file}, [file], of="file")
 
@@ -38,7 +40,7 @@ def install(session: Session, directory: Path) -> None:
 def forget(session: Session, network: str) -> None:
     """Remove a network that podman's hosts have removed, with its own router and services.
 
-    podman does not tell plugins that a network is removed, so Plait keeps it after 'podman network rm'.
+    podman does not notify plugins when a network is removed, so Plait keeps it after 'podman network rm'.
     """
     from plait.frontends.engines.provisioning import give_up
     from plait.intent import Intent, InUse, NotFound
@@ -50,7 +52,7 @@ def forget(session: Session, network: str) -> None:
             await intent.networks.get(found.id)
         except NotFound:
             return {"name": found.name, "id": found.id}
-        way_out = f"'plait port list --network {found.name}' shows what is in it"
-        raise InUse(f"network {found.name!r} is in use", way_out)
+        remedy = f"'plait port list --network {found.name}' shows its ports"
+        raise InUse(f"network {found.name!r} is in use", remedy)
 
     session.printer.deleted("network", [session.run(work)])

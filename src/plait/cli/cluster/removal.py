@@ -1,4 +1,4 @@
-"""Removing from a host what its agent has made there. The agent has to be stopped."""
+"""The removal of the devices, keys and rules that the agent has created. The agent must be stopped."""
 
 import subprocess
 from pathlib import Path
@@ -52,7 +52,9 @@ def leave_mesh(config: Config) -> None:
             mesh_way.remove(digest_of(**agent), config.mesh)
             run(*_vsctl(config), "--if-exists", "del-br", mesh_way.BRIDGE)
     except (NamespaceUnusable, OSError) as error:
-        raise click.ClickException(f"this host has left, but not its way into the mesh: {error}") from None
+        raise click.ClickException(
+            f"this host has left, but its mesh devices could not be removed: {error}"
+        ) from None
 
 
 def clear_switch(config: Config) -> None:

@@ -28,7 +28,7 @@ class Transferred(TypedDict):
 
 
 class Moved(Transferred):
-    """`hosts` follow the new store as soon as they are configured for it."""
+    """The result of a move. `hosts` use the new store as soon as they are configured for it."""
 
     hosts: list[str]
 
@@ -48,8 +48,8 @@ class Reopened(TypedDict):
 def dump(session: Session, file: str) -> None:
     """Write a backup of all projects to FILE [default: standard output].
 
-    It shows one moment of a running store, and can be loaded into any database. It contains keys and the user
-    data of guests, so only its owner may read the file.
+    The backup is a consistent snapshot of a running store, and can be loaded into any database. It contains
+    keys and the user data of guests, so only its owner may read the file.
     """
     session.refuse_missing_store()
     backup = _with_stores(session, transfer.dump, session.store_url)
@@ -74,7 +74,7 @@ def dump(session: Session, file: str) -> None:
 @answers(Transferred)
 @click.pass_obj
 def load(session: Session, file: BinaryIO) -> None:
-    """Fill an empty store from a backup (-: standard input).
+    """Restore a backup into an empty store. FILE may be - for standard input.
 
     Running hosts keep their flows until 'plait store accept'. After an interruption, run it again.
     """
@@ -103,17 +103,20 @@ def load(session: Session, file: BinaryIO) -> None:
 @answers(Moved)
 @click.pass_obj
 def copy(session: Session, source: str, target: str, grace_s: int) -> None:
-    """Move a running cluster to the empty store TO, and seal FROM against writes.
+    """Move a running cluster to the empty store TO, and make FROM read-only.
 
-    Traffic goes on. Afterwards set option store on each host and restart its agent, in any order. After an
-    interruption, run it again.
+    Traffic keeps flowing. Afterwards set the option 'store' on each host and restart its agent, in any order.
+    After an interruption, run it again.
     """
     refuse_missing(source)
     name = without_password(target)
     copied = _with_stores(
         session, lambda old, new: transfer.copy(old, new, name=name, grace_s=grace_s), source, target
     )
-    lines = [f"copied {counted(copied.records, 'record')} to {name}; {without_password(source)} is sealed"]
+    lines = [
+        f"copied {counted(copied.records, 'record')} to {name}; {without_password(source)} is frozen "
+        "(read-only)"
+    ]
     if copied.hosts:
         lines.append(
             f"within {grace_s} s, set option store and restart the agent on: {', '.join(copied.hosts)}"
@@ -126,29 +129,30 @@ def copy(session: Session, source: str, target: str, grace_s: int) -> None:
 @answers(Reopened)
 @click.pass_obj
 def reopen(session: Session) -> None:
-    """Call off a move: remove the seal that 'plait store copy' left on this store.
+    """Cancel a move: make a store writable again that 'plait store copy' has frozen.
 
-    Hosts that still use it go on by themselves. Changes that were made in the copy are not brought back.
+    Hosts that still use this store resume by themselves. Changes that were made in the copy are not brought
+    back.
     """
     session.refuse_missing_store()
     was_sealed = _with_stores(session, transfer.reopen, session.store_url)
     name = without_password(session.store_url)
-    state = "takes writes again" if was_sealed else "is not sealed"
+    state = "accepts writes again" if was_sealed else "is not frozen"
     session.printer.answer(Reopened(name=name, was_sealed=was_sealed), [f"{name} {state}"])
 
 
 @click.command(epilog=examples("plait store schema"))
 def schema() -> None:
-    """Print the schema from which ovsdb-tool creates the database of a store ovsdb://."""
+    """Print the schema from which ovsdb-tool creates the database of an ovsdb:// store."""
     from plait.store.ovsdb.driver import SCHEMA
 
     click.echo(SCHEMA.read_text(), nl=False)
 
 
 def _with_stores(session: Session, work: Callable[..., Awaitable[R]], *urls: str) -> R:
-    """Do `work` with the stores at `urls`, which it may write despite their seals."""
+    """Do `work` with the stores at `urls`, which it may write even if they are frozen."""
     if any(url.lower().startswith("memory:") for url in urls):
-        raise click.UsageError("a store 'memory:' ends with this command: name a file or a server")
+        raise click.UsageError("a 'memory:' store ends with this command: name a file or a server")
 
     async def call() -> R:
         async with AsyncExitStack() as closing:
@@ -161,7 +165,7 @@ def _with_stores(session: Session, work: Callable[..., Awaitable[R]], *urls: str
 
 
 def _replace(path: Path, content: bytes) -> None:
-    """Write a file for its owner alone; an earlier backup stays until the new one is on the disk."""
+    """Write a file that only its owner can read; an earlier backup stays until the new one is on the disk."""
     if path.exists() and not path.is_file():
         path.write_bytes(content)
         return

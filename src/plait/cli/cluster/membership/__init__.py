@@ -15,8 +15,8 @@ _COMMANDS = (
 
 @click.group(commands=_COMMANDS)
 def cluster() -> None:
-    """Make a cluster of machines, and seal all that passes between them.
+    """Create a cluster of hosts, and encrypt the traffic between them.
 
-    'plait cluster init' on the first host prints the command by which others join. Each command can be
-    repeated after it was interrupted: it goes on where it was.
+    Run 'plait cluster init' on the first host: it prints the command that joins the others. If a command is
+    interrupted, run it again: it resumes where it stopped.
     """

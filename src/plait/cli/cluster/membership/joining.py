@@ -19,7 +19,10 @@ from plait.model import checks
 from plait.model.mesh import NEW_NETWORK
 
 _no_docker = click.option(
-    "--no-docker", "leaves_docker", is_flag=True, help="Leave out 'plait docker setup' on a host with Docker."
+    "--no-docker",
+    "leaves_docker",
+    is_flag=True,
+    help="Do not run 'plait docker setup' on a host with Docker.",
 )
 
 
@@ -30,12 +33,14 @@ _no_docker = click.option(
 @click.option(
     "--encryption",
     type=click.Choice(["wireguard", "off"]),
-    help="Of all that passes between hosts [default: wireguard; off for a cluster that is taken over].",
+    help="The encryption of all traffic between hosts [default: wireguard; off for a cluster that is "
+    "taken over].",
 )
 @click.option(
     "--mesh-network",
     metavar="PREFIX",
-    help=f"The hosts' addresses inside the encryption, used nowhere else [default: {NEW_NETWORK}].",
+    help="The prefix of the hosts' WireGuard addresses, which must not be used elsewhere [default: "
+    f"{NEW_NETWORK}].",
 )
 @_no_docker
 @firewall.no_firewall
@@ -51,10 +56,10 @@ def init(
     leaves_firewall: bool,
     is_dry: bool,
 ) -> None:
-    """Make this host the first of a cluster, and a manager: it has the store, and lets others join.
+    """Create a cluster with this host as its first manager, which runs the store and admits other hosts.
 
-    A store in an etcd without TLS that this host's agent uses so far is taken over, with all networks. Its
-    other hosts keep their traffic, and join as new ones do.
+    If this host's agent already uses an etcd without TLS, the cluster takes over that store with all its
+    networks. The store's other hosts keep forwarding, and join like new hosts.
     """
     from plait.cli.cluster import mesh_options
     from plait.cluster import docker, options
@@ -64,7 +69,7 @@ def init(
 
     files = Files()
     if files.is_member and not files.is_manager:
-        raise click.ClickException("this host is a member of a cluster: 'plait cluster leave' comes first")
+        raise click.ClickException("this host is a member of a cluster: run 'plait cluster leave' first")
     check_machine()
     own = manager_address(files, address, session.store_url)
     before = options.read(files)
@@ -82,7 +87,7 @@ def init(
         mesh=mesh_options.for_init(mesh_network, is_new=not files.is_member and not takes_over),
     )
     mesh_options.refuse_overlap(
-        founder.host, founder.encryption, founder.mesh, "choose another by --mesh-network"
+        founder.host, founder.encryption, founder.mesh, "choose another with --mesh-network"
     )
     with running(files, "init", is_dry=is_dry):
         carry_out(founder.steps(), is_dry=is_dry)
@@ -114,9 +119,10 @@ def join(
     leaves_firewall: bool,
     is_dry: bool,
 ) -> None:
-    """Make this host a member of the cluster that TOKEN is for ('plait cluster token' on a manager).
+    """Join this host to a cluster, with a TOKEN from 'plait cluster token' on a manager.
 
-    A member learns the managers' addresses from TOKEN, after 'plait cluster set-address' on the only one.
+    After 'plait cluster set-address' on the only manager, run this again on each member: it learns the new
+    address from TOKEN.
     """
     from plait.cli.cluster import mesh_options
     from plait.cluster import docker, joining, options, starting, tokens
@@ -128,11 +134,11 @@ def join(
     files, host, read = Files(), name or hostname(), tokens.parse(token)
     if files.is_member and not joining.is_of(files, read):
         raise click.ClickException(
-            "this host is a member of another cluster: 'plait cluster leave' comes first"
+            "this host is a member of another cluster: run 'plait cluster leave' first"
         )
     if files.is_manager and not files.is_member:
         raise click.ClickException(
-            "'plait cluster init' has not finished on this host: 'plait cluster leave' comes first"
+            "'plait cluster init' has not finished on this host: run 'plait cluster leave' first"
         )
     check_machine()
     with running(files, "join", is_dry=is_dry):
@@ -142,14 +148,14 @@ def join(
             host, may_manage = member_name(files), run(is_promotion_due(files, read.secret))
             carry_out([starting.start_agent()], is_dry=is_dry)
         else:
-            say(f"{'would ' if is_dry else ''}ask {read.address} to let host {host!r} in")
+            say(f"{'would ' if is_dry else ''}ask {read.address} to admit host {host!r}")
             if is_dry:
                 return
             admitted = run(joining.join(files, read, host))
             may_manage = admitted.may_manage
             mesh = options.MeshOptions(admitted.mesh_port, admitted.mesh_network)
             mesh_options.refuse_overlap(
-                host, admitted.encryption, mesh, "remove that route, then repeat this"
+                host, admitted.encryption, mesh, "remove that route, then run this again"
             )
             carry_out(
                 starting.as_member(files, host, admitted.managers, admitted.encryption, address, mesh=mesh)

@@ -12,11 +12,13 @@ from plait.cli.session import Session, shared_options
 
 @click.command(epilog=examples("plait cluster leave"))
 @shared_options
-@click.option("--force", is_flag=True, help="Leave though endpoints are here, or nobody else has the store.")
+@click.option(
+    "--force", is_flag=True, help="Leave even if this host has endpoints or the only copy of the store."
+)
 @dry_run_option
 @click.pass_obj
 def leave(session: Session, force: bool, is_dry: bool) -> None:
-    """Take this host out of the cluster. Its former certificate opens nothing any more."""
+    """Remove this host from the cluster, and revoke its certificate."""
     from plait.cli.cluster.removal import agent_options, leave_mesh
     from plait.cluster import condition, docker, etcd
     from plait.cluster.files import Files
@@ -36,7 +38,7 @@ def leave(session: Session, force: bool, is_dry: bool) -> None:
                 "this host's name, if 'plait cluster status' on a manager lists it: 'plait host delete' it"
             )
     else:
-        raise click.ClickException("this host is no member of a cluster")
+        raise click.ClickException("this host is not a member of a cluster")
     with running(files, "leave", is_dry=is_dry):
         carry_out([*steps, *docker.undo_steps(say)], is_dry=is_dry)
     if not stays and not is_dry and os.path.exists(etcd.DATA):
@@ -48,7 +50,7 @@ def leave(session: Session, force: bool, is_dry: bool) -> None:
 
 @click.command(hidden=True)
 def uninstall() -> None:
-    """Undo all that Plait has done to this host, whose agent is stopped. The package's removal runs this."""
+    """Undo Plait's changes to this host. Removing the package runs this, after it has stopped the agent."""
     from plait.cli.cluster.removal import agent_options, clear_switch, leave_mesh
     from plait.cluster import docker
 

@@ -19,9 +19,9 @@ from plait.cli.session import Session, shared_options
 @dry_run_option
 @click.pass_obj
 def promote(session: Session, token: str, address: str | None, leaves_firewall: bool, is_dry: bool) -> None:
-    """Make this member a manager, too, by a TOKEN of 'plait cluster token --manager'.
+    """Promote this member to a manager, with a TOKEN from 'plait cluster token --manager'.
 
-    Have one manager, three or five: of two, either one's loss stops all changes.
+    Run one, three or five managers. With two, the failure of either one stops all changes.
     """
     from plait.cluster import options, tokens
     from plait.cluster.files import Files
@@ -29,14 +29,17 @@ def promote(session: Session, token: str, address: str | None, leaves_firewall: 
 
     files, secret = Files(), tokens.parse(token).secret
     if not files.is_member:
-        raise click.ClickException("this host is no member of a cluster: 'plait cluster join TOKEN'")
+        raise click.ClickException("this host is not a member of a cluster: run 'plait cluster join TOKEN'")
     own = manager_address(files, address, session.store_url)
     firewall.open_for({}, is_manager=True, is_dry=is_dry, is_left=leaves_firewall)
     firewall.say_ports({})
     with running(files, "promote", is_dry=is_dry):
         carry_out(NewManager(files, member_name(files), own, secret).steps(), is_dry=is_dry)
     if not is_dry and len(options.managers(files)) % 2 == 0:
-        say("promote one more host: of an even number no more may fail than of one less")
+        say(
+            "promote one more host: an even number of managers survives no more failures than one "
+            "manager fewer"
+        )
 
 
 @click.command(epilog=examples("plait cluster demote h3"))
@@ -45,7 +48,7 @@ def promote(session: Session, token: str, address: str | None, leaves_firewall: 
 @dry_run_option
 @click.pass_obj
 def demote(session: Session, host: str | None, is_dry: bool) -> None:
-    """Make a manager an ordinary member again [default: this host]; HOST may be dead for good.
+    """Demote a manager to an ordinary member, even if it is permanently down [default: this host].
 
     This also undoes a promotion that has not finished. HOST may be the address of its etcd.
     """
@@ -90,10 +93,10 @@ def etcdctl(arguments: tuple[str, ...]) -> None:
 @shared_options
 @click.pass_obj
 def replace_authority(session: Session) -> None:
-    """Have a new authority sign all certificates, and trust the old one no more. No packet is lost.
+    """Replace the cluster's certificate authority (CA) and all certificates, without packet loss.
 
-    Members ask a manager for news every ten minutes, so this takes half an hour. It may be interrupted, and
-    repeated here.
+    Afterwards the old CA is no longer trusted. This takes half an hour, because members poll a manager every
+    ten minutes. If it is interrupted, run it again on the same host.
     """
     from plait.cluster.replacing import replace
 

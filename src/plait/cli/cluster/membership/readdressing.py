@@ -17,7 +17,7 @@ from plait.cli.session import Session, shared_options
 def set_address(session: Session, address: str | None, is_dry: bool) -> None:
     """Move this member to another ADDRESS of its host [default: the one that it has now].
 
-    A manager needs this after its address has changed; so does a host that joined with --address.
+    Run this after the address has changed on a manager, or on a host that joined with --address.
     """
     from plait.cluster import condition, options
     from plait.cluster.files import Files
@@ -26,7 +26,7 @@ def set_address(session: Session, address: str | None, is_dry: bool) -> None:
 
     files = Files()
     if not files.is_member:
-        raise click.ClickException("this host is no member of a cluster: 'plait cluster join TOKEN'")
+        raise click.ClickException("this host is not a member of a cluster: run 'plait cluster join TOKEN'")
     check_machine()
     former = condition.etcd_address(files.folder)
     kept = former if former and device_with_address(former) else None

@@ -40,7 +40,7 @@ MEMBERS = ListOf(
 @shared_options
 @list_options(MEMBERS)
 def status(listed: Listing) -> None:
-    """Show the cluster's members: who manages, and until when each host's certificate lasts."""
+    """List the cluster's members, with their roles and the expiry dates of their certificates."""
 
     async def work(store: Reader, _: str | None) -> list[AdmittedRow]:
         from plait.intent.cluster.host_states import host_states
@@ -51,7 +51,10 @@ def status(listed: Listing) -> None:
         alive = {each.host.name for each in await host_states(store) if each.alive}
         found = (await store.snapshot(keys.ADMITTED)).items.values()
         if not found:
-            say("this store needs no certificates: 'plait cluster init' changes that")
+            say(
+                "this store needs no certificates, so it has no members: 'plait cluster init' creates "
+                "a cluster"
+            )
         return [_row(decode(Admission, item.value), alive) for item in found]
 
     listed.read(work)

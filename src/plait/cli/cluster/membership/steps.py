@@ -17,12 +17,14 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 
-dry_run_option = click.option("--dry-run", "is_dry", is_flag=True, help="Only say what would be done.")
+dry_run_option = click.option(
+    "--dry-run", "is_dry", is_flag=True, help="Print what would be done, and change nothing."
+)
 
 
 @contextmanager
 def running(files: "Files", command: str, *, is_dry: bool) -> Iterator[None]:
-    """Have later commands report `command` unless the block ends well; refuse a second one meanwhile."""
+    """Record `command` as unfinished until the block succeeds, and refuse a second command meanwhile."""
     from plait.cluster import condition
 
     with refusals(), nullcontext() if is_dry else condition.running(files.folder, command):
@@ -36,13 +38,13 @@ def carry_out(steps: "Sequence[Step]", *, is_dry: bool = False) -> None:
 
 
 def say(text: str) -> None:
-    """Report progress, apart from the answer."""
+    """Print progress on standard error."""
     for each in text.split("\n"):
         remark(each)
 
 
 def run(work: Coroutine[Any, Any, R]) -> R:
-    """Raises ClickException for what the machine or a manager refuses."""
+    """Run `work`. Raises ClickException if this machine or a manager refuses it."""
     with refusals():
         return Session().wait(work)
 
@@ -57,10 +59,12 @@ def refusals() -> Iterator[None]:
     try:
         yield
     except Busy:
-        raise click.ClickException("another 'plait cluster' runs on this host: wait until it ends") from None
+        raise click.ClickException(
+            "another 'plait cluster' command runs on this host: wait until it ends"
+        ) from None
     except (MachineError, NotAdmitted) as error:
         raise click.ClickException(str(error)) from None
     except OSError as error:
         where = f"{error.filename}: " if error.filename else ""
-        remedy = ": make room, then repeat this" if error.errno == errno.ENOSPC else ""
+        remedy = ": free some disk space, then run this again" if error.errno == errno.ENOSPC else ""
         raise click.ClickException(f"{where}{error.strerror or error}{remedy}") from None

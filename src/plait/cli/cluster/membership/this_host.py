@@ -12,21 +12,25 @@ from plait.model import checks
 if TYPE_CHECKING:
     from plait.cluster.files import Files
 
-name_option = click.option("--name", metavar="HOST", help="This host's name [default: the machine's].")
+name_option = click.option(
+    "--name", metavar="HOST", help="The name of this host in the cluster [default: its hostname]."
+)
 
 
 address_option = click.option(
-    "--address", metavar="IP", help="This host's address for the others [default: that of the default route]."
+    "--address",
+    metavar="IP",
+    help="The address at which other hosts reach this one [default: that of the default route].",
 )
 
 
 def check_machine() -> None:
     if os.geteuid() != 0:
-        raise click.ClickException("only root may do that: use sudo")
+        raise click.ClickException("this command needs root: use sudo")
     if not Path("/run/systemd/system").exists():
         raise click.ClickException(
             "this machine has no systemd to start the cluster's services: "
-            "docs/how-to/cluster.md has them by hand"
+            "docs/how-to/cluster.md shows how to start them by hand"
         )
 
 
@@ -35,7 +39,7 @@ def manager_files() -> "Files":
 
     files = Files()
     if not files.is_manager:
-        raise click.ClickException("this host is no manager: 'plait cluster status' shows those that are")
+        raise click.ClickException("this host is not a manager: 'plait cluster status' lists the managers")
     return files
 
 
@@ -56,12 +60,12 @@ def own_address(address: str | None, store: str) -> str:
         return str(checks.ip(address)) if address else underlay_address(None, store)
     except OSError:
         raise click.ClickException(
-            "this host has no route to others: name its address by --address"
+            "this host has no route to other hosts: give its address with --address"
         ) from None
 
 
 def manager_address(files: "Files", address: str | None, store: str) -> str:
-    """Return the address for this host's etcd. That of a manager changes only by `set-address`."""
+    """Return the address for this host's etcd. Only `set-address` changes a manager's address."""
     from plait.cluster import condition, options
 
     present = condition.etcd_address(files.folder)

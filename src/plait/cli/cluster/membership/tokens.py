@@ -24,14 +24,17 @@ class Duration(click.ParamType[float]):
             return value
         text = str(value).strip().lower()
         if not text[:-1].isdecimal() or text[-1:] not in DURATIONS or int(text[:-1]) == 0:
-            self.fail(f"{value!r} is no time: write it like 30m, 12h or 7d", param, ctx)
+            self.fail(f"{value!r} is not a duration: write it like 30m, 12h or 7d", param, ctx)
         return int(text[:-1]) * DURATIONS[text[-1]]
 
 
 @click.command(epilog=examples("plait cluster token --lasts 1h --uses 3"))
 @shared_options
 @click.option(
-    "--manager", "for_managers", is_flag=True, help="Also admits managers: keep it like a password."
+    "--manager",
+    "for_managers",
+    is_flag=True,
+    help="Let the token also admit managers. Keep it secret, like a password.",
 )
 @click.option(
     "--lasts",
@@ -39,12 +42,15 @@ class Duration(click.ParamType[float]):
     type=Duration(),
     default="1d",
     show_default=True,
-    help="For how long it admits hosts.",
+    help="How long the token is valid.",
 )
 @click.option(
-    "--uses", type=click.IntRange(1), metavar="N", help="How many hosts it admits [default: any number]."
+    "--uses",
+    type=click.IntRange(1),
+    metavar="N",
+    help="How many hosts the token admits [default: any number].",
 )
-@click.option("--withdraw", is_flag=True, help="Make all tokens that were printed so far invalid instead.")
+@click.option("--withdraw", is_flag=True, help="Revoke all existing join tokens instead.")
 @address_option
 @click.pass_obj
 def token(
@@ -55,7 +61,7 @@ def token(
     withdraw: bool,
     address: str | None,
 ) -> None:
-    """Print the command by which other machines join. On a manager."""
+    """Create a join token, and print the command that joins other hosts. Run this on a manager."""
     from plait.cluster import admission, condition, etcd
 
     if withdraw:
@@ -75,7 +81,7 @@ def token(
 
 
 def invite(session: Session, address: str, *, lasts_s: float, uses: int | None, for_managers: bool) -> None:
-    """Print the command by which others join, and what must be open for them."""
+    """Print the command that joins other hosts, and the ports that firewalls must allow."""
     from plait.cluster import admission, certificates, etcd
     from plait.cluster.conversation import JOIN_PORT
     from plait.cluster.files import Files

@@ -13,7 +13,7 @@ from plait.cli.session import Session
 @click.command(hidden=True)
 @click.pass_obj
 def renew(session: Session) -> None:
-    """Renew this host's certificate when it is time, and read where the managers are. A timer runs this."""
+    """Renew this host's certificate if that is due, and update the managers' addresses. A timer runs this."""
     from plait.cluster.files import Files
     from plait.cluster.renewing import renew as renew_files
 
@@ -22,7 +22,7 @@ def renew(session: Session) -> None:
 
 @click.command(hidden=True)
 def serve() -> None:
-    """Answer hosts that join, on a manager. Its service runs this."""
+    """Serve the requests of joining hosts. A systemd service runs this on each manager."""
     from plait.agent import log
     from plait.cluster import etcd
     from plait.cluster.admission_service import Manager
