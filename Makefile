@@ -136,7 +136,7 @@ worlds: ## Other random worlds than in `make test`: do oracle, why, flows and pa
 
 gossip: ## Other histories of hosts that gossip than in `make test` (HISTORIES="1000 1999")
 	@scripts/setup plait
-	$(BIN)/python -m plait.lab.gossip $(or $(HISTORIES),1000 1999)
+	$(BIN)/python -m tests.support.gossip $(or $(HISTORIES),1000 1999)
 
 doctor: ## Make every prepared mistake in a lab: does `plait doctor` find it, and name its remedy?
 	@scripts/setup $(LAB_TESTS) faketime:faketime

@@ -27,6 +27,8 @@ from dataclasses import dataclass, replace
 from itertools import count
 from typing import NamedTuple
 
+from tests.support.flowwatch import FlowWatch
+
 from frame import plan
 from frame.figures import at_most
 from frame.filtering import Filtering, FilteringPlait, filtering_plait
@@ -36,7 +38,6 @@ from frame.record import Record
 from peers.ovn import missing
 from peers.ovn_filtering import filtering_ovn
 from plait.lab.endpoint import Endpoint
-from plait.lab.flowwatch import FlowWatch
 
 GOAL_MS = 15.0
 FLAT = 1.3

@@ -16,11 +16,12 @@ import os
 import time
 from functools import partial
 
+from tests.support.flowwatch import FlowWatch
+
 from frame.figures import at_least, at_most
 from frame.meters import cpu_s, memory_mb, pids, wait_calm
 from frame.record import Record
 from plait.lab.endpoint import Endpoint
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until

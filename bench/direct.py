@@ -16,13 +16,14 @@ import re
 import statistics
 from collections import defaultdict
 
+from tests.support import direct
+
 from frame.meters import wait_calm
 from frame.pair import Pair, carries, converses, take_large_packets
 from frame.record import Record
 from overlay import free_underlay
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
-from plait.lab import direct
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import TransportChoice

@@ -22,6 +22,8 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.support.meeting import unmet
+
 from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.record import Record
@@ -30,7 +32,6 @@ from plait.lab.daemons.engine import Engine, start_engines
 from plait.lab.daemons.image import IMAGE
 from plait.lab.host import PHYSICAL
 from plait.lab.lab import Lab
-from plait.lab.meeting import unmet
 from plait.lab.outside import SUBNET_V4
 from plait.lab.waiting import wait_until
 from plait.store import keys

@@ -20,12 +20,13 @@ import argparse
 from collections.abc import Sequence
 from random import Random
 
+from tests.support.gossip.cluster import Cluster, Host
+from tests.support.gossip.network import Weather
+
 from frame.compiled import restart_compiled
 from frame.day import PLAYED, play_day
 from frame.figures import at_most, percentile
 from frame.record import Record
-from plait.lab.gossip.cluster import Cluster, Host
-from plait.lab.gossip.network import Weather
 from plait.reach.gossip.knowledge import Changed, Event
 
 NETWORK = "n"

@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import contextmanager, suppress
 
 from msgspec.structs import replace
+from tests.support.probing_hosts import ROUNDS, ProbingHosts
 
 from frame.meters import cpu_s, tcp_received_bytes, wait_calm
 from frame.record import Record
@@ -30,7 +31,6 @@ from plait.agent.api.calls import CallFailed
 from plait.intent import Intent
 from plait.lab.host import AS_INSTALLED
 from plait.lab.lab import Lab
-from plait.lab.probing_hosts import ROUNDS, ProbingHosts
 from plait.lab.waiting import wait_until
 from plait.model import codec
 from plait.model.entities import LiveHost

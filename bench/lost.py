@@ -21,11 +21,13 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from itertools import product
 
+from tests.support import power
+
 from frame.figures import at_most
 from frame.parts import Monitor
 from frame.record import Record
 from plait.flows.pipeline import Table
-from plait.lab import netns, power
+from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import CommandError
 from plait.lab.host import AS_INSTALLED, BRIDGE

@@ -18,12 +18,13 @@ up to a quarter of that.
 import argparse
 import os
 
+from tests.support.traffic.load import Payload, payload
+
 from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.plait import Plait, plait
 from frame.record import Record
 from plait.intent.networks.qos import Kind, QosChange
-from plait.lab.traffic.load import Payload, payload
 from plait.lab.waiting import wait_until
 
 TCP_MBIT_S = (20, 100, 400)

@@ -16,11 +16,12 @@ import ipaddress
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from tests.support.daemons import gobgp
+
 from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.parts import Monitor
 from frame.record import Record
-from plait.lab.daemons import gobgp
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger

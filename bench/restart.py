@@ -22,6 +22,8 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 
+from tests.support.flowwatch import FlowWatch
+
 from frame import plan
 from frame.contender import Contender
 from frame.figures import Goal, at_most
@@ -30,7 +32,6 @@ from frame.plait import Plait, plait
 from frame.record import Record
 from peers.ovn import missing, ovn
 from plait.lab.endpoint import Endpoint
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.host import AS_INSTALLED
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.traffic.streams import TcpStream

@@ -27,7 +27,7 @@ def restart_compiled(modules: Iterable[str]) -> None:
     if RESULTS in Path(plait.__file__).parents:
         return
     folder = _compiled(sorted(modules))
-    environment = {**os.environ, **_MEMORY, "PYTHONPATH": str(folder)}
+    environment = {**os.environ, **_MEMORY, "PYTHONPATH": f"{folder}:{os.getenv('PYTHONPATH', '')}"}
     os.execve(sys.executable, [sys.executable, *sys.argv], environment)
 
 

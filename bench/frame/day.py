@@ -10,8 +10,9 @@ import time
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from pathlib import Path
 
-from plait.lab.gossip.cluster import Cluster
-from plait.lab.gossip.network import Weather
+from tests.support.gossip.cluster import Cluster
+from tests.support.gossip.network import Weather
+
 from plait.reach.gossip.log import LIVES
 
 PLAYED = [

@@ -13,9 +13,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from tests.support.daemons.ovn import LabOvn
+
 from frame import plan
 from peers.rows import Operation, Rows, add, insert, named, plug, raise_by_one, take, unplug
-from plait.lab.daemons.ovn import LabOvn
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until

@@ -8,11 +8,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import requests
+from tests.support.daemons.api import ApiServer, api_server
 
 from plait.api.access import tokens
 from plait.api.access.tokens import Caller, Role
 from plait.intent import audit
-from plait.lab.daemons.api import ApiServer, api_server
 from plait.store.open import open_store
 
 PATIENCE_S = 120

@@ -7,8 +7,8 @@ import socket
 from ipaddress import ip_address
 from struct import pack
 
-from plait.lab.daemons.gobgp import ASN
-from plait.lab.daemons.local_gobgp import PORT
+from tests.support.daemons.gobgp import ASN
+from tests.support.daemons.local_gobgp import PORT
 
 _OPEN, _UPDATE, _KEEPALIVE = 1, 2, 4
 _EVPN = bytes((0, 25, 0, 70))

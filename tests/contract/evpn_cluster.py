@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from tests.support.daemons.local_gobgp import LocalGobgp, Session
 
-from plait.lab.daemons.local_gobgp import LocalGobgp, Session
 from plait.lab.waiting import wait_until
 from plait.model.entities import LiveHost
 from plait.reach.evpn.plane import EvpnReach

@@ -7,7 +7,8 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import Protocol
 
-from plait.lab.stores import FaultyStore
+from tests.support.stores import FaultyStore
+
 from plait.model import codec
 from plait.model.entities import Endpoint, LiveHost
 from plait.reach.api import Announced, InSync, Interest, Reach, ReachEvent, Withdrawn

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from structlog.testing import capture_logs
+from tests.support.daemons.local_gobgp import LocalGobgp, Session
 
-from plait.lab.daemons.local_gobgp import LocalGobgp, Session
 from plait.lab.waiting import wait_until
 from plait.reach.api import Announced, Away, InSync, ReachUnavailable
 from plait.reach.evpn.codec import encode

@@ -8,8 +8,8 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.support.stores import FaultyStore
 
-from plait.lab.stores import FaultyStore
 from plait.model.entities import LiveHost
 from plait.reach.api import Announced, InSync, Interest, ReachEvent, ReachUnavailable
 from plait.reach.gossip import plane as module

@@ -1,16 +1,16 @@
 """Clusters that gossip, in virtual time: whatever happens to them, they agree on what is true.
 
-A failure names its seed: `python -m plait.lab.gossip SEED` plays it again.
+A failure names its seed: `python -m tests.support.gossip SEED` plays it again.
 """
 
 from functools import partial
 from random import Random
 
 import pytest
+from tests.support.gossip.cluster import Cluster, Host
+from tests.support.gossip.history import play
+from tests.support.gossip.network import Clock, Weather
 
-from plait.lab.gossip.cluster import Cluster, Host
-from plait.lab.gossip.history import play
-from plait.lab.gossip.network import Clock, Weather
 from plait.reach.gossip.knowledge import Complete, Event
 from plait.reach.gossip.timing import Timing
 from plait.wire.gossip.messages import decode

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 from msgspec import structs
+from tests.support.gossip.cluster import Cluster, Host, QuickSigner
 
-from plait.lab.gossip.cluster import Cluster, Host, QuickSigner
 from plait.reach.gossip.authors import Authors
 from plait.reach.gossip.knowledge import Contradicted, Unsigned
 from plait.reach.gossip.log import LIVES, Log, begun

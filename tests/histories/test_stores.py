@@ -7,6 +7,7 @@ from typing import Any
 
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from tests.support.stores import FaultyStore
 
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import IntentFeed
@@ -14,7 +15,6 @@ from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.store_acceptance import StoreAcceptance
 from plait.agent.last_view import from_disk, known_from_disk, known_to_disk, records_of, to_disk
 from plait.intent.cluster.acceptance import accept
-from plait.lab.stores import FaultyStore
 from plait.model.codec import encode
 from plait.model.entities import Network, Port
 from plait.model.view.facets import Change

@@ -13,6 +13,7 @@ from types import FrameType
 
 import pytest
 from tests.final import FinalFailure
+from tests.support.traffic.tunnelled import Tally, carried, tally
 
 from plait.flows.pipeline import Table
 from plait.intent import NotFound
@@ -22,7 +23,6 @@ from plait.lab.errors import LabError, require
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.traffic.capture import Capture
-from plait.lab.traffic.tunnelled import Tally, carried, tally
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network, Transport
 

@@ -1,9 +1,9 @@
 """Whether traffic is as fast as it may be."""
 
 import pytest
+from tests.support.traffic.load import Load
 
 from plait.apps.qos import BURST_S
-from plait.lab.traffic.load import Load
 
 OFFERED_KBIT_S = 80_000
 """The rate of UDP senders that are limited to less: so high that a burst is over in half a second."""

@@ -10,12 +10,12 @@ from tests.lab.conftest import lab_name
 from tests.lab.failures.restarting import outlived
 from tests.lab.outside.ways import Inside, external, wait_leads_out
 from tests.lab.policy.probes import tcp
+from tests.support.flowwatch import FlowWatch
 
 from plait.intent import Intent
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab.answering import TCP_PORT, Answering, connect
 from plait.lab.endpoint import Endpoint
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.traffic.streams import TcpStream

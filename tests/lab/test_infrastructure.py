@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.support.traffic.tunnelled import carried, tally
 
 from plait.lab import directory, netns
 from plait.lab.endpoint import Endpoint, device_name
@@ -15,7 +16,6 @@ from plait.lab.errors import LabError
 from plait.lab.lab import Lab
 from plait.lab.traffic import crafted
 from plait.lab.traffic.streams import TcpStream, UdpEcho, udp_ask
-from plait.lab.traffic.tunnelled import carried, tally
 from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.net.process_id import ProcessId

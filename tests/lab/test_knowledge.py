@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.support.flowwatch import FlowWatch
 
 from plait.agent.api.calls import CallFailed
 from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger

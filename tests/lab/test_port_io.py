@@ -7,12 +7,12 @@ from functools import partial
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.support.flowwatch import FlowWatch
 
 from plait.agent.api.calls import CallFailed
 from plait.intent import Intent, NotUp, PortSpec
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import CommandError
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.switch import run

@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.rates import OFFERED_KBIT_S, TRIES, assert_bounded
+from tests.support.traffic.load import Load
 
 from plait.intent.networks.qos import Kind, QosChange
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
-from plait.lab.traffic.load import Load
 from plait.lab.traffic.streams import TcpStream
 from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until

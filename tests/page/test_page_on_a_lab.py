@@ -5,9 +5,9 @@ import signal
 
 import pytest
 from playwright.sync_api import expect
+from tests.support.daemons.api import api_server
 
 from plait.api.access import tokens
-from plait.lab.daemons.api import api_server
 from plait.lab.errors import LabError, require
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until

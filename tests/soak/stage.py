@@ -6,8 +6,8 @@ import struct
 from pathlib import Path
 
 import pytest
+from tests.support.daemons import gobgp
 
-from plait.lab.daemons import gobgp
 from plait.lab.daemons.engine import WITHOUT_BRIDGE, Engine
 from plait.lab.daemons.image import IMAGE
 from plait.lab.errors import CommandError

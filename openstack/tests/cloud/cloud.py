@@ -12,7 +12,6 @@ from pathlib import Path
 from openstack.network.v2._proxy import Proxy
 
 from plait.intent import Intent
-from plait.lab.daemons.ovn import LabOvn
 from plait.lab.host import OUTSIDE_BRIDGE, PHYSICAL, LabHost
 from plait.lab.lab import Lab
 from tests.cloud import nova
@@ -23,6 +22,7 @@ from tests.cloud.keystone import Keystone
 from tests.cloud.machine import Machine
 from tests.cloud.neutron import Neutron
 from tests.cloud.ovn import on_ovn
+from tests.support.daemons.ovn import LabOvn
 
 PROJECT = "openstack"
 """Plait's project that holds the cloud."""

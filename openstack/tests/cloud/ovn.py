@@ -1,7 +1,7 @@
 """The options by which Neutron runs on OVN, with its own driver, instead of those of the documentation."""
 
-from plait.lab.daemons.ovn import LabOvn
 from tests.cloud.api_server import Options
+from tests.support.daemons.ovn import LabOvn
 
 
 def on_ovn(ovn: LabOvn) -> Options:

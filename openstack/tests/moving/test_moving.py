@@ -10,7 +10,6 @@ from contextlib import contextmanager
 
 import pytest
 
-from plait.lab.daemons.ovn import LabOvn
 from plait.lab.errors import CommandError
 from plait.lab.host import LabHost
 from plait.lab.outside import FAR_V4
@@ -20,6 +19,7 @@ from tests.cloud import cloud as clouds
 from tests.cloud.cloud import Cloud
 from tests.cloud.machine import Machine
 from tests.cloud.neutron import DOCUMENTATION
+from tests.support.daemons.ovn import LabOvn
 
 FLOATING = "203.0.113.150"
 MADE_BEFORE = (

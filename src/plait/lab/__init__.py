@@ -1,10 +1,11 @@
-"""Hosts in network namespaces, each with its own real Open vSwitch and agent: for demo, tests and benchmarks.
+"""Hosts in network namespaces, each with its own Open vSwitch and agent: for the demo, tests and benchmarks.
 
-lab.py       the whole; host.py, endpoint.py and outside.py are its parts
-scenery.py   a large cluster that exists only in the store; probing_hosts.py, hosts that miss each other
+lab.py       the whole lab; host.py, endpoint.py and outside.py are its parts
 
-traffic/     packets: sent at a known pace, made by hand, counted and captured
-daemons/     the API, Docker, etcd, GoBGP and FRR
-gossip/      histories of gossip in virtual time
+traffic/     packet generators, counters and captures
+daemons/     Docker and etcd
+databases/   the servers of the other store drivers
 demo/        `make demo`
+
+Code that only tests and benchmarks use is in `tests/support`.
 """

@@ -6,10 +6,10 @@ import pytest
 from tests.lab.ask.conftest import Asked, knows, long, lost
 from tests.lab.conftest import lab_name
 from tests.lab.services.conftest import PORTS
+from tests.support.flowwatch import FlowWatch
 
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab.answering import Answering, ask
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until

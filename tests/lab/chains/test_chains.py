@@ -5,10 +5,10 @@ import signal
 from functools import partial
 
 from tests.lab.chains.conftest import STREAM_PORT, Appliance, Place, is_served
+from tests.support.flowwatch import FlowWatch
 
 from plait.lab.answering import TCP_PORT, UDP_PORT, ask, connect
 from plait.lab.endpoint import Endpoint
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.traffic.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.chains import Mode, OnFailure

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 from tests.lab.chains.conftest import Place, is_served
+from tests.support.flowwatch import FlowWatch
 
 from plait.lab.answering import UDP_PORT, ask
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.processes import Process, spawn
 from plait.lab.waiting import wait_until
 from plait.model.chains import OnFailure

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 
 import pytest
 from tests.lab.routing.conftest import Routed
+from tests.support.traffic.tunnelled import Carried, carried, frames, ip_payload
 
 from plait.flows.pipeline import Table
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.tunnelled import Carried, carried, frames, ip_payload
 from plait.lab.waiting import wait_until
 from plait.wire.internet import PROTO_TCP, PROTO_UDP
 

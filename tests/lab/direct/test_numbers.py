@@ -8,11 +8,11 @@ from tests.lab.conftest import lab_name
 from tests.lab.direct.conftest import long, wait_direct, watching
 from tests.lab.observe.conftest import plait
 from tests.lab.routing.conftest import Routed, wait_loses
+from tests.support import direct
+from tests.support.flowwatch import FlowWatch
 
 from plait.intent.services.service_spec import ServiceSpec
-from plait.lab import direct
 from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, ask, connect
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.lab import Lab
 from plait.lab.traffic.streams import TcpStream
 from plait.model.entities import TransportChoice

@@ -9,16 +9,16 @@ import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
 from tests.lab.docker.containers import SERVE, logs, page, problems, says, start
 from tests.lab.outside.ways import exit_of
+from tests.support.flowwatch import FlowWatch
+from tests.support.meeting import unmet
 
 from plait.frontends.docker.service_labels import SERVICE_ID
 from plait.intent import Intent
 from plait.lab.daemons.engine import Engine
 from plait.lab.daemons.image import IMAGE, PAGE
 from plait.lab.errors import CommandError
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
-from plait.lab.meeting import unmet
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network

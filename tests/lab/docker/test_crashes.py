@@ -8,9 +8,9 @@ import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
 from tests.lab.docker.containers import address, says, start
+from tests.support import power
 
 from plait.frontends.docker.protocol import GENERIC, MAC
-from plait.lab import power
 from plait.lab.daemons.engine import WITHOUT_BRIDGE, ask, start_engines
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab

@@ -2,8 +2,9 @@
 
 from functools import partial
 
-from plait.lab.daemons.frr import Rack
-from plait.lab.daemons.gobgp import HostGobgp
+from tests.support.daemons.frr import Rack
+from tests.support.daemons.gobgp import HostGobgp
+
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.traffic.streams import TcpStream

@@ -7,9 +7,10 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from tests.support.daemons import gobgp
+
 from plait.flows.pipeline import Table
 from plait.lab import netns
-from plait.lab.daemons import gobgp
 from plait.lab.fabric import BRIDGE
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab

@@ -5,9 +5,9 @@ import signal
 import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.failures.restarting import outlived
+from tests.support.flowwatch import FlowWatch
 
 from plait.lab.endpoint import Endpoint
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.traffic.streams import TcpStream

@@ -7,9 +7,9 @@ import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.failures.outage import wait_forgotten
 from tests.lab.failures.test_lost_host import PATIENCE_S, status_of
+from tests.support.flowwatch import FlowWatch
 
 from plait.lab import netns
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until

@@ -13,10 +13,11 @@ from tests.lab.conftest import lab_name
 from tests.lab.frontends.test_cni import cni
 from tests.lab.host_uplink.conftest import OPTIONS, Servers, plait, soon, state
 from tests.lab.host_uplink.servers import ask, is_free, is_silent, serving
+from tests.support import power
+from tests.support.flowwatch import FlowWatch
 
 from plait.intent.external.publishing import PortNumber
-from plait.lab import fabric, netns, power
-from plait.lab.flowwatch import FlowWatch
+from plait.lab import fabric, netns
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6

@@ -11,13 +11,13 @@ from tests.lab.host_uplink.conftest import OPTIONS, Servers, plait, soon, state
 from tests.lab.host_uplink.servers import Seen, ask, is_free, is_silent, serving
 from tests.lab.observe.conftest import Observer
 from tests.lab.rates import OFFERED_KBIT_S, assert_bounded
+from tests.support.traffic.load import Load
 
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.lab import netns
 from plait.lab.answering import client_socket, family_of
 from plait.lab.outside import FAR_V4, FAR_V6
-from plait.lab.traffic.load import Load
 from plait.lab.traffic.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.host_uplink import GATEWAY, PROXY

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.support.traffic.tunnelled import frames
 
 from plait.lab.host import UNDERLAY_LINK
 from plait.lab.lab import Lab
-from plait.lab.traffic.tunnelled import frames
 from plait.model.mesh import NEW_PORT
 
 PORT = NEW_PORT

@@ -8,10 +8,10 @@ from functools import partial
 import pytest
 from tests.lab.doctor.conftest import doctor
 from tests.lab.outside.ways import Inside, exit_of, wait_leads_out
+from tests.support.flowwatch import FlowWatch
 
 from plait.intent import Intent
 from plait.lab import netns
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.host import OUTSIDE_BRIDGE, OUTSIDE_LINK, PHYSICAL, plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import BRIDGE, SUBNET_V4, SUBNET_V6

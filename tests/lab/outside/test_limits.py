@@ -2,11 +2,11 @@
 
 from tests.lab.outside.north_south import FAR, Tenant, floating
 from tests.lab.rates import OFFERED_KBIT_S, assert_bounded
+from tests.support.traffic.load import Load
 
 from plait.intent import Intent
 from plait.intent.networks.qos import Kind, QosChange
 from plait.lab.lab import Lab
-from plait.lab.traffic.load import Load
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 

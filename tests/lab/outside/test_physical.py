@@ -13,10 +13,10 @@ from tests.lab.failures.restarting import outlived
 from tests.lab.outside.ways import lead_network_out, lead_out
 from tests.lab.test_address_pairs import WIDE, impostures, is_imposture
 from tests.lab.test_trace import plait
+from tests.support.flowwatch import FlowWatch
 
 from plait.intent import Intent, IntentError
 from plait.lab.endpoint import Endpoint
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.host import PHYSICAL, plait_command
 from plait.lab.lab import Lab
 from plait.lab.switch import run

@@ -16,10 +16,10 @@ from tests.lab.outside.north_south import (
     tracked,
 )
 from tests.lab.outside.ways import Inside, exit_of
+from tests.support.flowwatch import FlowWatch
 
 from plait.flows.zones import nat_zone
 from plait.lab.endpoint import Endpoint
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until

@@ -10,8 +10,8 @@ from tests.lab.ask.conftest import knows
 from tests.lab.chains.conftest import Place
 from tests.lab.conftest import lab_name
 from tests.lab.direct.conftest import wait_direct
+from tests.support import direct
 
-from plait.lab import direct
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until

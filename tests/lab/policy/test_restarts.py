@@ -7,10 +7,10 @@ from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.failures.restarting import outlived
 from tests.lab.policy.conftest import MakeGroup, MakeRule
 from tests.lab.policy.probes import address_of, connected, tcp, udp
+from tests.support.flowwatch import FlowWatch
 
 from plait.intent import PortSpec
 from plait.lab.endpoint import Endpoint
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.traffic.streams import TcpStream

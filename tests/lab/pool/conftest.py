@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.support.flowwatch import FlowWatch
 
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until

@@ -8,10 +8,11 @@ import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.direct.conftest import wait_direct, watching
 from tests.lab.pool.conftest import DRIVEN, GATEWAYS, at_rest, long, mixed, undisturbed
+from tests.support import direct
+from tests.support.flowwatch import FlowWatch
 
-from plait.lab import direct, netns
+from plait.lab import netns
 from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, ask, connect
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.switch import run

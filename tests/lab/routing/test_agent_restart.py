@@ -5,8 +5,8 @@ import signal
 import pytest
 from tests.lab.failures.restarting import outlived
 from tests.lab.routing.conftest import VERSIONS, Routed, address, gateways, wait_reaches
+from tests.support.flowwatch import FlowWatch
 
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.traffic.streams import TcpStream

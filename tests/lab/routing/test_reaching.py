@@ -5,6 +5,7 @@ from ipaddress import ip_address
 
 import pytest
 from tests.lab.routing.conftest import VERSIONS, Routed, address, gateways, wait_loses, wait_reaches
+from tests.support.traffic.tunnelled import carried
 
 from plait.flows.address_numbers import link_local_number, mac_number
 from plait.flows.alias import SERVICES_MAC
@@ -12,7 +13,6 @@ from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
-from plait.lab.traffic.tunnelled import carried
 from plait.model.entities import Network, Transport
 
 both = pytest.mark.parametrize("version", VERSIONS)

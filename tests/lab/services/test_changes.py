@@ -8,10 +8,10 @@ import pytest
 from tests.lab.failures.restarting import outlived
 from tests.lab.routing.conftest import VERSIONS
 from tests.lab.services.conftest import STREAM_PORT, MakeService, Place, address
+from tests.support.flowwatch import FlowWatch
 
 from plait.lab.answering import Storm, ask, client_socket, connect
 from plait.lab.endpoint import Endpoint
-from plait.lab.flowwatch import FlowWatch
 from plait.lab.host import LabHost
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.traffic.streams import TcpStream

@@ -11,9 +11,9 @@ import pytest
 from tests.earlier import unpack
 from tests.lab.conftest import lab_name
 from tests.lab.routing.conftest import wait_reaches
+from tests.support.daemons import gobgp
 
 from plait.lab import netns
-from plait.lab.daemons import gobgp
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import AS_INSTALLED, LabHost, plait_command
 from plait.lab.lab import Lab

@@ -3,10 +3,11 @@
 from collections.abc import Iterable
 from functools import partial
 
+from tests.support.stores import FaultyStore
+
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import IntentFeed
 from plait.agent.last_view import from_disk, to_disk
-from plait.lab.stores import FaultyStore
 from plait.model import codec
 from plait.model.entities import LiveHost, Network, Port, Subnet
 from plait.model.policy import AddressEntry, Direction, Group, Rule

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running, until
 from tests.unit.reach.test_losses import host
 
@@ -13,7 +14,6 @@ from plait.agent.options.config import Config
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.wiring.driver import Driver
 from plait.agent.wiring.machine import Machine
-from plait.lab.stores import FaultyStore
 from plait.model import codec
 from plait.model.entities import LiveHost
 from plait.store import keys

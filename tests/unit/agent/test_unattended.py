@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 from msgspec.structs import replace
+from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running, until
 
 from plait.agent.health import unattended
@@ -13,7 +14,6 @@ from plait.agent.health.echoes import Echoes
 from plait.agent.health.unattended import MAX_KEPT, UnattendedHosts
 from plait.intent import Intent
 from plait.intent.cluster.silent_hosts import note_silence
-from plait.lab.stores import FaultyStore
 from plait.model.entities import LiveHost
 from plait.model.losses import PROBES_HOSTS
 from plait.model.view.view import View

@@ -5,11 +5,11 @@ import json
 
 import pytest
 from starlette.requests import Request
+from tests.support.stores import FaultyStore
 
 from plait.api.live import Live
 from plait.api.live.history import History
 from plait.intent import Intent
-from plait.lab.stores import FaultyStore
 from plait.model.checks import Invalid
 from plait.store.api import StoreUnavailable
 from plait.store.memory import MemoryStore

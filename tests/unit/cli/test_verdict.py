@@ -5,6 +5,7 @@ import json
 from collections.abc import Sequence
 
 import pytest
+from tests.support import scenery
 
 from plait.agent.faults import MAX_REPORTED, Faults
 from plait.agent.metrics.cluster import cluster_samples
@@ -14,7 +15,6 @@ from plait.diagnose import status
 from plait.intent import Intent, PortSpec
 from plait.intent.commit import records
 from plait.intent.commit.transactions import born
-from plait.lab import scenery
 from plait.model.codec import encode
 from plait.model.entities import DISABLES, FixedAddress, Health, LiveHost, PortState, PortStatus, Problem
 from plait.model.external import Exit

@@ -4,8 +4,8 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
 import pytest
+from tests.support.stores import FaultyStore
 
-from plait.lab.stores import FaultyStore
 from plait.model import codec
 from plait.model.entities import LiveHost
 from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp, living_hosts

@@ -10,6 +10,8 @@ from itertools import count
 
 import pytest
 from msgspec.structs import replace
+from tests.support.probing_hosts import ROUNDS, ProbingHosts
+from tests.support.stores import FaultyStore
 from tests.unit.reach.test_hosts import live
 
 from plait.agent.health.echoes import ROUND_S
@@ -17,8 +19,6 @@ from plait.diagnose.live.model import Model
 from plait.intent import Intent
 from plait.intent.cluster.host_states import host_states, read_host
 from plait.intent.cluster.silent_hosts import note_silence
-from plait.lab.probing_hosts import ROUNDS, ProbingHosts
-from plait.lab.stores import FaultyStore
 from plait.model import codec
 from plait.model.entities import LiveHost
 from plait.model.losses import PROBED, PROBES_HOSTS, Losses, not_lost

@@ -5,10 +5,10 @@ from contextlib import aclosing
 from functools import partial
 
 from msgspec.structs import replace
+from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running
 from tests.unit.reach.test_hosts import A, B, hosts, live, until
 
-from plait.lab.stores import FaultyStore
 from plait.reach.hosts import HostDown, HostsKnown, HostUp
 from plait.reach.shared_hosts import SharedHosts
 from plait.store import keys

@@ -6,8 +6,8 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 
 import pytest
+from tests.support.stores import FaultyStore
 
-from plait.lab.stores import FaultyStore
 from plait.retry import Retry
 from plait.store.api import Batch, Change, Compacted, Delete, Put, Revision
 from plait.store.follow import Available, Changes, Followed, Full, Unavailable, follow

@@ -1,1 +1,1 @@
-"""Programs of others on a host of the lab, or beside it: Docker, etcd, GoBGP, FRR, OVN."""
+"""Third-party daemons that run on a host of the lab or beside it: Docker and etcd."""

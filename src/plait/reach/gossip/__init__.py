@@ -18,5 +18,5 @@
     plane.py       the `Reach` protocol on top of it
 
 Up to node.py everything is pure: no sockets, no clock; randomness is injected. So thousands of hosts can be
-played through in one process (`lab/gossip`).
+played through in one process (`tests/support/gossip`).
 """

@@ -8,6 +8,7 @@ from time import monotonic
 
 import pytest
 from msgspec.structs import replace
+from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running, until
 
 from plait.agent.ask import hints, inquiries
@@ -24,7 +25,6 @@ from plait.apps.ask import HINT_HEADER, hint_to
 from plait.dns.asking import Ask as AskOfResolver
 from plait.intent import Intent, PortSpec
 from plait.intent.errors import IntentError
-from plait.lab.stores import FaultyStore
 from plait.model import codec
 from plait.model.asking import About, Asking, Question
 from plait.model.checks import Invalid

@@ -5,6 +5,7 @@ from collections.abc import AsyncGenerator
 from functools import partial
 
 import pytest
+from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import port, running, until
 
 from plait.agent.engine import Engine
@@ -13,7 +14,6 @@ from plait.agent.feeds.reach import ReachFeed
 from plait.agent.gate import Gate
 from plait.agent.last_view import from_disk, to_disk
 from plait.intent.commit.records import of_interface, of_router
-from plait.lab.stores import FaultyStore
 from plait.model import codec
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.external import RouterGateway

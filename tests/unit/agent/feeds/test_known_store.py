@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import port, running, until
 
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.store_acceptance import StoreAcceptance
-from plait.lab.stores import FaultyStore
 from plait.model.codec import decode, encode
 from plait.store import keys
 from plait.store.api import (

@@ -5,10 +5,10 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 
 import msgspec
+from tests.support.stores import FaultyStore
 
 from plait.agent.engine import Engine
 from plait.agent.health.verdicts import Verdicts
-from plait.lab.stores import FaultyStore
 from plait.model import codec
 from plait.model.services import BackendHealth
 from plait.model.view.facets import Change

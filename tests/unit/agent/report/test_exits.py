@@ -5,13 +5,13 @@ from collections.abc import AsyncIterator, Collection
 from typing import Any
 
 import pytest
+from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running, until
 
 from plait.agent.engine import Engine
 from plait.agent.report.exits import MAX_CONFLICTS, Exits
 from plait.intent import Intent, audit
 from plait.intent.external.claiming import claim_exit, exits_of_host
-from plait.lab.stores import FaultyStore
 from plait.model.entities import Network
 from plait.model.external import Exit, Publication, RouterGateway
 from plait.model.policy import Protocol

@@ -6,10 +6,10 @@ from contextlib import asynccontextmanager
 
 import msgspec
 import pytest
+from tests.support.stores import FaultyStore
 
 from plait.agent.engine import Engine
 from plait.agent.report.ports import Reporting
-from plait.lab.stores import FaultyStore
 from plait.model import codec
 from plait.model.entities import (
     AddressPair,

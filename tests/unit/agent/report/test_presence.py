@@ -4,11 +4,11 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 
+from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running
 
 from plait.agent.report.presence import NAME, Presence
 from plait.intent.cluster.silent_hosts import silent_among
-from plait.lab.stores import FaultyStore
 from plait.model import codec
 from plait.model.entities import Health, Host, LiveHost
 from plait.store import keys

@@ -4,12 +4,12 @@ import asyncio
 import itertools
 
 import pytest
+from tests.support.stores import FaultyStore
 
 from plait.intent import Intent, PortSpec, audit
 from plait.intent.errors import Full, IntentError, InUse, NotFound, Taken
 from plait.intent.lookup.uses import uses_of
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health, parse_port
-from plait.lab.stores import FaultyStore
 from plait.model import addresses
 from plait.model.checks import Invalid
 from plait.model.codec import encode

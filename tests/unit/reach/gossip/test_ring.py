@@ -6,11 +6,11 @@ from contextlib import aclosing
 from pathlib import Path
 
 import pytest
+from tests.support.stores import FaultyStore
 
 from plait.intent.cluster import gossip_keys
 from plait.intent.cluster.gossip_keys import Held
 from plait.intent.errors import NotFound
-from plait.lab.stores import FaultyStore
 from plait.model.checks import Invalid
 from plait.reach.gossip.ring import KeyRing, rings
 from plait.store import keys

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable
 from hashlib import blake2b
 from random import Random
 
-from plait.lab.gossip.network import Clock, Network, Weather
+from tests.support.gossip.network import Clock, Network, Weather
+
 from plait.reach.gossip.authors import Authors
 from plait.reach.gossip.knowledge import CLUSTER, Changed, Complete, Down, Event, Up
 from plait.reach.gossip.members import place_of

@@ -9,8 +9,9 @@ from collections.abc import Iterable
 from ipaddress import ip_interface
 from pathlib import Path
 
+from tests.support.daemons.gobgp import ASN
+
 from plait.lab import netns
-from plait.lab.daemons.gobgp import ASN
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import UNDERLAY_BRIDGE, LabHost
 from plait.lab.processes import spawn

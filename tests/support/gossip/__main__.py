@@ -1,8 +1,8 @@
-"""`python -m plait.lab.gossip FIRST [LAST]`: play the histories of these seeds, and print the broken ones."""
+"""`python -m tests.support.gossip FIRST [LAST]`: play the histories of these seeds; print the broken ones."""
 
 import sys
 
-from plait.lab.gossip.history import Broken, play
+from tests.support.gossip.history import Broken, play
 
 
 def main(first: int, last: int) -> int:

@@ -9,7 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from plait.lab.daemons.gobgp import configuration
+from tests.support.daemons.gobgp import configuration
+
 from plait.lab.waiting import wait_until
 
 PORT = 1790

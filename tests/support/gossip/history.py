@@ -12,8 +12,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from random import Random
 
-from plait.lab.gossip.cluster import Cluster, Host
-from plait.lab.gossip.network import Weather
+from tests.support.gossip.cluster import Cluster, Host
+from tests.support.gossip.network import Weather
+
 from plait.reach.gossip.log import LIVES
 from plait.wire.errors import MalformedMessage
 from plait.wire.gossip.messages import Accusation, AnyMessage, Delta, encode, encoded_name, packet

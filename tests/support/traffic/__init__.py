@@ -1,0 +1,1 @@
+"""Load generation, and analysis of captured tunnel traffic."""
