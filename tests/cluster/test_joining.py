@@ -79,7 +79,7 @@ async def test_a_living_host_that_is_shut_out_hears_no_more_of_the_store(cluster
 async def test_a_name_belongs_to_the_host_that_came_first(cluster, tmp_path):
     once, other = await cluster.token(uses=1), await cluster.token()
     await joining.join(Files(tmp_path / "h1"), once, "h1")
-    with pytest.raises(NotAdmitted, match="the cluster has a host 'h1': choose another name"):
+    with pytest.raises(NotAdmitted, match="the cluster already has a host 'h1': choose another name"):
         await joining.join(Files(tmp_path / "other"), other, "h1")
     # An interrupted join is repeated by the same token, though that admits one host.
     await joining.join(Files(tmp_path / "h1"), once, "h1")
@@ -88,7 +88,7 @@ async def test_a_name_belongs_to_the_host_that_came_first(cluster, tmp_path):
 @pytest.mark.parametrize(
     ("terms", "host", "why"),
     [
-        ({"lasts_s": -1}, "h1", r"not valid \(any more\): 'plait cluster token'"),
+        ({"lasts_s": -1}, "h1", r"not valid \(.*\): create .* 'plait cluster token'"),
         ({}, "h" * 60, "has more than 56 characters"),
         ({}, "h 1", "is not a name"),
     ],
@@ -103,7 +103,9 @@ async def test_a_refused_host_has_nothing_left(cluster, tmp_path, terms, host, w
 async def test_a_host_without_room_for_etcd_joins_only_as_an_ordinary_member(cluster, tmp_path, monkeypatch):
     monkeypatch.setattr(etcd, "LEAST_FREE_BYTES", 1 << 60)
     files = Files(tmp_path / "h1")
-    with pytest.raises(NotAdmitted, match=r"has room for \d+ MB, and etcd needs \d+ MB: make room"):
+    with pytest.raises(
+        NotAdmitted, match=r"has \d+ MB of free space, and etcd needs \d+ MB: free some disk space"
+    ):
         await joining.join(files, await cluster.token(for_managers=True), "h1")
     assert not files.folder.exists()
     await joining.join(files, await cluster.token(), "h1")
@@ -123,7 +125,9 @@ async def test_a_wrong_secret_is_refused_and_a_wrong_authority_gets_none(cluster
         await joining.join(Files(tmp_path / "h1"), replace(token, secret="a" * 26), "h1")
     stranger = certificates.new_authority(0)
     other = replace(token, authority=certificates.fingerprint(stranger.certificate))
-    with pytest.raises(NotAdmitted, match="is not of the cluster that this token is for, and got no secret"):
+    with pytest.raises(
+        NotAdmitted, match="does not belong to this token's cluster, so the secret was not sent"
+    ):
         await joining.join(Files(tmp_path / "h1"), other, "h1")
 
 
@@ -147,5 +151,5 @@ async def test_a_host_that_joins_gets_the_mesh_of_the_cluster(cluster, tmp_path)
     earlier = conversation.AskToJoin(
         secret=(await cluster.token()).secret, host="h3", request="", is_limited=True
     )
-    with pytest.raises(admission.NotPermitted, match="older Plait"):
+    with pytest.raises(admission.NotPermitted, match="older version of Plait"):
         await admission.admit(cluster.store, earlier, "127.0.0.1", signed_by="", now=time.time())

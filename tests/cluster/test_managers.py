@@ -96,17 +96,17 @@ async def test_a_manager_of_an_earlier_version_restarts_etcd_once_to_limit_its_p
 
 async def test_a_deleted_member_gets_no_new_certificate(cluster, member):
     await cluster.store.commit([], [Delete(keys.admitted("h1"))])
-    with pytest.raises(NotAdmitted, match="host 'h1' is no member any more"):
+    with pytest.raises(NotAdmitted, match="host 'h1' is no longer a member"):
         await joining.ask_any(member, AskToRenew(), Admitted)
 
 
 async def test_only_a_member_with_a_token_for_managers_gets_the_authority(cluster, member):
     ordinary, managing = await cluster.token(), await cluster.token(for_managers=True)
-    with pytest.raises(NotAdmitted, match="admits no managers"):
+    with pytest.raises(NotAdmitted, match="is not a manager token"):
         await joining.ask_any(member, AskForAuthority(ordinary.secret), Authority)
     told = await joining.ask_any(member, AskForAuthority(managing.secret), Authority)
     assert told.key == cluster.files.authority.key.read_text()
-    with pytest.raises(NotAdmitted, match="only members may ask for that"):
+    with pytest.raises(NotAdmitted, match="only members of the cluster may make this request"):
         await conversation.ask(
             "127.0.0.1",
             cluster.port,

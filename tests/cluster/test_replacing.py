@@ -44,7 +44,7 @@ async def test_all_members_change_to_a_new_authority_and_forget_the_old_one(clus
     for files in (cluster.files, host):
         assert certificates.is_signed_by(files.host.certificate.read_bytes(), new.encode())
     assert former_keys.isdisjoint(pair.read().key for pair in pairs)
-    assert said[-1] == "the old authority is trusted no more"
+    assert said[-1] == "the old CA is no longer trusted"
 
     await cluster.stop()
     await cluster.start()
@@ -52,7 +52,7 @@ async def test_all_members_change_to_a_new_authority_and_forget_the_old_one(clus
     await member.snapshot(keys.ROOT)
     await member.close()
     await joining.join(Files(tmp_path / "h2"), await cluster.token(), "h2")
-    with pytest.raises(NotAdmitted, match="is not of the cluster that this token is for"):
+    with pytest.raises(NotAdmitted, match="does not belong to this token's cluster"):
         await joining.join(Files(tmp_path / "h3"), former_token, "h3")
 
 
@@ -72,7 +72,7 @@ async def test_a_replacement_waits_while_the_only_etcd_restarts(cluster, restart
     said: asyncio.Queue[str] = asyncio.Queue()
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
         replacing = tasks.create_task(replace(cluster.files, said.put_nowait))
-        assert await said.get() == "0 of 1 hosts trust the new authority; waiting for m1"
+        assert await said.get() == "0 of 1 hosts trust the new CA; waiting for m1"
         cluster.server.stop()
         assert "waiting for etcd" in await said.get()
         cluster.server.start()

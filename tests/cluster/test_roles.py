@@ -156,5 +156,5 @@ async def test_an_earlier_cluster_gets_the_roles_while_a_host_writes(cluster, re
 async def test_a_host_of_an_earlier_version_is_told_to_upgrade_before_it_joins(cluster):
     request = certificates.request(certificates.new_key()).decode()
     question = AskToJoin(secret=(await cluster.token()).secret, host="h1", request=request)
-    with pytest.raises(NotAdmitted, match="older Plait than this manager: upgrade it first"):
+    with pytest.raises(NotAdmitted, match="older version of Plait than this manager: upgrade it first"):
         await conversation.ask("127.0.0.1", cluster.port, question, Admitted, trusted=cluster.authority)

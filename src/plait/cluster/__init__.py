@@ -1,1 +1,1 @@
-"""How machines become a cluster: certificates, etcd on the managers, and tokens by which hosts join."""
+"""Cluster setup: the CA and its certificates, etcd on the managers, and join tokens."""

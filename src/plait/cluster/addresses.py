@@ -28,6 +28,6 @@ def sources(managers: Iterable[str]) -> list[str]:
 
 
 def _reaches(source: str, address: str) -> bool:
-    """Whether `source` can be that of a connection to a host with an address like `address`."""
+    """Whether `source` can be the source address of a connection to an address like `address`."""
     own = ip_address(source.partition("%")[0])
     return own.version == ip_address(address).version and not (own.is_loopback or own.is_link_local)

@@ -1,7 +1,7 @@
-"""Admission to the cluster: tokens, and the hosts that they have admitted. The store is the truth.
+"""Admission to the cluster: join tokens and the hosts that they have admitted, as recorded in the store.
 
-Rule 1: a name belongs to the host that came with it first, until `plait host delete`.
-Rule 2: a host whose join was interrupted may repeat it, by the same token and from the same address.
+Rule 1: a name belongs to the first host that joins with it, until `plait host delete`.
+Rule 2: a host whose join was interrupted may repeat it, with the same token and from the same address.
 """
 
 import secrets
@@ -27,29 +27,29 @@ LONGEST_NAME = 64 - len(certificates.MANAGER)
 
 
 class NotPermitted(IntentError):
-    """The host has no right to what it asks for."""
+    """The host is not authorized to make this request."""
 
 
 def check_name(host: str) -> None:
-    """Raises Invalid if a host can't have a certificate of this name."""
+    """Raise Invalid if `host` is too long for a certificate's common name."""
     checks.name(host, "host")
     if len(host) > LONGEST_NAME:
         raise Invalid(
-            f"host {host!r} has more than {LONGEST_NAME} characters, too many for a certificate: "
-            "choose another name by --name"
+            f"host {host!r} has more than {LONGEST_NAME} characters, too many for a certificate: choose "
+            "another name with --name"
         )
 
 
 async def settings(store: Store) -> ClusterSettings:
-    """Raises NotFound before `plait cluster init` has written them."""
+    """Return the cluster's settings. Raises NotFound before `plait cluster init` has written them."""
     item = (await store.get([keys.SETTINGS])).items.get(keys.SETTINGS)
     if item is None:
-        raise NotFound("this store has no cluster yet", "'plait cluster init' makes one")
+        raise NotFound("this store has no cluster yet", "create one with 'plait cluster init'")
     return decode(ClusterSettings, item.value)
 
 
 async def permit(store: Store, *, expires_at: float, uses: int | None, for_managers: bool) -> str:
-    """Return the secret of a new token."""
+    """Record a new join token, and return its secret."""
     secret = certificates.base32(secrets.token_bytes(16))
     written = Permit(expires_at=expires_at, uses=uses, for_managers=for_managers)
     await store.commit([], [Put(keys.permit(tokens.digest(secret)), encode(written))])
@@ -57,17 +57,19 @@ async def permit(store: Store, *, expires_at: float, uses: int | None, for_manag
 
 
 async def withdraw(store: Store) -> int:
-    """Make all tokens invalid; returns how many there were."""
+    """Revoke all join tokens, and return their number."""
     found = (await store.snapshot(keys.PERMITS)).items
     await store.commit([], [Delete(key) for key in found])
     return len(found)
 
 
 async def admit(store: Store, asked: AskToJoin, address: str, *, signed_by: str, now: float) -> Permit:
-    """Take a host into the cluster; returns its token. Raises NotPermitted, Taken, Invalid."""
+    """Admit a host to the cluster, and return its token's record. Raises NotPermitted, Taken, Invalid."""
     check_name(asked.host)
     if not asked.is_limited or (not asked.takes_mesh and (await settings(store)).mesh_network):
-        raise NotPermitted(f"host {asked.host!r} has an older Plait than this manager", "upgrade it first")
+        raise NotPermitted(
+            f"host {asked.host!r} runs an older version of Plait than this manager", "upgrade it first"
+        )
     digest = tokens.digest(asked.secret)
     admission = Admission(
         host=asked.host,
@@ -87,12 +89,15 @@ async def admit(store: Store, asked: AskToJoin, address: str, *, signed_by: str,
         is_repeated = came_before and health not in found
         if known is not None and not is_repeated:
             raise Taken(
-                f"the cluster has a host {asked.host!r}",
-                f"choose another name by --name, or forget that one first: 'plait host delete {asked.host}'",
+                f"the cluster already has a host {asked.host!r}",
+                "choose another name with --name, or delete that host first: 'plait host delete "
+                f"{asked.host}'",
             )
         permit = _valid(found.get(place), now)
         if permit.for_managers and asked.lack_of_room:
-            raise NotPermitted(asked.lack_of_room, "make room, or join by a token that is not for managers")
+            raise NotPermitted(
+                asked.lack_of_room, "free some disk space, or join with a token that is not for managers"
+            )
         writes = [Put(own, encode(admission)), *(() if is_repeated else _used(place, permit))]
         compares = [KeyAt(key, found[key].revision if key in found else ABSENT) for key in (place, own)]
         return Plan(permit, tuple(compares), tuple(writes))
@@ -101,7 +106,7 @@ async def admit(store: Store, asked: AskToJoin, address: str, *, signed_by: str,
 
 
 async def promote(store: Store, host: str, secret: str, now: float) -> None:
-    """Note that a member becomes a manager. Raises NotPermitted."""
+    """Record that a member becomes a manager. Raises NotPermitted."""
     place, own = keys.permit(tokens.digest(secret)), keys.admitted(host)
 
     async def make(failed: Failed) -> Plan[None]:
@@ -111,10 +116,10 @@ async def promote(store: Store, host: str, secret: str, now: float) -> None:
             return Plan(None, (), ())
         permit = _valid(found.get(place), now)
         if not permit.for_managers:
-            way_out = "'plait cluster token --manager' prints one that does"
-            raise NotPermitted("this token admits no managers", way_out)
+            way_out = "create a manager token with 'plait cluster token --manager'"
+            raise NotPermitted("this token is not a manager token", way_out)
         after = msgspec.structs.replace(before, is_manager=True)
-        # A host that joined by this token has used it already.
+        # A host that joined with this token has already been counted as one use.
         used = () if keys.permit(before.permit) == place else _used(place, permit)
         compares = tuple(KeyAt(key, found[key].revision) for key in (place, own))
         return Plan(None, compares, (Put(own, encode(after)), *used))
@@ -125,9 +130,9 @@ async def promote(store: Store, host: str, secret: str, now: float) -> None:
 async def returned(
     store: Store, host: str, asked: AskToRenew, address: str, *, signed_by: str, now: float
 ) -> None:
-    """Note where a member is and whom it trusts, and its new key if it asks for a certificate.
+    """Record a member's address and trusted CAs, and its new key if it requests a certificate.
 
-    Raises NotPermitted if the host is no member.
+    Raises NotPermitted if the host is not a member.
     """
     key = keys.admitted(host)
 
@@ -151,7 +156,7 @@ async def returned(
 
 
 async def resigned(store: Store, host: str) -> None:
-    """Note that a manager is an ordinary member again, if it still is a member."""
+    """Record that a manager is an ordinary member again, if it is still a member."""
     own = keys.admitted(host)
 
     async def make(failed: Failed) -> Plan[None]:
@@ -170,13 +175,13 @@ async def is_manager(store: Store, host: str) -> bool:
 
 
 async def managers(store: Store) -> list[Admission]:
-    """Return the managers' records, also of those whose promotion has not finished."""
+    """Return the managers' records, including those whose promotion has not finished."""
     members = (decode(Admission, item.value) for item in (await store.snapshot(keys.ADMITTED)).items.values())
     return [each for each in members if each.is_manager]
 
 
 async def joined_as_manager(store: Store, host: str, secret: str) -> bool:
-    """Whether a member was admitted by this token, and that is one for managers. Raises NotPermitted."""
+    """Whether this token admitted the member and is a manager token. Raises NotPermitted."""
     place = keys.permit(tokens.digest(secret))
     found = (await store.get([place, keys.admitted(host)])).items
     is_same = keys.permit(_member(found, host).permit) == place
@@ -184,7 +189,10 @@ async def joined_as_manager(store: Store, host: str, secret: str) -> bool:
 
 
 async def delete(store: Store, host: str, *, asked_by: str) -> None:
-    """Delete a host for a member, as `Hosts.delete` does. Raises NotPermitted, NotFound, InUse, Invalid."""
+    """Delete a host on behalf of a member, like `Hosts.delete`.
+
+    Raises NotPermitted, NotFound, InUse, Invalid.
+    """
     check_name(host)
     _member((await store.get([keys.admitted(asked_by)])).items, asked_by)
     if host == asked_by:
@@ -196,11 +204,11 @@ async def delete(store: Store, host: str, *, asked_by: str) -> None:
 
 
 async def forget(store: Store, host: str) -> None:
-    """Remove the records of a host that leaves; if it still has ports, only its membership."""
+    """Remove the records of a leaving host, or only its membership if it still has ports."""
     try:
         await Hosts(store).delete(host)
     except NotFound:
-        pass  # An earlier attempt got that far.
+        pass  # An earlier attempt has already deleted it.
     except InUse:
         await leave_mesh(store, host)
         await store.commit([], [Delete(keys.admitted(host))])
@@ -225,10 +233,13 @@ def _valid(item: Item | None, now: float) -> Permit:
 def _member(found: Mapping[str, Item], host: str) -> Admission:
     item = found.get(keys.admitted(host))
     if item is None:
-        raise NotPermitted(f"host {host!r} is no member any more", "join again by 'plait cluster join TOKEN'")
+        raise NotPermitted(
+            f"host {host!r} is no longer a member of the cluster",
+            "join again with 'plait cluster join TOKEN'",
+        )
     return decode(Admission, item.value)
 
 
 def _invalid() -> NotPermitted:
-    way_out = "'plait cluster token' on a manager prints a new one"
-    return NotPermitted("this token is not valid (any more)", way_out)
+    way_out = "create a new one with 'plait cluster token' on a manager"
+    return NotPermitted("this token is not valid (wrong, expired, used up or revoked)", way_out)

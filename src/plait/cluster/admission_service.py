@@ -1,8 +1,8 @@
-"""A manager: it admits hosts, renews their certificates, and shuts out those that were deleted.
+"""The manager's service, which admits hosts, renews their certificates and revokes deleted hosts' access.
 
-Rule 1: the store says who is a member. etcd's users follow it, whoever changed it.
-Rule 2: a stranger gets the authorities' certificates, and costs bounded work: one short question.
-Rule 3: the authority's key is read once for each question, and given to managers alone.
+Rule 1: the store defines the members. etcd's users follow it, regardless of which process changed it.
+Rule 2: an unauthenticated client gets the CA certificates, and causes bounded work: one short request.
+Rule 3: the CA's key is read once for each request, and is sent only to managers.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ _Answer = Authorities | Admitted | Authority | Deleted | Refused
 
 
 class Manager:
-    """See the module's docstring. `store` and `admin` act as etcd's administrator."""
+    """The server for join and renewal requests. `store` and `admin` act as etcd's administrator."""
 
     def __init__(self, files: Files, store: Store, admin: EtcdAdmin, *, etcd_port: int = ETCD_PORT) -> None:
         self._files = files
@@ -57,7 +57,7 @@ class Manager:
         self._connections = 0
 
     async def run(self, port: int = conversation.JOIN_PORT) -> None:
-        """Serve until cancelled. Raises OSError if the port is taken."""
+        """Serve until cancelled. Raises OSError if the port is in use."""
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=str(self._files.authorities))
         load_key_pair(context, self._files.server.certificate, self._files.server.key)
         # A host that joins has no certificate yet.
@@ -82,7 +82,7 @@ class Manager:
                     writer.write(msgspec.json.encode(answer) + b"\n")
                     await writer.drain()
         except (OSError, TimeoutError, ValueError):
-            pass  # The host's own concern: it says why there was no answer.
+            pass  # The host reports the missing response itself.
         finally:
             self._connections -= 1
             writer.close()
@@ -110,7 +110,9 @@ class Manager:
                 case never:
                     assert_never(never)
         except (msgspec.DecodeError, UnicodeDecodeError):
-            return Refused("the question can't be read: has this host another version of Plait?")
+            return Refused(
+                "the manager can't parse the request: does this host run another version of Plait?"
+            )
         except (IntentError, Invalid) as error:
             log.info("refused a host", at=address, why=str(error))
             return Refused(str(error))
@@ -121,7 +123,7 @@ class Manager:
         signer = self._signer()
         name = certificates.fingerprint(signer.certificate)
         permit = await admission.admit(self._store, asked, address, signed_by=name, now=time.time())
-        # `Users.run` would do it, too, but the host uses the store at once.
+        # `Users.run` would also create the user, but the host uses the store immediately.
         await self._users.update(asked.host)
         log.info("admitted a host", host=asked.host, at=address)
         return await self._admitted(asked.host, asked.request, signer=signer, may_manage=permit.for_managers)
@@ -150,7 +152,7 @@ class Manager:
         )
 
     def _signer(self) -> Identity:
-        """Return the authority whose key this manager has."""
+        """Return the CA whose key this manager has."""
         both = self._files.authority.read()
         known = (each.encode() for each in certificates.each_of(both.certificate.decode()))
         (own,) = (each for each in known if certificates.is_key_of(both.key, each))
@@ -158,9 +160,11 @@ class Manager:
 
 
 def _member(writer: asyncio.StreamWriter) -> str:
-    """Return the host whose certificate the other side has proven to own. Raises NotPermitted."""
+    """Return the host that the client's certificate authenticates. Raises NotPermitted."""
     certificate = writer.get_extra_info("peercert") or {}
     names = [value for part in certificate.get("subject", ()) for name, value in part if name == "commonName"]
     if len(names) != 1 or not names[0].startswith(certificates.HOST):
-        raise admission.NotPermitted("only members may ask for that", "join by 'plait cluster join TOKEN'")
+        raise admission.NotPermitted(
+            "only members of the cluster may make this request", "join with 'plait cluster join TOKEN'"
+        )
     return str(names[0].removeprefix(certificates.HOST))

@@ -1,18 +1,18 @@
-"""The certificates of a cluster: one authority signs all others, so whoever trusts it knows every member.
+"""The certificates of a cluster: one CA signs them all, so trusting the CA authenticates every member.
 
-    common name    proves                                                            is on
+    common name    identifies                                                            is on
     host:NAME      to etcd and to managers: the host NAME                            host NAME
-    manager:NAME   to hosts: a manager that etcd and joining answer at; a member     manager NAME
+    manager:NAME   to hosts: a manager's etcd and join service; a member             manager NAME
                    of etcd to the others
     root           to etcd: its administrator                                        managers
 
-etcd takes a client's common name for its user: no host may be called like another kind, hence the prefixes.
-Only managers' certificates are good for servers, so that no host can pose as a manager. No clock: `now` is in
-seconds since 1970.
+etcd takes a client's common name as its user name. The prefixes keep a host's name from colliding with
+another kind of user. Only managers' certificates are valid for servers, so that no host can pose as a
+manager. The module reads no clock: `now` is in seconds since 1970.
 
-A certificate and its key change by one symbolic link, so a crash leaves a pair that fits: a host with a
-broken pair could never ask for another one. etcd reads the two files without checking that they belong
-together, so its key changes only with the authority, when it restarts anyway.
+A certificate and its key are replaced through one symbolic link, so a crash leaves a matching pair. A host
+with a mismatched pair could never request another one. etcd reads the two files without checking that they
+belong together, so its key changes only with the CA, when it restarts anyway.
 """
 
 import base64
@@ -37,7 +37,7 @@ AUTHORITY = "plait cluster"
 
 DAY_S = 86400.0
 TOLERANCE_S = 300.0
-"""How far a clock may be behind the authority's."""
+"""How far a host's clock may be behind the signing manager's."""
 AUTHORITY_DAYS = 3650
 CERTIFICATE_DAYS = 90
 LASTS_S = CERTIFICATE_DAYS * DAY_S - TOLERANCE_S
@@ -66,7 +66,7 @@ def new_key() -> bytes:
 
 
 def new_authority(now: float) -> Identity:
-    """Return an authority that no other one has signed."""
+    """Return a new self-signed CA."""
     key = new_key()
     private = _private(key)
     certificate = (
@@ -80,9 +80,9 @@ def new_authority(now: float) -> Identity:
 
 
 def request(key: bytes) -> bytes:
-    """Return a request to sign the public half of `key`, which proves that the sender has the other one.
+    """Return a certificate signing request (CSR) for `key`, which proves possession of the private key.
 
-    It has no name: the authority decides.
+    The request has no subject name, because the CA chooses it.
     """
     built = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
     return built.sign(_private(key), hashes.SHA256()).public_bytes(_PEM)
@@ -97,15 +97,16 @@ def sign(
     addresses: Sequence[str] = (),
     days: int = CERTIFICATE_DAYS,
 ) -> bytes:
-    """Return a certificate for the key of `request`; all else that the request says is ignored.
+    """Return a certificate for the key in `request`, ignoring all other fields of the request.
 
-    One with `addresses` is good for a server at these. Raises Invalid if `request` is not signed by its key.
+    With `addresses`, the certificate is valid for a server at these addresses. Raises Invalid if `request` is
+    not signed by its key.
     """
     public = _requested(request)
     issuer = _private(authority.key)
     uses = [ExtendedKeyUsageOID.CLIENT_AUTH]
     if addresses:
-        # Members of etcd dial each other by the certificate that they also serve with.
+        # etcd's members use their server certificate as the client certificate between each other.
         uses.append(ExtendedKeyUsageOID.SERVER_AUTH)
     certificate = (
         _begin(name, public, now, days)
@@ -131,13 +132,13 @@ def issue(
     days: int = CERTIFICATE_DAYS,
     key: bytes | None = None,
 ) -> Identity:
-    """Return a key [default: a new one] with a new certificate. A manager signs its own ones so."""
+    """Return a new certificate with its key [default: a new one], as a manager issues them for itself."""
     key = key or new_key()
     return Identity(sign(authority, request(key), name, now=now, addresses=addresses, days=days), key)
 
 
 def fingerprint(certificate: bytes) -> str:
-    """Return SHA-256 of a certificate, base32 in small letters: 52 characters for a token."""
+    """Return the SHA-256 of a certificate in lowercase base32, which is 52 characters of a token."""
     return base32(hashlib.sha256(_certificate(certificate).public_bytes(serialization.Encoding.DER)).digest())
 
 
@@ -162,7 +163,7 @@ def addresses(certificate: bytes) -> list[str]:
 
 
 def is_signed_by(certificate: bytes, authority: bytes) -> bool:
-    """Whether an authority has signed a certificate."""
+    """Whether a CA has signed a certificate."""
     try:
         _certificate(certificate).verify_directly_issued_by(_certificate(authority))
     except (InvalidSignature, ValueError):
@@ -176,15 +177,15 @@ def is_key_of(key: bytes, certificate: bytes) -> bool:
 
 
 def each_of(bundle: str) -> list[str]:
-    """Return the certificates in a text that has several, PEM."""
+    """Split a PEM bundle into its certificates."""
     end = "-----END CERTIFICATE-----"
     return [part.strip() + f"\n{end}\n" for part in bundle.split(end) if part.strip()]
 
 
 def needs_renewal(certificate: bytes, authority: bytes, now: float) -> bool:
-    """Whether another authority signs by now, or two thirds of a certificate's time are over.
+    """Whether another CA signs now, or two thirds of the certificate's lifetime have passed.
 
-    The last third is for managers that are away.
+    The last third is a reserve for when the managers are unavailable.
     """
     if not is_signed_by(certificate, authority):
         return True
@@ -226,7 +227,7 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
 
 def _private(key: bytes) -> ec.EllipticCurvePrivateKey:
     found = serialization.load_pem_private_key(key, None)
-    assert isinstance(found, ec.EllipticCurvePrivateKey), "only `new_key` makes keys"
+    assert isinstance(found, ec.EllipticCurvePrivateKey), "the key was not created by `new_key`"
     return found
 
 
@@ -240,9 +241,11 @@ def _requested(request: bytes) -> ec.EllipticCurvePublicKey:
         is_proven = found.is_signature_valid
         public = found.public_key()
     except (ValueError, TypeError, UnsupportedAlgorithm, InvalidSignature):
-        raise Invalid("the request for a certificate can't be read: join by 'plait cluster join'") from None
+        raise Invalid(
+            "the certificate signing request can't be parsed: join with 'plait cluster join'"
+        ) from None
     if not is_proven or not isinstance(public, ec.EllipticCurvePublicKey):
         raise Invalid(
-            "the request for a certificate is not signed by its own key: join by 'plait cluster join'"
+            "the certificate signing request is not signed by its own key: join with 'plait cluster join'"
         )
     return public

@@ -1,6 +1,6 @@
-"""The faults of this host's membership that its own files show: unfinished commands, and a lost address.
+"""Membership faults that this host's own files reveal: an unfinished command, or a removed address.
 
-Every command reports them, so this module imports little.
+Every command reports them, so this module has few imports.
 """
 
 import fcntl
@@ -15,11 +15,11 @@ UNFINISHED = "unfinished"
 """The file with the name of a command that has begun. The command locks the file while it runs."""
 
 _REMEDIES = {
-    "init": "repeat it, or undo it by 'plait cluster leave'",
-    "join": "repeat it, or undo it by 'plait cluster leave'",
-    "promote": "repeat it, or undo it by 'plait cluster demote'",
+    "init": "repeat it, or undo it with 'plait cluster leave'",
+    "join": "repeat it, or undo it with 'plait cluster leave'",
+    "promote": "repeat it, or undo it with 'plait cluster demote'",
 }
-_IS_GONE = "which is no address of this host any more"
+_IS_GONE = "which is no longer an address of this host"
 _SET_ADDRESS = "restore that address, or run 'plait cluster set-address'"
 
 
@@ -31,7 +31,7 @@ class Fault(NamedTuple):
 
 
 class Busy(Exception):
-    """Another command changes this host's membership."""
+    """Another command is changing this host's membership."""
 
 
 def faults(folder: Path) -> Iterator[Fault]:
@@ -53,7 +53,7 @@ def faults(folder: Path) -> Iterator[Fault]:
         yield Fault(f"this host has joined with --address {named[1]}, {_IS_GONE}", _SET_ADDRESS)
     elif address and not command and not re.search(rf"[/,]\[?{re.escape(address)}\]?:", chosen):
         yield Fault(
-            "this host has a manager's keys, but its etcd is no member of the cluster",
+            "this host has a manager's keys, but its etcd is not a member of the cluster",
             "run 'plait cluster demote', or 'plait cluster promote TOKEN'",
         )
 
@@ -119,7 +119,7 @@ def _is_local(address: str) -> bool:
     try:
         return device_with_address(address) is not None
     except (OSError, ValueError):
-        return True  # No evidence is no fault.
+        return True  # Without evidence, no fault is reported.
 
 
 def _text(file: Path) -> str:

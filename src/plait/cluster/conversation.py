@@ -1,8 +1,8 @@
-"""How a host speaks with a manager: one question and one answer, each a line of JSON, by TLS.
+"""The protocol between a host and a manager: one request and one response, each a line of JSON over TLS.
 
-A host that joins asks twice. First for the authorities, from a manager that it can't know yet: it believes
-the one that its token names. Then, by a connection that this authority vouches for, it says its secret. A
-member proves itself by its certificate instead.
+A joining host sends two requests. The first fetches the CA certificates from a manager that the host can't
+authenticate yet, and the host trusts only the CA that its token names. The second sends the token's secret
+over a connection that is verified against this CA. A member authenticates with its certificate instead.
 """
 
 import asyncio
@@ -20,26 +20,26 @@ from plait.input_file import load_key_pair
 from plait.model.mesh import endpoint_text
 
 JOIN_PORT = 7950
-"""The TCP port at which managers answer."""
+"""The TCP port on which managers listen."""
 MAX_BYTES = 1 << 16
-"""The limit of a question, and of an answer."""
+"""The maximum size of a request or a response."""
 WITHIN_S = 10.0
 CLOCKS_AGREE_S = certificates.TOLERANCE_S
 
 
 class Question(msgspec.Struct, frozen=True, tag_field="ask", forbid_unknown_fields=False):
-    """A question that a host may ask; newer versions may add fields."""
+    """A host's request. Newer versions may add fields."""
 
 
 class AskAuthorities(Question, frozen=True, tag="authorities"):
-    """Whom does the cluster trust, and what time is it there?"""
+    """A request for the cluster's CA certificates and the manager's time."""
 
 
 class AskToJoin(Question, frozen=True, tag="join"):
-    """May this host become a member? `request`: for its certificate. `is_limited`: see `Admission`.
+    """A request to become a member. `request` is the host's CSR. For `is_limited`, see `Admission`.
 
-    `lack_of_room`: why it can't be a manager; only the cluster knows whether its token makes it one.
-    `takes_mesh`: its version of Plait takes the mesh's options from the answer.
+    `lack_of_room` is the reason why the host can't be a manager; only the cluster knows whether its token
+    makes it one. `takes_mesh` is true if its version of Plait takes the mesh's options from the response.
     """
 
     secret: str
@@ -51,10 +51,10 @@ class AskToJoin(Question, frozen=True, tag="join"):
 
 
 class AskToRenew(Question, frozen=True, tag="renew"):
-    """A new certificate for a member, which has proven itself by the old one.
+    """A request for a new certificate, from a member that authenticates with its old one.
 
-    Without a `request` it asks for the rest of the answer alone. `trusts`: fingerprints of the authorities
-    that the member has heard of. `is_limited`: see `Admission`.
+    Without a CSR in `request`, the member asks only for the rest of the response. `trusts` has the
+    fingerprints of the CAs that the member trusts. For `is_limited`, see `Admission`.
     """
 
     request: str = ""
@@ -63,31 +63,32 @@ class AskToRenew(Question, frozen=True, tag="renew"):
 
 
 class AskToDelete(Question, frozen=True, tag="delete"):
-    """Delete a host for a member, which may not write its records: the member itself, or an idle host."""
+    """A request to delete the member itself or an idle host, whose records the member may not write."""
 
     host: str
 
 
 class AskForAuthority(Question, frozen=True, tag="authority"):
-    """May this member become a manager? Then it gets the authority's key.
+    """A member's request for the CA's key, in order to become a manager.
 
-    One that is a manager needs no secret.
+    A host that is already a manager needs no secret.
     """
 
     secret: str = ""
 
 
 class Authorities(msgspec.Struct, frozen=True):
-    """The certificates of all that the cluster trusts, and its time in seconds since 1970."""
+    """The certificates of all CAs that the cluster trusts, and the manager's time in seconds since 1970."""
 
     certificates: str
     now: float
 
 
 class Admitted(msgspec.Struct, frozen=True):
-    """All that a member has to know. `managers`: where etcd answers, as `address:port`.
+    """The settings that a member needs. `managers` are etcd's endpoints, as `address:port`.
 
-    `may_manage`: its token is one for managers. `mesh_port`, `mesh_network`: see `ClusterSettings`.
+    `may_manage` is true if the host's token is a manager token. For `mesh_port` and `mesh_network`, see
+    `ClusterSettings`.
     """
 
     certificate: str
@@ -100,40 +101,40 @@ class Admitted(msgspec.Struct, frozen=True):
 
 
 class Authority(msgspec.Struct, frozen=True):
-    """The key of the first authority, PEM."""
+    """The private key of the first CA, in PEM."""
 
     key: str
 
 
 class Deleted(msgspec.Struct, frozen=True):
-    """The host is no member any more."""
+    """The host is no longer a member."""
 
     host: str
 
 
 class Refused(msgspec.Struct, frozen=True):
-    """Why not, and what to do: one line."""
+    """The reason for a refusal and the remedy, in one line."""
 
     refused: str
 
 
 class NotAdmitted(Exception):
-    """A manager refuses, or none answers; the message is one line with the way out."""
+    """A manager has refused, or none has answered. The message is one line and includes the remedy."""
 
 
 class NoAnswer(NotAdmitted):
-    """Another manager may answer."""
+    """This manager did not answer, but another one may."""
 
 
 A = TypeVar("A", Authorities, Admitted, Authority, Deleted)
 
 
 async def authority(token: Token) -> str:
-    """Return the certificate of the authority that a token names, PEM. Raises NotAdmitted."""
+    """Return the PEM certificate of the CA that a token names. Raises NotAdmitted."""
     unproven = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     unproven.check_hostname, unproven.verify_mode = False, ssl.CERT_NONE
     told = await _ask(token.address, token.port, unproven, AskAuthorities(), Authorities)
-    # An impostor could add others: the rest is believed when this one has vouched for the manager.
+    # An impostor could add other CAs, so they are trusted only after this CA has authenticated the manager.
     try:
         told_of = {
             certificates.fingerprint(each.encode()): each for each in certificates.each_of(told.certificates)
@@ -142,14 +143,14 @@ async def authority(token: Token) -> str:
         told_of = {}
     if token.authority not in told_of:
         raise NotAdmitted(
-            f"{token.address}:{token.port} is not of the cluster that this token is for, and got no secret: "
-            "ask for a new token on a manager"
+            f"{token.address}:{token.port} does not belong to this token's cluster, so the secret was not "
+            "sent: create a new token on a manager"
         )
     ahead_s = time.time() - told.now
     if abs(ahead_s) > CLOCKS_AGREE_S:
         raise NotAdmitted(
             f"this host's clock is {_span(abs(ahead_s))} {'ahead of' if ahead_s > 0 else 'behind'} the "
-            "manager's: set it, such as by 'timedatectl set-ntp true'"
+            "manager's: set it, for example with 'timedatectl set-ntp true'"
         )
     return told_of[token.authority]
 
@@ -157,9 +158,13 @@ async def authority(token: Token) -> str:
 async def ask(
     address: str, port: int, question: Question, kind: type[A], *, trusted: str, member: Paths | None = None
 ) -> A:
-    """Ask a manager that `trusted` authorities vouch for; `member` proves who asks. Raises NotAdmitted."""
+    """Send a request to a manager that is verified against the `trusted` CAs.
+
+    `member` is the client's certificate. Raises NotAdmitted.
+    """
     context = ssl.create_default_context(cadata=trusted)
-    # Hosts' certificates are no good for servers. Managers may be behind addresses that they don't know.
+    # Hosts' certificates are not valid for servers, and a manager may be reached at an address that it does
+    # not know.
     context.check_hostname = False
     if member is not None:
         load_key_pair(context, member.certificate, member.key)
@@ -176,7 +181,7 @@ async def _ask(address: str, port: int, context: ssl.SSLContext, question: Quest
             answer = await reader.readline()
         return _answer(answer, kind, at)
     except TimeoutError:
-        raise NoAnswer(f"no manager answers at {at}: let TCP {port} pass to it") from None
+        raise NoAnswer(f"no manager answers at {at}: allow TCP port {port} in the firewall") from None
     except ssl.SSLCertVerificationError as error:
         raise NotAdmitted(f"the manager at {at} has no valid certificate: {error.verify_message}") from None
     except ssl.SSLError as error:
@@ -184,7 +189,8 @@ async def _ask(address: str, port: int, context: ssl.SSLContext, question: Quest
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
         raise NoAnswer(
-            f"no manager answers at {at}: {reason}: is 'plait-manager' running there, and TCP {port} open?"
+            f"no manager answers at {at}: {reason}: is 'plait-manager' running there, and is TCP port "
+            f"{port} open?"
         ) from None
     finally:
         if writer is not None:
@@ -195,17 +201,20 @@ async def _ask(address: str, port: int, context: ssl.SSLContext, question: Quest
 
 def _answer(line: bytes, kind: type[A], at: str) -> A:
     if not line:
-        raise NoAnswer(f"the manager at {at} hung up: it restarts, or this host's certificate is not valid")
+        raise NoAnswer(
+            f"the manager at {at} closed the connection: it is restarting, or this host's certificate is "
+            "not valid"
+        )
     with suppress(msgspec.DecodeError):
         raise NotAdmitted(msgspec.json.decode(line, type=Refused).refused)
     try:
         return msgspec.json.decode(line, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError):
-        raise NotAdmitted(f"what answers at {at} is no manager of Plait's") from None
+        raise NotAdmitted(f"the server at {at} is not a Plait manager") from None
 
 
 def _span(seconds: float) -> str:
-    """Return a span for people: 3 hours, 2 days."""
+    """Format a duration, such as "3 hours" or "2 days"."""
     for unit, length in (("day", 86400.0), ("hour", 3600.0), ("minute", 60.0)):
         if seconds >= length:
             count = round(seconds / length)

@@ -28,7 +28,7 @@ _UNIT = "docker.service"
 _SOCKET = Path("/run/docker.sock")
 _PID_FILE = Path("/run/docker.pid")
 _TIMEOUT_S = 10
-_BY_HAND = "restart Docker, such as by 'systemctl restart docker'"
+_BY_HAND = "restart Docker, for example with 'systemctl restart docker'"
 
 
 class _Record(msgspec.Struct, frozen=True):
@@ -40,7 +40,7 @@ class _Record(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """A daemon.json. All methods raise MachineError, and leave a file alone that Docker could not read."""
+    """A daemon.json. All methods raise MachineError, and never change a file that Docker could not read."""
 
     file: Path = FILE
 
@@ -87,7 +87,8 @@ class Configuration:
         return wanted != settings
 
     def _is_changed(self) -> bool:
-        # Earlier versions wrote no record. Alone in the list, the address is that of Amazon's resolver.
+        # Earlier versions wrote no record. If the address is the only one in the list, it is Amazon's
+        # resolver.
         return self._record_file.exists() or self.servers()[:-1][:1] == [LINK_LOCAL_V4]
 
     @property
@@ -108,16 +109,16 @@ class Configuration:
         except OSError as error:
             raise MachineError(f"{self.file} can't be read: {error.strerror}") from None
         except UnicodeDecodeError:
-            raise MachineError(f"{self.file} is no text in UTF-8: fix it first") from None
+            raise MachineError(f"{self.file} is not UTF-8 text: fix it first") from None
 
     def _parsed(self, text: str | None) -> dict[str, Any]:
         try:
-            # Docker takes an empty file, too.
+            # Docker also accepts an empty file.
             found = json.loads((text or "").strip() or "{}")
         except ValueError as error:
-            raise MachineError(f"{self.file} is no JSON ({error}): fix it first") from None
+            raise MachineError(f"{self.file} is not valid JSON ({error}): fix it first") from None
         if not isinstance(found, dict) or not isinstance(found.get("dns", []), list):
-            raise MachineError(f"{self.file} is no configuration of Docker's: fix it first")
+            raise MachineError(f"{self.file} is not a valid Docker configuration: fix it first")
         return found
 
 
@@ -127,9 +128,9 @@ def is_installed() -> bool:
 
 
 def set_up(file: Path = FILE) -> str | None:
-    """Have containers ask Plait's resolver first; return what the operator has to do, or None.
+    """Make Plait's resolver the containers' first DNS server; return the operator's task, or None.
 
-    Docker is only restarted for its own `FILE`. Raises MachineError; then the file is as before.
+    Docker is restarted only for its own `FILE`. Raises MachineError, and then leaves the file unchanged.
     """
     configuration = Configuration(file)
     if file == FILE and (flag := _conflicting_flag()):
@@ -139,8 +140,8 @@ def set_up(file: Path = FILE) -> str | None:
     is_new = configuration.add_resolver()
     if configuration.servers() == [*RESOLVERS]:
         return (
-            f"add a DNS server to 'dns' in {file} for containers in networks that are not Plait's, because "
-            "this host's answer nobody else; then restart Docker"
+            f"add a DNS server to 'dns' in {file} for containers outside Plait's networks, because they "
+            "can't reach this host's DNS servers; then restart Docker"
         )
     if file != FILE:
         return _BY_HAND if is_new else None
@@ -160,7 +161,7 @@ def undo(file: Path = FILE) -> str | None:
 
 
 def setup_steps(say: Say) -> list[Step]:
-    """The step of `init` and `join`, if there is a Docker. A failure is reported and ends neither of them."""
+    """Return the step of `init` and `join` if Docker is installed. A failure is reported but not fatal."""
 
     async def work() -> None:
         try:
@@ -170,12 +171,16 @@ def setup_steps(say: Say) -> list[Step]:
         if left:
             say(f"to do: {left}")
 
-    step = Step("have Docker ask Plait for names, and restart it if no container runs", lambda: False, work)
+    step = Step(
+        "add Plait's resolver to Docker's DNS servers, and restart Docker if no container runs",
+        lambda: False,
+        work,
+    )
     return [step] if is_installed() else []
 
 
 def undo_steps(say: Say) -> list[Step]:
-    """The step of `leave`, if Docker asks Plait. A failure is reported and does not end the command."""
+    """Return the step of `leave` if Docker uses Plait's resolver. A failure is reported but not fatal."""
 
     async def work() -> None:
         try:
@@ -186,13 +191,15 @@ def undo_steps(say: Say) -> list[Step]:
             say(f"to do: {left}")
 
     step = Step(
-        "take Plait's resolver out of Docker, and restart it if no container runs", lambda: False, work
+        "remove Plait's resolver from Docker's DNS servers, and restart Docker if no container runs",
+        lambda: False,
+        work,
     )
     return [step] if Configuration().may_have_resolver() else []
 
 
 def _restart_if_idle() -> str | None:
-    """Restart a Docker that runs and has nothing to lose; otherwise return the operator's task."""
+    """Restart Docker if it has no running containers and no swarm; otherwise return the operator's task."""
     if _arguments() is None:
         return None  # Docker reads the file when it starts.
     info = _info()
@@ -201,10 +208,11 @@ def _restart_if_idle() -> str | None:
     if count := info.get("ContainersRunning", 0) + info.get("ContainersPaused", 0):
         effect = "keeps" if info.get("LiveRestoreEnabled") else "stops"
         return (
-            f"restart Docker by 'systemctl restart docker', which {effect} its {counted(count, 'container')}"
+            f"restart Docker with 'systemctl restart docker', which {effect} its "
+            f"{counted(count, 'container')}"
         )
     if info.get("Swarm", {}).get("LocalNodeState", "inactive") != "inactive":
-        return "restart Docker by 'systemctl restart docker', when its swarm can spare this node"
+        return "restart Docker with 'systemctl restart docker', when its swarm can spare this node"
     services.restart(_UNIT)
     return None
 
@@ -219,7 +227,7 @@ def _arguments() -> list[str] | None:
 
 
 def _conflicting_flag() -> str | None:
-    """Return the flag by which dockerd would not read `FILE`, or refuse to start with `dns` in it."""
+    """Return the flag that makes dockerd ignore `FILE`, or refuse to start with `dns` in it."""
     arguments = _arguments() or []
     flags = {each.partition("=")[0] for each in arguments}
     if "--config-file" in flags and not any(each.endswith(str(FILE)) for each in arguments):
@@ -263,7 +271,7 @@ def _get(path: str) -> Any:
 
 
 def _answers_containers(server: str) -> bool:
-    """Whether containers can reach a DNS server; True for a text that is no address: Docker refuses it."""
+    """Whether containers can reach a DNS server. True for an invalid address, which Docker refuses."""
     try:
         return host_dns.answers_containers(server)
     except ValueError:
@@ -275,7 +283,7 @@ def _as_text(settings: dict[str, Any]) -> str:
 
 
 def _replace(file: Path, text: str | None, *, mode: int = 0o644) -> None:
-    """Write a file whole, or remove it (None). An existing file keeps its mode, and a link stays one."""
+    """Write a file atomically, or remove it (None). An existing file keeps its mode, and a link is kept."""
     try:
         if text is None:
             file.unlink(missing_ok=True)

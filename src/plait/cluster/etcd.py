@@ -1,4 +1,4 @@
-"""etcd on a manager: its settings, and its start. Debian's own unit runs it, with an environment of ours."""
+"""etcd on a manager. Debian's own unit runs it, with an environment file that Plait writes."""
 
 import asyncio
 import os
@@ -19,8 +19,9 @@ from plait.store.etcd_client import Tls
 ETCD_PORT = 2379
 PEER_PORT = 2380
 DATA = Path("/var/lib/etcd/plait")
-"""Its own folder: Debian starts etcd when it is installed, and a first start decides the member's name and
-address for good."""
+"""A separate data folder, because Debian starts etcd at installation, and the first start permanently sets
+the member's name and address.
+"""
 LEAST_FREE_BYTES = 512 << 20
 _READY_WITHIN_S = 30.0
 LOCAL = f"127.0.0.1:{ETCD_PORT}"
@@ -92,7 +93,7 @@ def settings(
 
 
 def admits_any_peer(files: Files) -> bool:
-    """Whether etcd's settings are of an earlier version, and take each host's certificate for a member's."""
+    """Whether etcd's settings are from an earlier version, and accept any host's certificate as a peer's."""
     return files.etcd_settings.exists() and _ONLY_MANAGERS not in files.etcd_settings.read_text()
 
 
@@ -103,16 +104,16 @@ def limit_peers(files: Files) -> None:
 
 
 def lack_of_room() -> str:
-    """Return why a database would soon fill the disk; "" if there is room."""
+    """Return a message if the disk has too little free space for etcd, or else ""."""
     folder = next(each for each in (DATA, *DATA.parents) if os.path.exists(each))
     free = shutil.disk_usage(folder).free
     if free >= LEAST_FREE_BYTES:
         return ""
-    return f"{folder} has room for {free >> 20} MB, and etcd needs {LEAST_FREE_BYTES >> 20} MB"
+    return f"{folder} has {free >> 20} MB of free space, and etcd needs {LEAST_FREE_BYTES >> 20} MB"
 
 
 def give_keys(files: Files) -> None:
-    """Give etcd its keys and the authorities, which it reads when it starts."""
+    """Give etcd its keys and the CA certificates, which it reads when it starts."""
     write(files.etcd_authorities, files.authorities.read_bytes())
     for folder in (files.pki, files.etcd):
         folder.chmod(0o755)
@@ -127,7 +128,7 @@ def unit(files: Files) -> str:
 def start(files: Files, text: str) -> None:
     """Have Debian's unit run etcd with these settings, from now on and at each boot."""
     give_keys(files)
-    # First, so that a running etcd with these settings on disk has read them, after any interruption.
+    # Stop etcd first, so that even after an interruption a running etcd has read the settings on disk.
     services.disable(services.ETCD)
     services.override(services.ETCD, unit(files))
     write(files.etcd_settings, text.encode())
@@ -176,7 +177,7 @@ def etcdctl(files: Files) -> list[str]:
 
 @asynccontextmanager
 async def administration(files: Files, *endpoints: str) -> AsyncIterator[EtcdAdmin]:
-    """Give the cluster's administration, by all managers unless some are named."""
+    """Yield a client for etcd's administration, connected to all managers unless some are named."""
     admin = EtcdAdmin(endpoints or _servers(files), _tls(files))
     try:
         yield admin
@@ -186,7 +187,7 @@ async def administration(files: Files, *endpoints: str) -> AsyncIterator[EtcdAdm
 
 @asynccontextmanager
 async def store(files: Files) -> AsyncIterator[EtcdStore]:
-    """Give the store with an administrator's rights, by all managers."""
+    """Yield the store with an administrator's rights, connected to all managers."""
     store = EtcdStore(_servers(files), tls=_tls(files))
     try:
         yield store
@@ -195,7 +196,7 @@ async def store(files: Files) -> AsyncIterator[EtcdStore]:
 
 
 def _servers(files: Files) -> list[str]:
-    """Return where etcd answers: here alone until this host is a member."""
+    """Return etcd's endpoints, or only the local one until this host is a member."""
     return [endpoint(manager) for manager in options.managers(files)] or [LOCAL]
 
 
@@ -204,13 +205,13 @@ def _tls(files: Files) -> Tls:
 
 
 async def voters(admin: EtcdAdmin) -> list[str]:
-    """Return where etcd answers clients, as `address:port`: at all members that vote."""
+    """Return the client endpoints of all voting members, as `address:port`."""
     urls = [url for each in await admin.members() if not each.is_learner for url in each.client_urls]
     return sorted(url.removeprefix("https://") for url in urls)
 
 
 async def announce(admin: EtcdAdmin, address: str) -> None:
-    """Have the other members reach the one that answers clients at `address` there, too."""
+    """Set the peer URL of the member that serves clients at `address` to that address too."""
     peer = url(address, PEER_PORT)
     for each in await admin.members():
         if url(address, ETCD_PORT) in each.client_urls and each.peer_urls != (peer,):
@@ -218,14 +219,14 @@ async def announce(admin: EtcdAdmin, address: str) -> None:
 
 
 async def until_ready(admin: EtcdAdmin, has_ended: Callable[[], bool] = lambda: False) -> None:
-    """Raises MachineError if etcd does not answer in time, or `has_ended`."""
+    """Wait for etcd. Raises MachineError if it does not answer in time, or `has_ended`."""
     deadline = asyncio.get_running_loop().time() + _READY_WITHIN_S
     while True:
         try:
-            # A learner answers little else.
+            # A learner serves few other requests.
             await admin.version()
             return
         except StoreError as error:
             if asyncio.get_running_loop().time() > deadline or has_ended():
-                raise MachineError(f"{error}; 'journalctl -u etcd' says more") from None
+                raise MachineError(f"{error}; see 'journalctl -u etcd' for details") from None
         await asyncio.sleep(0.2)

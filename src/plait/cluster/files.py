@@ -1,9 +1,9 @@
-"""The files of a member: below /etc/plait, each written whole or not at all.
+"""The files of a member below /etc/plait, each written atomically.
 
 cluster.toml            the agent's options that the cluster has decided
-pki/ca.crt              the authorities that this host trusts
+pki/ca.crt              the CA certificates that this host trusts
 pki/host.crt, .key      this host's identity
-pki/ca.key              managers only, as all below: the authority itself
+pki/ca.key              the CA's private key; this file and those below are only on managers
 pki/root.crt, .key      etcd's administrator
 pki/etcd/server.crt, .key, ca.crt   etcd's own, which its user can read
 etcd.env                etcd's settings
@@ -28,7 +28,7 @@ _ALL_BYTES = 128 << 10
 
 @dataclass(frozen=True, slots=True)
 class Paths:
-    """Where a certificate and its key are."""
+    """The paths of a certificate and its key."""
 
     certificate: Path
     key: Path
@@ -38,7 +38,7 @@ class Paths:
         return Identity(*read_key_pair(self.certificate, self.key))
 
     def write(self, identity: Identity) -> None:
-        """Raises OSError. The key first: one without a certificate is no use, and does no harm."""
+        """Write the key first, because a key without a certificate is harmless. Raises OSError."""
         write(self.key, identity.key, mode=0o600)
         write(self.certificate, identity.certificate)
 
@@ -49,11 +49,11 @@ class RenewablePaths(Paths):
         host.crt -> .host/host.crt       .host -> .host.0, or .host.1
         host.key -> .host/host.key
 
-    A renewal fills the idle folder, and then turns the link `.host` to it.
+    A renewal fills the idle folder, and then points the link `.host` to it.
     """
 
     def write(self, identity: Identity) -> None:
-        """Raises OSError; then the former pair is in force."""
+        """Replace the pair. Raises OSError, and then the former pair stays in force."""
         with _locked(self.key.parent):
             if not (self.key.is_symlink() and self.certificate.is_symlink()):
                 # An earlier version wrote plain files: their content stays while they become links.
@@ -91,7 +91,7 @@ class RenewablePaths(Paths):
 
 @dataclass(frozen=True, slots=True)
 class Files:
-    """See the module's docstring."""
+    """The paths of a member's files."""
 
     folder: Path = FOLDER
 
@@ -113,7 +113,7 @@ class Files:
 
     @property
     def authority(self) -> Paths:
-        """The authority that signs; its certificate is the first in `authorities`."""
+        """The signing CA, whose certificate is the first in `authorities`."""
         return Paths(self.authorities, self.pki / "ca.key")
 
     @property
@@ -132,7 +132,7 @@ class Files:
 
     @property
     def next_authority(self) -> Path:
-        """The key of an authority that not all hosts trust yet."""
+        """The key of a new CA that not all hosts trust yet."""
         return self.pki / "next.key"
 
     @property
@@ -152,7 +152,7 @@ class Files:
         return self.authority.key.exists()
 
     def check_room(self) -> None:
-        """Raises OSError if they could not be written; leaves nothing."""
+        """Raise OSError if the files could not be written. The check leaves no file behind."""
         folder = next(each for each in (self.folder, *self.folder.parents) if each.exists())
         try:
             with tempfile.TemporaryFile(dir=folder) as probe:
@@ -161,19 +161,19 @@ class Files:
             raise OSError(error.errno, error.strerror, str(folder)) from None
 
     def remove(self) -> None:
-        """Remove all of them."""
+        """Remove all of the member's files."""
         for file in (self.options, self.etcd_settings):
             file.unlink(missing_ok=True)
         shutil.rmtree(self.pki, ignore_errors=True)
 
 
 def write(path: Path, content: bytes, *, mode: int = 0o644) -> None:
-    """Write a file whole, or leave it as it was. Raises OSError."""
+    """Write a file atomically. Raises OSError."""
     path.parent.mkdir(parents=True, exist_ok=True)
     fresh = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as file:
-            os.fchmod(file.fileno(), mode)  # Whatever the umask is.
+            os.fchmod(file.fileno(), mode)  # Regardless of the umask.
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
@@ -192,7 +192,7 @@ def _link(path: Path, target: str) -> None:
 
 @contextmanager
 def _locked(folder: Path) -> Iterator[None]:
-    """Make a folder if it is missing, and have other writers wait. Raises OSError."""
+    """Create a folder if it is missing, and lock it against other writers. Raises OSError."""
     folder.mkdir(parents=True, exist_ok=True)
     descriptor = os.open(folder, os.O_RDONLY)
     try:

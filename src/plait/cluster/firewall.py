@@ -1,9 +1,9 @@
 """Open this host's ufw or firewalld for the cluster, and close it again.
 
-Rule 1: a rule of the operator's for the same port or device is neither widened nor removed.
-Rule 2: ports that don't authenticate their senders are never opened: any host could send into networks.
-Rule 3: other firewalls are not changed, because their rules are saved in files of the operator's.
-Rule 4: the undoing command is recorded before the change, so an interrupted run leaves nothing unknown.
+Rule 1: the operator's rule for the same port or device is neither widened nor removed.
+Rule 2: ports that don't authenticate senders are never opened, because any host could inject packets.
+Rule 3: other firewalls are not changed, because their rules are saved in the operator's files.
+Rule 4: the undo command is recorded before the change, so an interrupted run leaves no unknown rule.
 """
 
 import re
@@ -23,7 +23,7 @@ from plait.net.firewall.openings import Change, Command, Needs, Opening, blocks,
 _TIMEOUT_S = 60
 
 Record = list[tuple[Opening, Command]]
-"""The openings that Plait has made, each with a command that undoes it."""
+"""The firewall rules that Plait has added, each with the command that removes it."""
 
 
 class Firewall:
@@ -35,7 +35,7 @@ class Firewall:
         self._is_dry = is_dry
 
     def open(self, needs: Needs) -> None:
-        """Allow the needed packets in ufw and firewalld, and close earlier openings that are not needed."""
+        """Allow the required traffic in ufw and firewalld, and remove earlier rules that are not needed."""
         self.close(but=needs.keys())
         for opening, change in _changes({key: each for key, each in needs.items() if key.is_authenticated}):
             self._say(f"{'would ' if self._is_dry else ''}open the firewall: {shlex.join(change.do)}")
@@ -60,7 +60,7 @@ class Firewall:
         lines = list(commands(blocked))
         is_saved = all(each.is_ufw or each.is_firewalld for each in blocked)
         saving = "" if is_saved else ", and add them to its saved rules"
-        self._say(f"This host's firewall drops packets of the cluster. Run these commands{saving}:")
+        self._say(f"This host's firewall drops the cluster's traffic. Run these commands{saving}:")
         self._say("\n".join(f"    {each}" for each in lines))
         if not all(each.opening.is_authenticated for each in blocked):
             self._say("Tunnels are not encrypted: limit their rules to the addresses of the other hosts.")
@@ -80,7 +80,7 @@ class Firewall:
         except FileNotFoundError:
             return []
         except msgspec.DecodeError:
-            raise OSError(f"{self._file} is damaged: remove it, and Plait's rules of the firewall") from None
+            raise OSError(f"{self._file} is damaged: remove it, and remove Plait's firewall rules") from None
 
     def _write(self, record: Record) -> None:
         if record:
@@ -90,7 +90,7 @@ class Firewall:
 
 
 def _changes(needs: Needs) -> Iterator[tuple[Opening, Change]]:
-    """An inactive ufw gets the rules, too, so that a later `ufw enable` cuts nothing."""
+    """Return the changes. An inactive ufw gets them too, so that a later `ufw enable` blocks nothing."""
     if shutil.which("ufw") is not None:
         try:
             added = _output("ufw", "show", "added")

@@ -1,4 +1,4 @@
-"""`plait cluster init`: the first manager, from a machine with Open vSwitch to a cluster that others join."""
+"""`plait cluster init`: turn a machine with Open vSwitch into the first manager of a new cluster."""
 
 import time
 from dataclasses import dataclass
@@ -19,14 +19,14 @@ from plait.store.api import MAX_COMMIT_OPS, Put, Store
 from plait.store.etcd_admin import ROOT, EtcdAdmin
 
 JOIN_WITHIN_S = 7 * 86400.0
-"""How long the hosts of a cluster that is taken over count as alive without having joined."""
+"""How long the hosts of a cluster that is taken over count as alive before they have joined."""
 
 
 @dataclass(frozen=True, slots=True)
 class Founder:
-    """The first manager as it is to be.
+    """The desired state of the first manager.
 
-    `takes_over`: this host's etcd has the store of a cluster without certificates, which stays.
+    `takes_over` is true if this host's etcd has the store of a cluster without certificates, which is kept.
     """
 
     files: Files
@@ -43,13 +43,13 @@ class Founder:
         managers = [etcd.endpoint(each) for each in options.managers(self.files) or [self.address]]
         return [
             *starting.before_etcd(self.files, self.address),
-            Step("make the cluster's authority and certificates", self._has_keys, self._make_keys),
+            Step("create the cluster's CA and certificates", self._has_keys, self._make_keys),
             Step(
                 f"start etcd with TLS at {etcd.endpoint(self.address)}",
                 lambda: starting.has_etcd(self.files, self.address),
                 self._start_etcd,
             ),
-            Step("let members in, and nobody else", lambda: self.files.is_member, self._close),
+            Step("restrict the store to the cluster's members", lambda: self.files.is_member, self._close),
             *starting.as_member(self.files, self.host, managers, self.encryption, mesh=self.mesh),
             starting.as_manager(),
         ]
@@ -78,7 +78,7 @@ class Founder:
         try:
             await starting.start_etcd(self.files, text)
         except MachineError:
-            # Otherwise systemd would restart it for ever.
+            # Otherwise systemd would restart it forever.
             etcd.switch_off(self.files)
             if self.takes_over:
                 services.enable(services.ETCD)
@@ -90,7 +90,7 @@ class Founder:
             async with etcd.store(self.files) as store:
                 await _keep_hosts_alive(store)
         async with etcd.administration(self.files) as admin:
-            # Its first start decided on loopback, or on the address of an earlier attempt.
+            # Its first start bound it to loopback, or to the address of an earlier attempt.
             await etcd.announce(admin, self.address)
             await admit_first(admin, self.host)
         permit = "0" * 64  # No token admitted this host.
@@ -112,7 +112,7 @@ class Founder:
             mesh_network=self.mesh.network,
         )
         async with etcd.store(self.files) as store:
-            if not self.takes_over:  # The networks of a cluster that exists keep their isolation.
+            if not self.takes_over:  # An existing cluster's networks keep their isolation.
                 await enable_host_uplink(store)
             await store.commit(
                 [], [Put(keys.SETTINGS, encode(settings)), Put(keys.admitted(self.host), encode(own))]
@@ -120,7 +120,7 @@ class Founder:
 
 
 async def _keep_hosts_alive(store: Store) -> None:
-    """Give the living hosts a long lease: their traffic goes on, but they can't renew until they join."""
+    """Give the live hosts a long lease, because they keep forwarding but can't renew it until they join."""
     lease = await store.grant(JOIN_WITHIN_S)
     records = [Put(key, item.value, lease) for key, item in (await store.snapshot(keys.HOSTS)).items.items()]
     for first in range(0, len(records), MAX_COMMIT_OPS):
@@ -128,7 +128,7 @@ async def _keep_hosts_alive(store: Store) -> None:
 
 
 async def admit_first(admin: EtcdAdmin, host: str) -> None:
-    """Make etcd's users and their rights, then close it to everybody else."""
+    """Create etcd's users and their permissions, and then enable authentication."""
     await admin.set_user(ROOT, {ROOT})
     await set_shared_roles(admin)
     await admin.set_user(certificates.HOST + host, {roles.MANAGER})

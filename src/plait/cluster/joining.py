@@ -1,6 +1,6 @@
-"""A host that a manager admits.
+"""`plait cluster join` on the joining host.
 
-Its files are written last, so a join that was interrupted has left nothing, and is repeated as a whole.
+The host's files are written last, so an interrupted join leaves nothing behind and is repeated in full.
 """
 
 from plait.cluster import certificates, conversation, etcd, options
@@ -18,9 +18,9 @@ from plait.cluster.tokens import Token
 
 
 async def join(files: Files, token: Token, host: str) -> Admitted:
-    """Become a member, as far as the cluster is concerned, and write this host's identity.
+    """Have a manager admit this host, and write the host's certificate and key.
 
-    Raises NotAdmitted, and OSError if it can't be written; then nothing is left.
+    Raises NotAdmitted, or OSError if the files can't be written; then no file is left.
     """
     files.check_room()
     trusted = await conversation.authority(token)
@@ -45,18 +45,18 @@ async def join(files: Files, token: Token, host: str) -> Admitted:
 
 
 def is_of(files: Files, token: Token) -> bool:
-    """Whether this host trusts the authority that a token names."""
+    """Whether this host trusts the CA that a token names."""
     return token.authority in trusted_by(files)
 
 
 def trusted_by(files: Files) -> tuple[str, ...]:
-    """Return the fingerprints of the authorities that this host trusts, on a manager those that etcd does."""
+    """Return the fingerprints of the CAs that this host trusts, or on a manager those that etcd trusts."""
     known = files.etcd_authorities if files.etcd_authorities.exists() else files.authorities
     return tuple(certificates.fingerprint(each.encode()) for each in certificates.each_of(known.read_text()))
 
 
 async def ask_any(files: Files, question: Question, kind: type[A]) -> A:
-    """Ask one manager after the other, until one answers or refuses."""
+    """Try the managers in turn, until one answers or refuses."""
     trusted = files.authorities.read_text()
     reasons = []
     for manager in options.managers(files):
@@ -66,4 +66,6 @@ async def ask_any(files: Files, question: Question, kind: type[A]) -> A:
             )
         except conversation.NoAnswer as error:
             reasons.append(str(error))
-    raise NotAdmitted("; ".join(reasons) or "this host is no member: 'plait cluster join TOKEN'")
+    raise NotAdmitted(
+        "; ".join(reasons) or ("this host is not a member of a cluster: run 'plait cluster join TOKEN'")
+    )

@@ -20,7 +20,7 @@ log = structlog.get_logger("plait.manager")
 
 
 def address_of(member: Member) -> str:
-    """Return the address at which the other members reach one."""
+    """Return a member's peer address."""
     return urlsplit(member.peer_urls[0]).hostname or ""
 
 
@@ -29,7 +29,7 @@ def host_of(member: Member, members: Sequence[Member], managers: Sequence[Admiss
     if member.name:
         return member.name
     waiting = _without_etcd(members, managers)
-    # A manager's record has the source of its packets, which may be another address than that of its etcd.
+    # A manager's record has the source address of its packets, which may differ from its etcd's address.
     likely = [each for each in waiting if each.address == address_of(member)] or waiting
     return likely[0].host if len(likely) == 1 else address_of(member)
 
@@ -48,7 +48,7 @@ async def remove_abandoned(store: Store, admin: EtcdAdmin) -> None:
     """Remove abandoned learners whenever the cluster's hosts change, until cancelled."""
 
     async def reconcile(_: set[str]) -> None:
-        # The members first: the host of each learner among them is recorded by then.
+        # Read etcd's members first, so that the host of each learner among them is already recorded.
         members = await admin.members()
         if any(each.is_learner for each in members):
             for each in abandoned(members, await admission.managers(store)):

@@ -1,4 +1,4 @@
-"""`plait cluster leave`: a host that takes itself out, and leaves nothing behind."""
+"""`plait cluster leave`: remove this host from the cluster, and delete its cluster files."""
 
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -17,10 +17,10 @@ from plait.store.open import open_store
 
 @dataclass(slots=True)
 class Leaver:
-    """A member that leaves; `is_forced`: also with endpoints, as the last manager, or without the store.
+    """A leaving member. With `is_forced` it leaves even with ports, as the last manager or without the store.
 
-    `leave_mesh` removes the host's way into the mesh, and the agent's keys. The files go last, so that the
-    command can be repeated.
+    `leave_mesh` removes the host's connection to the mesh, and the agent's keys. The files are removed last,
+    so that the command can be repeated.
     """
 
     files: Files
@@ -32,10 +32,10 @@ class Leaver:
     def steps(self) -> list[Step]:
         works = {
             **({} if self.is_forced else {"check that this host has no ports": self._check_empty}),
-            **({"give up this manager's etcd": self._resign} if self.files.is_manager else {}),
+            **({"remove this manager's etcd": self._resign} if self.files.is_manager else {}),
             "stop the agent": self._stop,
-            f"delete host {self.host!r} in the cluster": self._forget,
-            "remove its way into the mesh, and its certificates": self._remove,
+            f"delete host {self.host!r} from the cluster": self._forget,
+            "remove this host's connection to the mesh, and its certificates": self._remove,
         }
         return [Step(what, lambda: False, work) for what, work in works.items()]
 
@@ -43,8 +43,8 @@ class Leaver:
         async with self._store() as store:
             if ports := await self._ports(store):
                 raise MachineError(
-                    f"host {self.host!r} has {counted(ports, 'port')}: move or delete them first "
-                    f"('plait port list --host {self.host}'), or leave by --force"
+                    f"host {self.host!r} has {counted(ports, 'port')}: move or delete them first ('plait "
+                    f"port list --host {self.host}'), or leave with --force"
                 )
 
     async def _resign(self) -> None:
@@ -57,8 +57,8 @@ class Leaver:
                 await managing.demote(self.files, self.host)
             elif not self.is_forced:
                 raise MachineError(
-                    f"host {self.host!r} has the cluster's only store: promote another host first, "
-                    "or end the cluster by --force"
+                    f"host {self.host!r} has the cluster's only store: promote another host first, or "
+                    "destroy the cluster with --force"
                 )
             managing.resign(self.files)
         if self.files.is_manager:
@@ -101,12 +101,14 @@ class Leaver:
 
     @contextmanager
     def _unless_forced(self) -> Iterator[None]:
-        """Raise MachineError if the managers don't answer; a forced leave goes on."""
+        """Raise MachineError if the managers don't answer, unless the leave is forced."""
         try:
             yield
         except (StoreError, admission.NotPermitted) as error:
             if not self.is_forced:
-                raise MachineError(f"{error}; '--force' leaves without telling the others") from None
+                raise MachineError(
+                    f"{error}; use '--force' to leave without notifying the managers"
+                ) from None
 
 
 def undo_steps(files: Files, *, is_forced: bool) -> list[Step]:
@@ -117,7 +119,7 @@ def undo_steps(files: Files, *, is_forced: bool) -> list[Step]:
         if takes_over and not is_forced:
             raise MachineError(
                 "'plait cluster init' has begun to take over this host's etcd, which may refuse clients "
-                "without a certificate by now: repeat that command, or leave by --force"
+                "without a certificate already: repeat that command, or leave with --force"
             )
         if files.etcd_settings.exists():
             etcd.switch_off(files)
@@ -133,4 +135,4 @@ async def delete_by_manager(files: Files, host: str) -> None:
     try:
         await joining.ask_any(files, AskToDelete(host), Deleted)
     except NotAdmitted as error:
-        raise admission.NotPermitted(f"no manager deleted host {host!r}", str(error)) from None
+        raise admission.NotPermitted(f"no manager could delete host {host!r}", str(error)) from None

@@ -1,6 +1,6 @@
-"""`plait cluster promote` and `demote`: members of etcd, one at a time.
+"""`plait cluster promote` and `demote`: add and remove etcd members, one at a time.
 
-A new one first learns all that the leader has; until then it has no vote (etcd's guide, "Learner").
+A new member has no vote until it has caught up with the leader (etcd's guide, "Learner").
 """
 
 import asyncio
@@ -37,19 +37,19 @@ T = TypeVar("T")
 
 _LEARNS_WITHIN_S = 60.0
 _SETTLES_WITHIN_S = 10.0
-"""How long etcd calls a cluster unhealthy after a change: 4 s with 3.4."""
+"""How long etcd reports the cluster as unhealthy after a change, which is 4 s with 3.4."""
 _TOO_EARLY = (
     "too many learner members",
     "unhealthy cluster",
     "in sync with leader",
     "not enough started members",
 )
-"""etcd's reasons that pass (api/v3rpc/rpctypes/error.go)."""
+"""etcd's transient errors (api/v3rpc/rpctypes/error.go)."""
 
 
 @dataclass(frozen=True, slots=True)
 class NewManager:
-    """A member that becomes a manager; `secret` is that of a token for managers."""
+    """A member that becomes a manager. `secret` is from a manager token."""
 
     files: Files
     host: str
@@ -59,19 +59,20 @@ class NewManager:
     def steps(self) -> list[Step]:
         return [
             *starting.before_etcd(self.files, self.address),
-            Step("get the authority's key", lambda: False, self._get_key),
+            Step("fetch the CA's key", lambda: False, self._get_key),
             starting.sign_certificates(self.files, self.host, self.address),
             Step(
                 f"start etcd with TLS at {etcd.endpoint(self.address)}",
                 lambda: starting.has_etcd(self.files, self.address),
                 lambda: self._or_withdraw(self._start_etcd),
             ),
-            Step("take part in etcd's votes", lambda: False, lambda: self._or_withdraw(self._vote)),
+            Step("become a voting member of etcd", lambda: False, lambda: self._or_withdraw(self._vote)),
             starting.as_manager(),
         ]
 
     async def _get_key(self) -> None:
-        # Also if the key is here: the host may have been demoted since, and has to be recorded as a manager.
+        # Ask even if the key is here, because the host may have been demoted since and must be recorded as a
+        # manager.
         told = await joining.ask_any(self.files, AskForAuthority(self.secret), Authority)
         write(self.files.authority.key, told.key.encode(), mode=0o600)
 
@@ -90,7 +91,7 @@ class NewManager:
             raise
 
     async def _own_members(self, admin: EtcdAdmin) -> list[Member]:
-        """Return this host's members of etcd, also the learner of an attempt at another address."""
+        """Return this host's etcd members, including the learner of an attempt at another address."""
 
         def is_own(member: Member) -> bool:
             at = learners.address_of(member)
@@ -103,7 +104,8 @@ class NewManager:
         _check_version(await _oldest_version(self.files, self._others()))
         async with etcd.administration(self.files, *self._others()) as admin:
             for each in await self._own_members(admin):
-                # An earlier attempt was interrupted. Its data may lack what the others think that it has.
+                # An earlier attempt was interrupted. Its data may lack entries that the other members assume
+                # it has.
                 await _remove(admin, each)
             members = await self._add_learner(admin)
         services.disable(services.ETCD)
@@ -114,8 +116,8 @@ class NewManager:
             await starting.start_etcd(self.files, text)
         except MachineError:
             raise MachineError(
-                f"etcd has not joined the other managers ('journalctl -u etcd' says why): let TCP "
-                f"{etcd.PEER_PORT} pass between all managers, then repeat this"
+                "etcd has not joined the other managers (see 'journalctl -u etcd'): allow TCP port "
+                f"{etcd.PEER_PORT} between all managers, then repeat this command"
             ) from None
 
     async def _add_learner(self, admin: EtcdAdmin) -> list[Member]:
@@ -131,7 +133,8 @@ class NewManager:
         )
 
     async def _vote(self) -> None:
-        # Only the leader promotes: with users by certificate, a request to a follower gets no answer (3.4).
+        # Only the leader promotes, because a follower does not answer a client that authenticates by
+        # certificate (3.4).
         *first, last = self._others() or [etcd.LOCAL]
         for manager in first:
             with suppress(StoreUnavailable):
@@ -142,7 +145,9 @@ class NewManager:
         async with etcd.administration(self.files, manager) as admin:
             own = (each for each in await admin.members() if learners.address_of(each) == self.address)
             if (member := next(own, None)) is None:
-                raise MachineError("another manager has removed this host's etcd meanwhile: repeat this")
+                raise MachineError(
+                    "another manager has removed this host's etcd in the meantime: repeat this command"
+                )
             if member.is_learner:
                 await _when_possible(lambda: admin.promote(member.id), _LEARNS_WITHIN_S)
             url = options.store_url(self.files, await etcd.voters(admin))
@@ -150,7 +155,7 @@ class NewManager:
         services.restart(services.AGENT)
 
     def _others(self) -> list[str]:
-        """Return where the managers' etcd answers that were there before."""
+        """Return the etcd endpoints of the existing managers."""
         return [etcd.endpoint(each) for each in options.managers(self.files) if each != self.address]
 
 
@@ -173,7 +178,7 @@ def ensure_administrator(files: Files) -> None:
 
 
 async def demote(files: Files, name: str) -> None:
-    """Take a manager's etcd out of the cluster, whether it lives or not. Raises MachineError.
+    """Remove a manager's etcd from the cluster, whether it is running or not. Raises MachineError.
 
     `name` may also be the address of its etcd.
     """
@@ -190,9 +195,9 @@ async def demote(files: Files, name: str) -> None:
         # An earlier attempt may have removed its etcd already.
         if not (found or is_own or any(each.host == name for each in managers)):
             raise MachineError(
-                f"host {name!r} is no manager: managers are {', '.join(sorted(hosts.values()))}"
+                f"host {name!r} is not a manager: the managers are {', '.join(sorted(hosts.values()))}"
             )
-    # By the others, because a member that removes itself stops before it answers.
+    # Send the request to the other members, because a member that removes itself stops before it answers.
     async with etcd.administration(files, *staying) as admin:
         for each in found:
             await _remove(admin, each)
@@ -209,8 +214,8 @@ async def _remove(admin: EtcdAdmin, member: Member) -> None:
         if "unhealthy cluster" not in str(error):
             raise
         raise MachineError(
-            "another manager's etcd does not answer, and without this one too few would be left: "
-            "start it, or demote it first"
+            "another manager's etcd does not answer, and removing this one would lose the quorum: start "
+            "that etcd, or demote its host first"
         ) from None
 
 
@@ -220,38 +225,38 @@ def demotion(files: Files, name: str) -> list[Step]:
     async def give_up() -> None:
         resign(files)
 
-    steps = [Step(f"take the etcd of host {name!r} out", lambda: False, lambda: demote(files, name))]
+    steps = [Step(f"remove host {name!r} from etcd's members", lambda: False, lambda: demote(files, name))]
     if name == options.read(files)["host"]:
-        steps.append(Step("remove etcd's data and the authority's key", lambda: False, give_up))
+        steps.append(Step("remove etcd's data and the CA's key", lambda: False, give_up))
     return steps
 
 
 async def is_promotion_due(files: Files, secret: str) -> bool:
-    """Whether this member joined by that token, and it is one for managers. Raises StoreError."""
+    """Whether this member joined with that token, and it is a manager token. Raises StoreError."""
     chosen = options.read(files)
     store = open_store(chosen["store"])
     try:
         return await admission.joined_as_manager(store, chosen["host"], secret)
     except StoreDenied:
-        raise MachineError("the cluster has deleted this host: 'plait cluster leave' comes first") from None
+        raise MachineError("the cluster has deleted this host: run 'plait cluster leave' first") from None
     finally:
         await store.close()
 
 
 def resign(files: Files) -> None:
-    """Remove all that made this host a manager; it stays a member."""
+    """Remove this host's manager services and files. The host stays a member."""
     services.disable(services.MANAGER)
     etcd.stop()
     files.etcd_settings.unlink(missing_ok=True)
     files.administrator.remove()
     shutil.rmtree(files.etcd, ignore_errors=True)
-    # The authority's key goes last, because a repeated command knows a manager by it.
+    # The CA's key is removed last, because a repeated command recognizes a manager by it.
     for key in (files.next_authority, files.authority.key):
         key.unlink(missing_ok=True)
 
 
 def _clients(members: Sequence[Member]) -> set[str]:
-    """Return where these members answer clients, as `address:port`."""
+    """Return these members' client endpoints, as `address:port`."""
     return {url.removeprefix("https://") for each in members for url in each.client_urls}
 
 
@@ -269,12 +274,13 @@ async def _oldest_version(files: Files, managers: Sequence[str]) -> str:
 
 
 def _check_version(of_cluster: str) -> None:
-    """Raises MachineError if this host's etcd is older: it could not read what the others write."""
+    """Raise MachineError if this host's etcd is older, because it could not read what the others write."""
     told = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True).stdout
     own = re.search(r"\d+\.\d+", told)
     if own is not None and _minor(own[0]) < _minor(of_cluster):
         raise MachineError(
-            f"this host has etcd {own[0]}, and the cluster {of_cluster}: install {of_cluster} here, too"
+            f"this host has etcd {own[0]}, but the cluster runs {of_cluster}: install {of_cluster} on this "
+            "host too"
         )
 
 
@@ -283,7 +289,7 @@ def _minor(version: str) -> tuple[int, ...]:
 
 
 async def _when_possible(work: Callable[[], Awaitable[T]], within_s: float) -> T:
-    """Repeat a change of members while etcd says that it is too early. Raises StoreError."""
+    """Retry a membership change while etcd returns a transient error. Raises StoreError."""
     deadline = asyncio.get_running_loop().time() + within_s
     while True:
         try:

@@ -1,4 +1,4 @@
-"""The options that the cluster decides, in a file of their own: plait.toml stays the operator's."""
+"""The options that the cluster sets. They have their own file, because plait.toml belongs to the operator."""
 
 import json
 import tomllib
@@ -33,7 +33,7 @@ def store_url(files: Files, managers: Sequence[str]) -> str:
 
 
 def read(files: Files) -> dict[str, Any]:
-    """Return the options that are there; none before this host is a member."""
+    """Return the options in the file, which are none before this host is a member."""
     try:
         return tomllib.loads(files.options.read_text())
     except FileNotFoundError:
@@ -41,7 +41,7 @@ def read(files: Files) -> dict[str, Any]:
 
 
 def change(files: Files, options: Mapping[str, Any]) -> bool:
-    """Set some options, and leave the others; returns whether anything is new."""
+    """Set some options and keep the others; return whether the file changed."""
     before = read(files)
     after = {**before, **options}
     if after == before:
@@ -52,7 +52,7 @@ def change(files: Files, options: Mapping[str, Any]) -> bool:
 
 
 def _toml(value: object) -> str:
-    """Return a value as TOML: JSON, but that has DEL escaped (TOML 1.0, "String")."""
+    """Return a value as TOML, which is JSON with DEL escaped (TOML 1.0, "String")."""
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
 
 

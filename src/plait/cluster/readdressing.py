@@ -1,4 +1,4 @@
-"""`plait cluster set-address`: a member whose address has changed, and the hosts that follow it."""
+"""`plait cluster set-address`: move a member to a new address, and update the other hosts."""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from plait.cluster.tokens import Token
 
 @dataclass(frozen=True, slots=True)
 class NewAddress:
-    """A member at `address`. `is_named`: by the operator, so the agent does not choose another one."""
+    """A member at `address`. With `is_named` the operator gave it, so the agent does not choose another."""
 
     files: Files
     host: str
@@ -38,7 +38,9 @@ class NewAddress:
             try:
                 await etcd.until_ready(admin)
             except MachineError as error:
-                raise MachineError(f"{error}: most managers have to run at their former addresses") from None
+                raise MachineError(
+                    f"{error}: a majority of the managers must be running at their former addresses"
+                ) from None
             await etcd.announce(admin, self.address)
             options.change(self.files, {"store": options.store_url(self.files, await etcd.voters(admin))})
 
@@ -50,7 +52,7 @@ class NewAddress:
 
 
 async def follow_managers(files: Files, token: Token) -> None:
-    """Store the managers' addresses as the manager that a token names has them, if it answers this member."""
+    """Fetch and save the managers' addresses from the manager that a token names, if it answers."""
     question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True)
     trusted = files.authorities.read_text()
     with suppress(NotAdmitted):

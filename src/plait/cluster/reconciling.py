@@ -1,4 +1,4 @@
-"""The loop of a manager's works: follow prefixes, and reconcile the keys that changed until that succeeds."""
+"""A manager's reconciliation loop: watch prefixes, and reconcile the changed keys until that succeeds."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable

@@ -1,8 +1,8 @@
-"""The work of a timer on each member: certificates that end, authorities and managers that come or go.
+"""The timer on each member that renews certificates, and follows changes of the CAs and the managers.
 
-A manager signs its own certificates. The agent, the API and the manager's service restart with new ones,
-which costs no packet. etcd reads certificates by itself, but authorities only when it starts: one member at a
-time.
+A manager signs its own certificates. The agent, the API and the manager's service restart with the new ones,
+which loses no packet. etcd reloads certificates by itself, but reads the CAs only when it starts, so its
+members restart one at a time.
 """
 
 from plait.cluster import certificates, conversation, etcd, joining, options, services, starting
@@ -24,7 +24,7 @@ _RESTARTS_WITHIN_S = 60.0
 
 
 async def renew(files: Files, now: float) -> None:
-    """Do what is due on this member. Raises NotAdmitted if no manager answers."""
+    """Renew whatever is due on this member. Raises NotAdmitted if no manager answers."""
     etcd.update_unit(files)
     question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True)
     told = await joining.ask_any(files, question, Admitted)
@@ -62,8 +62,8 @@ async def _renew_manager(files: Files, signing: bytes, now: float, *, is_new: bo
     server = files.server.read()
     is_due = certificates.needs_renewal(server.certificate, signing, now) or not starting.names_sources(files)
     if is_due and certificates.is_key_of(files.authority.key.read_bytes(), signing):
-        # etcd reads certificate and key one after the other, for each connection. So its key changes only
-        # with the authority, when etcd restarts anyway.
+        # etcd reads the certificate and the key separately for each connection. So its key changes only with
+        # the CA, when etcd restarts anyway.
         kept = server.key if certificates.is_signed_by(server.certificate, signing) else None
         own = certificates.addresses(server.certificate)[0]
         starting.issue_for_manager(files, str(options.read(files)["host"]), own, server_key=kept)
@@ -74,7 +74,7 @@ async def _renew_manager(files: Files, signing: bytes, now: float, *, is_new: bo
 
 
 async def _fetch_key(files: Files, signing: bytes) -> None:
-    """Get the key of the authority that signs now from the manager that has it; else the next run does."""
+    """Fetch the signing CA's key from the manager that has it. After a failure, the next run retries."""
     for manager in options.managers(files):
         try:
             told = await conversation.ask(
@@ -93,7 +93,7 @@ async def _fetch_key(files: Files, signing: bytes) -> None:
 
 
 async def _restart_etcd(files: Files) -> None:
-    """Have this manager's etcd read its files again, unless another one's does so now: then the next run."""
+    """Restart this manager's etcd to reload its files. If another is restarting, the next run does it."""
     async with etcd.store(files) as store, etcd.administration(files, etcd.LOCAL) as admin:
         lease = await store.grant(_RESTARTS_WITHIN_S)
         turn = keys.ETCD_RESTART

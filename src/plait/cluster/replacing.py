@@ -1,11 +1,11 @@
-"""A new authority for a cluster that runs, in three phases; the store says which one it is.
+"""Rotation of a running cluster's CA, in three phases. The store records the current phase.
 
-    (old, new)  the old one signs; members hear of the new one
+    (old, new)  the old one signs; members begin to trust the new one
     (new, old)  the new one signs, and members renew their certificates
-    (new)       members forget the old one
+    (new)       members stop trusting the old one
 
-The next phase begins when all living members are ready. One that was away for all of it joins anew. The store
-is opened anew each time, because what this host trusts changes meanwhile.
+The next phase begins when all live members are ready. A host that was down throughout must join again. The
+store is reopened each time, because this host's trusted CAs change meanwhile.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ _LOOK_EVERY_S = 0.5
 
 
 async def replace(files: Files, say: Say) -> None:
-    """Carry out what is left of the replacement. Raises MachineError on another manager than at its begin."""
+    """Run the remaining phases. Raises MachineError if another manager has begun the rotation."""
     async with etcd.store(files) as store:
         known = (await admission.settings(store)).authorities
     if len(known) == 1:
@@ -39,32 +39,30 @@ async def replace(files: Files, say: Say) -> None:
         await _begin_to_sign(files, known, say)
         known = (known[1], known[0])
     elif not certificates.is_key_of(files.authority.key.read_bytes(), known[0].encode()):
-        raise MachineError("another manager replaces the authority: repeat this command there")
+        raise MachineError("another manager is replacing the CA: repeat this command there")
     name = certificates.fingerprint(known[0].encode())
-    await _until(
-        files, lambda member: member.signed_by == name, "have a certificate of the new authority", say
-    )
+    await _until(files, lambda member: member.signed_by == name, "have a certificate from the new CA", say)
     await _announce(files, known, known[:1])
     files.next_authority.unlink(missing_ok=True)
-    say("the old authority is trusted no more")
+    say("the old CA is no longer trusted")
 
 
 async def _begin_to_sign(files: Files, known: tuple[str, ...], say: Say) -> None:
-    """Have the new authority sign once all members trust it."""
+    """Make the new CA the signing one once all members trust it."""
     name = certificates.fingerprint(known[1].encode())
-    await _until(files, lambda member: name in member.trusts, "trust the new authority", say)
+    await _until(files, lambda member: name in member.trusts, "trust the new CA", say)
     write(files.authority.key, files.next_authority.read_bytes(), mode=0o600)
     await _announce(files, known, (known[1], known[0]))
 
 
 def _is_waiting(files: Files, authority: str) -> bool:
-    """Whether this manager has the key of an authority that does not sign yet."""
+    """Whether this manager has the key of a CA that does not sign yet."""
     key = files.next_authority
     return key.exists() and certificates.is_key_of(key.read_bytes(), authority.encode())
 
 
 async def _announce(files: Files, before: tuple[str, ...], after: tuple[str, ...]) -> None:
-    """Change the authorities in the store. Raises MachineError if another manager has done so."""
+    """Change the CAs in the store. Raises MachineError if another manager has done so."""
     async with etcd.store(files) as store:
         item = (await store.get([keys.SETTINGS])).items[keys.SETTINGS]
         settings = decode(ClusterSettings, item.value)
@@ -72,11 +70,11 @@ async def _announce(files: Files, before: tuple[str, ...], after: tuple[str, ...
         if settings.authorities != before or isinstance(
             await store.commit([KeyAt(keys.SETTINGS, item.revision)], [changed]), Conflict
         ):
-            raise MachineError("another manager replaces the authority: repeat this command there")
+            raise MachineError("another manager is replacing the CA: repeat this command there")
 
 
 async def _until(files: Files, is_ready: Callable[[Admission], bool], what: str, say: Say) -> None:
-    """Wait for all living members, and say whenever there are more that are ready."""
+    """Wait for all live members, and report progress whenever more of them are ready."""
     said = ""
     while obstacle := await _obstacle(files, is_ready, what):
         if obstacle != said:

@@ -1,10 +1,10 @@
-"""A manager writes what members may not: the hosts' reports of ports outside of their own keys.
+"""Managers copy the hosts' port reports to the shared keys, which members may not write.
 
     announced/<host>/<n>/<p>  --copied-->  reach/<n>/<p>/<host>, which the hosts of the network follow
 
 Rule 1: a copy equals its announcement. An empty announcement means that its host writes the copy itself.
-Rule 2: the reports of a port that is gone are removed, because its host may be dead.
-Rule 3: every manager does this, by compare-and-swap: none leads, so the loss of one delays nothing.
+Rule 2: the reports of a port that was deleted are removed, because its host may be dead.
+Rule 3: every manager does this, by compare-and-swap. There is no leader, so losing one delays nothing.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -31,7 +31,7 @@ _LARGEST_BYTES = MAX_COMMIT_BYTES // 3
 
 
 class _Location(NamedTuple):
-    """The keys that decide on a copy."""
+    """The keys that determine a copy."""
 
     port: str
     announced: str
@@ -49,7 +49,7 @@ class _Location(NamedTuple):
 
 
 class _Status(NamedTuple):
-    """The keys that decide on a status."""
+    """The keys that determine a status."""
 
     bound: str
     status: str
@@ -63,7 +63,7 @@ _PER_COMMIT = MAX_COMMIT_OPS // len(_Location._fields)
 
 
 class Reports:
-    """See the module's docstring."""
+    """The task that copies announcements, and removes the reports of deleted ports."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -89,7 +89,7 @@ class Reports:
         self._has_begun = True
 
     def _concerned(self, key: str) -> Iterator[_Report]:
-        """Yield the reports that a key decides on; none for a key that no agent would write."""
+        """Yield the reports that depend on a key, which are none for a key that no agent would write."""
         if len(key) > _LONGEST_KEY:
             return
         match key.removeprefix(keys.ROOT).split("/"):
@@ -102,7 +102,7 @@ class Reports:
                 yield _Status(keys.bound(host, port), keys.status(host, port))
 
     async def _write(self, reports: Sequence[_Report]) -> bool:
-        """Read these reports and write one commit; return whether all of them are right now."""
+        """Read these reports and write one commit; return whether all of them are now up to date."""
         found = (await self._store.get(list({key for report in reports for key in report}))).items
         read: set[str] = set()
         writes: list[Write] = []

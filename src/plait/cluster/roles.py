@@ -1,6 +1,6 @@
-"""The roles in etcd that bound a host's certificate: a function of the host's admission. Pure.
+"""The etcd roles that limit a host's access, as a pure function of the host's admission.
 
-    manager     writes everything: its disk has the authority's key anyway
+    manager     writes everything: its disk has the CA's key anyway
     member      writes intent, as Docker's plugin and commands do; no host's records, nothing of the managers
     host:NAME   writes the records of that host
     host        for hosts of an earlier version, which write `reach/` themselves: as member, and all records
@@ -36,7 +36,7 @@ OF_HOSTS = (*_KEY_PER_HOST, *_FOLDER_PER_HOST, keys.REACH)
 
 
 def shared() -> dict[str, set[Range]]:
-    """Return the rights of the roles that several hosts have."""
+    """Return the permissions of the roles that several hosts have."""
     return {
         MANAGER: _all_but(()),
         MEMBER: _all_but((*OF_MANAGERS, *OF_HOSTS)),
@@ -45,7 +45,7 @@ def shared() -> dict[str, set[Range]]:
 
 
 def own(host: str) -> set[Range]:
-    """Return the rights of the role that one host has alone; it is named as the host's user."""
+    """Return the permissions of a host's own role, which has the name of the host's user."""
     single = (prefix + host for prefix in _KEY_PER_HOST)
     folders = (f"{prefix}{host}/" for prefix in _FOLDER_PER_HOST)
     return {
@@ -62,7 +62,7 @@ def of(member: Admission) -> set[str]:
 
 
 def _all_but(read_only: Iterable[str]) -> set[Range]:
-    """Return ranges that cover all of Plait's keys without overlapping, and are writable but for these."""
+    """Return disjoint ranges that cover all of Plait's keys, and are writable except for these prefixes."""
     ranges, first = set(), keys.ROOT
     for prefix in sorted(read_only):
         ranges |= {Range(first, prefix, is_writable=True), Range(prefix, _after(prefix), is_writable=False)}

@@ -1,4 +1,4 @@
-"""systemd's services, and the packages that they come from. Each function raises MachineError in one line."""
+"""systemd services and their packages. Each function raises MachineError with a one-line message."""
 
 import shutil
 import subprocess
@@ -17,7 +17,7 @@ _DROP_INS = Path("/etc/systemd/system")
 
 
 class MachineError(Exception):
-    """Something on this machine is missing or fails; the message is one line with the way out."""
+    """Something on this machine is missing or has failed. The message is one line with the remedy."""
 
 
 def enable(*units: str) -> None:
@@ -27,13 +27,13 @@ def enable(*units: str) -> None:
 
 
 def enable_anew(*units: str) -> None:
-    """As `enable`, but those that run are restarted."""
+    """Like `enable`, but restart the services that are running."""
     _systemctl("enable", "--quiet", *units)
     _systemctl("restart", *units)
 
 
 def disable(*units: str) -> None:
-    """Stop services, and leave them off."""
+    """Stop and disable services."""
     present = [unit for unit in units if _is_known(unit)]
     if present:
         _systemctl("disable", "--quiet", "--now", *present)
@@ -44,7 +44,7 @@ def restart(*units: str) -> None:
 
 
 def restart_running(*units: str) -> None:
-    """Restart those that run, and leave the others off."""
+    """Restart the services that are running, and leave the others stopped."""
     _systemctl("try-restart", *units)
 
 
@@ -53,7 +53,7 @@ def is_active(unit: str) -> bool:
 
 
 def override(unit: str, text: str | None) -> None:
-    """Write settings that come after the unit's own, or remove them (None)."""
+    """Write a unit's drop-in, or remove it (None)."""
     file = _DROP_INS / f"{unit}.d" / "plait.conf"
     if text is None:
         file.unlink(missing_ok=True)
@@ -71,13 +71,13 @@ def is_overridden_otherwise(unit: str, text: str) -> bool:
 
 
 def start_if_failed(unit: str) -> None:
-    """Start a service that has ended with an error; one that the operator has stopped stays so."""
+    """Start a service that has failed. A service that the operator has stopped stays stopped."""
     if subprocess.run(["systemctl", "is-failed", "--quiet", unit], check=False).returncode == 0:
         _systemctl("start", unit)
 
 
 def missing(packages: Mapping[str, str]) -> list[str]:
-    """Return those of some packages whose program is not there."""
+    """Return the packages whose program is not installed."""
     return [package for package, program in packages.items() if shutil.which(program) is None]
 
 
@@ -91,7 +91,9 @@ def install(packages: Mapping[str, str]) -> None:
     done = subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
     if done.returncode:
         reason = (done.stderr.strip().splitlines() or ["no reason given"])[-1]
-        raise MachineError(f"{', '.join(names)} can't be installed ({reason}): install it, then repeat this")
+        raise MachineError(
+            f"{', '.join(names)} can't be installed ({reason}): install it, then repeat this command"
+        )
 
 
 def has_module(name: str) -> bool:
@@ -111,7 +113,7 @@ def _systemctl(*arguments: str) -> None:
     if done.returncode:
         unit = arguments[-1]
         reason = (done.stderr.strip().splitlines() or [""])[0]
-        raise MachineError(f"{unit} does not {arguments[0]} ({reason}): 'journalctl -u {unit}' says why")
+        raise MachineError(f"{unit} does not {arguments[0]} ({reason}): see 'journalctl -u {unit}'")
 
 
 def _is_known(unit: str) -> bool:

@@ -1,4 +1,4 @@
-"""The steps that founding, joining and promoting share."""
+"""The steps that `init`, `join` and `promote` have in common."""
 
 import time
 from collections.abc import Mapping, Sequence
@@ -13,17 +13,17 @@ from plait.net.netlink import device_with_address
 OFF, MIGRATE, WIREGUARD = "off", "migrate", "wireguard"
 """The values of the agent's option `encryption`."""
 REACH = ("watch", "gossip")
-"""The members' reach planes: by gossip, endpoints come and go while all managers are away."""
+"""The members' reach planes. With gossip, endpoints can start and stop while all managers are down."""
 
 
 def before_etcd(files: Files, address: str) -> list[Step]:
-    """A manager's first steps. The checks come first, so that a refusal leaves nothing behind."""
+    """Return a manager's first steps. The checks run first, so that a refusal leaves nothing behind."""
 
     async def check() -> None:
         if lack := etcd.lack_of_room():
-            raise MachineError(f"{lack}: make room")
+            raise MachineError(f"{lack}: free some disk space")
 
-    room = Step("check that etcd has room", files.etcd_settings.exists, check)
+    room = Step("check the free disk space for etcd", files.etcd_settings.exists, check)
     return [check_address(address), room, _install("etcd", {"etcd-server": "etcd"})]
 
 
@@ -52,7 +52,7 @@ def _install(what: str, packages: Mapping[str, str]) -> Step:
 
 
 def has_keys(files: Files, address: str) -> bool:
-    """Whether this host has all that a manager at `address` needs besides what each member has."""
+    """Whether this host has the additional keys and certificates of a manager at `address`."""
     own = (files.authority, files.administrator, files.server)
     if not all(each.certificate.exists() and each.key.exists() for each in own):
         return False
@@ -75,7 +75,7 @@ def sign_certificates(files: Files, host: str, address: str) -> Step:
 
 
 def issue_for_manager(files: Files, host: str, address: str, *, server_key: bytes | None = None) -> None:
-    """Sign a manager's certificates by the authority's key, which it has. `server_key` None: a new one."""
+    """Sign a manager's certificates with its copy of the CA's key. `server_key` None creates a new key."""
     authority, now = files.authority.read(), time.time()
     files.administrator.write(certificates.issue(authority, certificates.ADMINISTRATOR, now=now))
     name, at = certificates.MANAGER + host, addresses.of_manager(address, options.managers(files))
@@ -93,7 +93,7 @@ async def start_etcd(files: Files, settings: str) -> None:
 
 
 async def until_etcd_answers(files: Files) -> None:
-    """Raises MachineError."""
+    """Wait until etcd answers. Raises MachineError."""
     async with etcd.administration(files, etcd.LOCAL) as admin:
         await etcd.until_ready(admin, has_ended=lambda: not services.is_active(services.ETCD))
 
@@ -107,7 +107,7 @@ def as_member(
     *,
     mesh: options.MeshOptions = options.NO_MESH_OPTIONS,
 ) -> list[Step]:
-    """The agent with the cluster's options; `address` None: the underlay's follows from the route there."""
+    """Return the steps that set up the agent. Without `address`, the route selects the underlay address."""
     wanted: dict[str, Any] = {
         "host": host,
         "store": options.store_url(files, managers),
@@ -130,7 +130,7 @@ def as_member(
 
 
 def start_agent() -> Step:
-    """The agent, and the timer that renews this host's certificate."""
+    """Return the step that starts the agent, and the timer that renews this host's certificate."""
 
     async def start() -> None:
         services.enable(services.RENEWAL)
@@ -143,4 +143,6 @@ def as_manager() -> Step:
     async def start() -> None:
         services.enable(services.MANAGER)
 
-    return Step("answer hosts that join", lambda: services.is_active(services.MANAGER), start)
+    return Step(
+        "start the service that admits joining hosts", lambda: services.is_active(services.MANAGER), start
+    )

@@ -1,4 +1,4 @@
-"""Work on a machine in steps, each done once: a command that was interrupted is simply repeated."""
+"""Setup of a machine in idempotent steps, so that an interrupted command can simply be repeated."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
@@ -16,7 +16,7 @@ class Step:
 
 
 async def carry_out(steps: Sequence[Step], say: Say, *, is_dry: bool) -> None:
-    """Do what is not done yet, and say so; with `is_dry` only say it. Stops at the first failure."""
+    """Run and print the steps that are not done yet, or with `is_dry` only print them. Stops at a failure."""
     for step in steps:
         if step.is_done():
             say(f"{step.what}: done already")

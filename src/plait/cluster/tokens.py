@@ -1,8 +1,8 @@
-"""The text by which a host joins: whom to trust, the secret that admits it, and where to ask.
+"""Join tokens, which name the CA to trust, the secret that admits a host, and a manager's address.
 
     plait-1-AUTHORITY-SECRET-ADDRESS:PORT
 
-AUTHORITY is the fingerprint of the authority's certificate, SECRET 128 random bits, both in base32.
+AUTHORITY is the fingerprint of the CA's certificate, SECRET 128 random bits, both in base32.
 """
 
 import hashlib
@@ -18,7 +18,7 @@ _FORM = re.compile(r"plait-1-([a-z2-7]{52})-([a-z2-7]{26})-(\[[0-9a-f:.]+\]|[0-9
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """See the module's docstring."""
+    """A parsed join token."""
 
     authority: str
     secret: str
@@ -30,14 +30,17 @@ class Token:
 
 
 def parse(text: str) -> Token:
-    """Read a token, also one that a terminal or a mail wrapped. Raises Invalid, without the secret."""
+    """Parse a token, even if a terminal or an email wrapped it. Raises Invalid, without the secret."""
     found = _FORM.fullmatch("".join(text.split()).lower())
     if found is None or not 0 < int(found[4]) < 1 << 16:
-        raise Invalid("this is no token of a cluster: 'plait cluster token' on a manager prints one")
+        raise Invalid("this is not a join token: create one with 'plait cluster token' on a manager")
     address = str(checks.ip(found[3].strip("[]"), "the token's address"))
     return Token(found[1], found[2], address, int(found[4]))
 
 
 def digest(secret: str) -> str:
-    """Return the part of a secret that the store has: a reader of the store can't join by it."""
+    """Return the hash of a secret.
+
+    The store has only the hash, so reading the store is not enough to join.
+    """
     return hashlib.sha256(secret.encode()).hexdigest()

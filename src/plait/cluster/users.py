@@ -1,7 +1,7 @@
 """etcd's users and their roles follow the store's members, on every manager.
 
-Rule 1: rights are granted before others are revoked, so a host whose roles change has no gap.
-Rule 2: only differences are written, because etcd computes the rights of all users anew after each change.
+Rule 1: permissions are granted before others are revoked, so a host whose roles change has no gap.
+Rule 2: only differences are written, because etcd recomputes all users' permissions after each change.
 Rule 3: a member's record is read again after its user was written: another manager may have been faster.
 """
 
@@ -24,7 +24,7 @@ log = structlog.get_logger("plait.manager")
 
 
 class Users:
-    """See the module's docstring. `etcd_port`: where this manager's etcd answers hosts."""
+    """The task that reconciles etcd's users. `etcd_port` is the client port of this manager's etcd."""
 
     def __init__(self, store: Store, admin: EtcdAdmin, *, etcd_port: int) -> None:
         self._store = store
@@ -39,7 +39,7 @@ class Users:
         await keep_reconciled(self._store, [keys.ADMITTED], self._reconcile, what="users of etcd")
 
     async def update(self, host: str) -> None:
-        """Make, change or remove the user of one host. Raises StoreError."""
+        """Create, change or remove the user of one host. Raises StoreError."""
         async with self._turn:
             record = await self._record(host)
             while True:
@@ -75,14 +75,14 @@ class Users:
         await self._admin.set_user(user, wanted)
 
     async def _remove(self, host: str) -> None:
-        # The role first: after an interruption the host is found by its user.
+        # Remove the role first, because after an interruption the host is found by its user.
         await self._admin.delete_role(certificates.HOST + host)
         await self._admin.delete_user(certificates.HOST + host)
         if (address := self._addresses.pop(host, None)) is not None:
             await self._cut_off(host, address)
 
     async def _cut_off(self, host: str, address: str) -> None:
-        """End a deleted host's connections to etcd here: a watch outlives its user."""
+        """Close a deleted host's connections to the local etcd, because a watch outlives its user."""
         log.info("shuts out a host", host=host, at=address)
         peer = f"[{address}]" if ":" in address else address
         cut = ["ss", "--kill", "--tcp", "--no-header", "src", f":{self._etcd_port}", "dst", peer]

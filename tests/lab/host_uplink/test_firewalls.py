@@ -134,7 +134,7 @@ def opens_and_closes(servers: Servers, on_h1: str, *, reload: str, rules: str) -
         assert run(rules) == before
         opened = run("plait cluster firewall")
         assert [each for each in printed if each not in opened] == []
-        assert "drops packets" not in opened
+        assert "firewall drops" not in opened
         assert "2379" not in "".join(printed)
         assert "open the firewall" not in run(f"{reload}; plait cluster firewall")
         for each in needed:

@@ -75,7 +75,7 @@ def test_docker_is_restarted_only_while_no_container_runs(host: Machine) -> None
     write_image(host.path("/run"))
     host.shell("docker import /run/image.tar lab; docker run -d --name users --network none lab sleep 600")
     for _ in range(2):
-        assert to_do(host) == "restart Docker by 'systemctl restart docker', which stops its 1 container"
+        assert to_do(host) == "restart Docker with 'systemctl restart docker', which stops its 1 container"
     assert host.shell("docker ps --format '{{.Names}}'") == "users\n"
     assert restarts(host) == ["plait-agent.service"]
     assert json.loads(host.shell("plait config show docker -o json"))[0]["value"] is True
@@ -87,7 +87,7 @@ def test_docker_is_restarted_only_while_no_container_runs(host: Machine) -> None
     assert servers_of_a_new_container(host) == [*RESOLVERS, "192.0.2.53"]
 
     join(host)
-    assert "take Plait's resolver out of Docker" in host.shell("plait cluster leave")
+    assert "remove Plait's resolver from Docker" in host.shell("plait cluster leave")
     assert servers_of_a_new_container(host) == ["192.0.2.53"]
     assert host.path(DAEMON_JSON).read_text() == BEFORE
 
@@ -119,7 +119,7 @@ def test_a_member_gets_the_option_in_the_clusters_file_and_a_stopped_docker_stay
 
 def test_init_sets_docker_up_unless_it_is_told_not_to(host: Machine) -> None:
     init = "plait cluster init --address 192.0.2.1 --dry-run"
-    assert "would have Docker ask Plait for names" in host.shell(init)
+    assert "would add Plait's resolver to Docker's DNS servers" in host.shell(init)
     assert "Docker" not in host.shell(f"{init} --no-docker")
     assert host.path(DAEMON_JSON).read_text() == BEFORE
 
@@ -153,5 +153,7 @@ def test_the_package_stays_on_a_member_and_leaves_nothing_on_another_host(host: 
 
     host.path("/etc/plait/cluster.toml").unlink()
     said = host.shell(" ".join(prerm))
-    assert said == "take Plait's resolver out of Docker, and restart it if no container runs\n"
+    assert (
+        said == "remove Plait's resolver from Docker's DNS servers, and restart Docker if no container runs\n"
+    )
     assert host.shell(look) == before

@@ -129,7 +129,7 @@ def test_a_failed_promotion_blocks_no_other_one_and_a_second_address_works(boot:
     assert h1.path("/run/systemctl.log").read_text().count("start plait-agent") == 1
 
     close_peer_port(h2)
-    assert "let TCP 2380 pass" in refusal(h2, f"plait cluster join {token} --no-docker --name h2")
+    assert "allow TCP port 2380" in refusal(h2, f"plait cluster join {token} --no-docker --name h2")
     assert members(h1) == {"h1": "192.0.2.11"}
     assert not h2.path(DROP_IN).parent.exists()
     assert "'plait cluster join' has not finished on this host" in warnings(h2)

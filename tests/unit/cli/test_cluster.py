@@ -26,7 +26,7 @@ def test_a_store_without_a_cluster_says_how_to_make_one(plait) -> None:
 @pytest.mark.parametrize(
     ("command", "says"),
     [
-        (("join", TOKEN.replace("plait-1", "plait-2")), "this is no token of a cluster"),
+        (("join", TOKEN.replace("plait-1", "plait-2")), "this is not a join token"),
         (("promote", TOKEN), "this host is not a member of a cluster"),
         (("leave",), "this host is not a member of a cluster"),
         (("demote",), "this host is not a manager"),

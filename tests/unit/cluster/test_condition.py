@@ -43,11 +43,11 @@ def test_a_running_command_is_no_fault_and_excludes_a_second_one(tmp_path: Path)
         ("127.0.0.1", "192.0.2.9:2379,127.0.0.1:2379", ""),
         ("127.0.0.1", None, "'plait cluster init' has not finished"),
         (None, "192.0.2.9:2379", "'plait cluster promote' has not finished"),
-        ("127.0.0.1", "127.0.0.11:2379", "its etcd is no member"),
+        ("127.0.0.1", "127.0.0.11:2379", "its etcd is not a member"),
         (
             "[2001:db8::77]",
             "[2001:db8::77]:2379",
-            "listens at 2001:db8::77, which is no address of this host",
+            "listens at 2001:db8::77, which is no longer an address of this host",
         ),
     ],
 )

@@ -20,7 +20,7 @@ def test_a_token_is_read_as_it_was_printed(authority: bytes, secret: bytes, addr
 
 @given(st.text())
 def test_other_texts_are_refused_without_repeating_them(text: str) -> None:
-    with pytest.raises(Invalid, match="'plait cluster token' on a manager prints one"):
+    with pytest.raises(Invalid, match="create one with 'plait cluster token' on a manager"):
         tokens.parse(text)
 
 
