@@ -37,7 +37,7 @@ from plait.store.etcd_reading import latest_revision
 PATIENCE_S = 4.0
 """How long watches wait for a server to come back before they report the store as unavailable.
 
-Shorter than what is left of a lease at the worst (two thirds of 10 s), so that no lease can run out in an
+Shorter than what is left of a lease at the worst (three quarters of 8 s), so that no lease can run out in an
 unreported outage: hosts get a grace only after a reported one.
 """
 

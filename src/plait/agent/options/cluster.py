@@ -20,12 +20,12 @@ class ClusterOptions:
         Option(
             "Time from this host's last sign of life until the others count it as dead, or as unattended if "
             "its switch answers them. A lower one finds a dead agent sooner, but a host or store that is "
-            "slow for as long passes for dead. A sign is sent after each third of it.",
+            "slow for as long passes for dead. A sign is sent after each quarter of it.",
             unit="seconds",
             low=2,
             high=300,
         ),
-    ] = 10.0
+    ] = 8.0
     host_silence_s: Annotated[
         float,
         Option(

@@ -41,6 +41,8 @@ from plait.store.api import (
 log = structlog.get_logger("plait.presence")
 
 PARTING_TIMEOUT_S = 3.0
+RENEWALS = 4
+"""Renewals in the time of a lease: one of 8 s outlasts a stall of 6 s."""
 NAME = "host name"
 
 
@@ -233,7 +235,7 @@ class Presence:
     async def _stay(self) -> None:
         assert self._lease is not None
         loop = asyncio.get_running_loop()
-        renew_at = loop.time() + self._ttl_s / 3 if self._tenure is None else None
+        renew_at = loop.time() + self._ttl_s / RENEWALS if self._tenure is None else None
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(renew_at):
@@ -245,7 +247,7 @@ class Presence:
                 await self._write(self._lease)
             if renew_at is not None and loop.time() >= renew_at:
                 await self._store.keep_alive(self._lease)
-                renew_at = loop.time() + self._ttl_s / 3
+                renew_at = loop.time() + self._ttl_s / RENEWALS
 
     async def _verify(self) -> None:
         self._is_check_due = False
