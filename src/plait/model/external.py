@@ -197,6 +197,11 @@ class Publication(Entity, frozen=True, kw_only=True, gc=False):
         return self.number if self.host_number is None else self.host_number
 
     @property
+    def shown_name(self) -> str:
+        """The name that a user gave it, or else its port, like "8080/tcp"."""
+        return f"{self.public_number}/{self.protocol}" if self.name == self.id else self.name
+
+    @property
     def listeners(self) -> tuple[Listener, ...]:
         """The ports that it takes on a host, if it is on the host uplink."""
         return listeners(self.protocol, self.public_number, self.listen)

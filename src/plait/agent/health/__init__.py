@@ -3,5 +3,5 @@
 members.py probes the members of functions in service chains. echoes.py probes the switches of other hosts:
 for hosts.py, which finds lost ones, and unattended.py, which keeps those without an agent.
 
-paths.py, gateways.py and gossip.py only report: their findings are part of the verdict of health.
+paths.py, gateways.py, gossip.py and published.py only report to the verdict of health.
 """

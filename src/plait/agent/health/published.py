@@ -1,0 +1,117 @@
+"""Published TCP ports at which no server listens in the container, for the verdict of health.
+
+The agent reads the container's listening sockets. It does not connect, because servers log such connections,
+and some block their source.
+
+Rule 1: a container has `START_S` to start a server. A server that has listened before gets no such time.
+Rule 2: a port is reported after `ROUNDS` readings without a listener, because a server may restart.
+Rule 3: UDP ports are not checked, and a range of TCP ports counts as one, because servers such as FTP open
+these on demand.
+"""
+
+import asyncio
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple
+
+from plait.agent.engine import Engine
+from plait.model.entities import Port, Problem
+from plait.model.external import Publication
+from plait.model.policy import Protocol
+from plait.model.view.facets import Attachment
+from plait.net.listeners import ListeningSocket, listeners_in
+from plait.protocols.unanswered_probes import UnansweredProbes
+
+START_S = 60.0
+ROUND_S = 2.0
+ROUNDS = 2
+RANGE_PORTS = 3
+"""So many consecutive published ports of one container are a range."""
+
+
+class _Container(NamedTuple):
+    """One start of a container: the next one has another namespace, or another number on the switch."""
+
+    port: str
+    namespace: str
+    ofport: int
+
+
+class PublishedListeners:
+    """Checks the published ports of this host's containers, and reports to `engine.faults`."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._started_at: dict[_Container, float] = {}
+        self._has_listened: set[tuple[_Container, str]] = set()
+        self._closed = UnansweredProbes[tuple[_Container, str]](ROUNDS)
+
+    async def run(self) -> None:
+        """Run for ever."""
+        await self._engine.gate.opened()
+        while True:
+            await self.check(asyncio.get_running_loop().time())
+            await asyncio.sleep(ROUND_S)
+
+    async def check(self, now: float) -> None:
+        """Read the listeners once. `now` is in monotonic seconds."""
+        ports = dict(self._containers())
+        self._started_at = {each: self._started_at.get(each, now) for each in ports}
+        published = self._published(ports)
+        found = await asyncio.to_thread(_read, published) if published else {}
+        problems, has_listened = {}, set()
+        for container, listeners in found.items():
+            for each, is_served in _served(published[container], listeners):
+                key = container, each.id
+                if is_served or key in self._has_listened:
+                    has_listened.add(key)
+                if not is_served and (key in has_listened or now - self._started_at[container] >= START_S):
+                    problems[key] = _problem(each, ports[container], listeners)
+        self._has_listened = has_listened
+        self._closed.sent(problems)
+        self._engine.faults.replace("published ports", (problems[key] for key in sorted(self._closed.silent)))
+
+    def _containers(self) -> Iterator[tuple[_Container, Port]]:
+        view = self._engine.view
+        for port in view.all(Port):
+            if port.namespace and port.enabled and (attachment := view.get(Attachment, port.id)):
+                yield _Container(port.id, port.namespace, attachment.ofport), port
+
+    def _published(self, containers: Collection[_Container]) -> dict[_Container, list[Publication]]:
+        by_port = {each.port: each for each in containers}
+        found: dict[_Container, list[Publication]] = {}
+        for each in self._engine.view.all(Publication) if by_port else ():
+            if each.port in by_port and each.protocol is Protocol.TCP and each.inside and not each.is_shared:
+                found.setdefault(by_port[each.port], []).append(each)
+        return found
+
+
+def _read(published: Mapping[_Container, list[Publication]]) -> dict[_Container, frozenset[ListeningSocket]]:
+    found = {each: listeners_in(each.namespace, first.inside[0]) for each, (first, *_) in published.items()}
+    return {each: listeners for each, listeners in found.items() if listeners is not None}
+
+
+def _served(
+    published: Collection[Publication], listeners: Collection[ListeningSocket]
+) -> Iterator[tuple[Publication, bool]]:
+    """Yield each published port, and whether a server listens for it at one of its addresses.
+
+    A port of a range counts as served if the container serves any of its published ports.
+    """
+    targets = {each.target_port for each in published}
+    inside = {address for each in published for address in each.inside}
+    everywhere = {"::", "0.0.0.0"} if any(":" not in each for each in inside) else {"::"}
+    served = targets & {
+        each.port for each in listeners if each.address in inside or each.address in everywhere
+    }
+    ranges = (range(first, first + RANGE_PORTS) for first in (targets if served else ()))
+    served = served.union(*(each for each in ranges if targets.issuperset(each)))
+    return ((each, each.target_port in served) for each in published)
+
+
+def _problem(publication: Publication, port: Port, listeners: Collection[ListeningSocket]) -> Problem:
+    number, endpoint = publication.target_port, (*port.aliases, port.name)[0]
+    if bound := sorted(each.address for each in listeners if each.port == number):
+        text = f"{endpoint!r} listens at port {number} only on {bound[0]}: bind its server to all addresses"
+    else:
+        text = f"nothing listens at port {number} in {endpoint!r}: start its server, or publish another port"
+    return Problem(kind="published", name=publication.shown_name, project=publication.project, text=text)
