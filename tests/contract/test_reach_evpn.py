@@ -228,8 +228,12 @@ async def test_a_route_that_becomes_malformed_is_no_more(pair: Pair, listen) -> 
     await listener.until(lambda seen: len(seen.known) == 1)
     assert await rack.send([encode(replace(route, router_mac="01:00:5e:00:00:01"), rack.wrapping)]) == []
     await listener.until_known()
-    await rack.close()
     assert plane.refusals.count == 1
+    assert plane.refusals.text.startswith(f"malformed route {RACK}:1 02:bb:00:00:00:01 is refused")
+    assert await rack.send([encode(route, rack.wrapping)]) == []
+    await listener.until(lambda seen: len(seen.known) == 1)
+    await rack.close()
+    assert plane.refusals.text == ""
 
 
 async def test_plane_takes_the_valid_routes_of_a_neighbour_that_also_sends_invalid_ones(

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable
 
 from plait.model.entities import Problem
+from plait.reach.refusals import Refusals
 
 MAX_REPORTED = 20
 MAX_TEXT = 600
@@ -25,6 +26,15 @@ class Faults:
     def set(self, source: str, text: str, *, is_warning: bool = False) -> None:
         """Set the one fault of a source: the fault, a colon, and the remedy."""
         self.replace(source, [self.problem(text, is_warning=is_warning)])
+
+    def refusals(self, source: str) -> Refusals:
+        """Return a decoder of other hosts' records, whose present refusals are a fault of this host."""
+
+        def report(text: str) -> None:
+            remedy = "upgrade this host, or correct the host or router that announces it"
+            self.replace(f"refused by {source}", [self.problem(f"{text}: {remedy}")] if text else ())
+
+        return Refusals(report)
 
     def clear(self, source: str) -> None:
         """Remove the faults of a source, if it has any."""

@@ -6,16 +6,15 @@ Rule 3: a member's record is read again after its user was written: another mana
 """
 
 import asyncio
-import subprocess
 
 import structlog
 
 from plait.cluster import certificates, roles
 from plait.cluster.reconciling import keep_reconciled
+from plait.cluster.removed_hosts import RemovedHosts
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.membership import Admission
-from plait.net.threads import to_its_end
 from plait.store import keys
 from plait.store.api import Item, Store
 from plait.store.etcd_admin import EtcdAdmin
@@ -29,14 +28,16 @@ class Users:
     def __init__(self, store: Store, admin: EtcdAdmin, *, etcd_port: int) -> None:
         self._store = store
         self._admin = admin
-        self._etcd_port = etcd_port
+        self._removed = RemovedHosts(store, etcd_port=etcd_port)
         self._addresses: dict[str, str] = {}
         self._has_begun = False
         self._turn = asyncio.Lock()
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await keep_reconciled(self._store, [keys.ADMITTED], self._reconcile, what="users of etcd")
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._removed.run(), name="removed hosts")
+            await keep_reconciled(self._store, [keys.ADMITTED], self._reconcile, what="users of etcd")
 
     async def update(self, host: str) -> None:
         """Create, change or remove the user of one host. Raises StoreError."""
@@ -79,16 +80,7 @@ class Users:
         await self._admin.delete_role(certificates.HOST + host)
         await self._admin.delete_user(certificates.HOST + host)
         if (address := self._addresses.pop(host, None)) is not None:
-            await self._cut_off(host, address)
-
-    async def _cut_off(self, host: str, address: str) -> None:
-        """Close a deleted host's connections to the local etcd, because a watch outlives its user."""
-        log.info("shuts out a host", host=host, at=address)
-        peer = f"[{address}]" if ":" in address else address
-        cut = ["ss", "--kill", "--tcp", "--no-header", "src", f":{self._etcd_port}", "dst", peer]
-        done = await to_its_end(lambda: subprocess.run(cut, capture_output=True, check=False))
-        if done.returncode:
-            log.warning("could not end its connections", host=host, why=done.stderr.decode().strip())
+            await self._removed.disconnect(host, address)
 
 
 async def set_shared_roles(admin: EtcdAdmin) -> None:

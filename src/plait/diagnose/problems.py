@@ -20,6 +20,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import DEFAULT_PROJECT, Entity, Network, Port, PortState, PortStatus, Problem
 from plait.model.external import Publication
+from plait.model.membership import Admission
 from plait.model.problems import ProblemReport
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
@@ -27,6 +28,8 @@ from plait.store.api import Item, Store
 
 E = TypeVar("E", bound=Entity)
 
+PUBLISHED = "published"
+"""The kind of the problems of published ports."""
 SILENT = "silent"
 """The state of a port that its host has not reported yet."""
 
@@ -197,7 +200,10 @@ def _of_service(state: ServiceState) -> Problem | None:
 def publication_problems(
     records: Mapping[str, Item], hosts: Sequence[HostState], ports: BoundPorts
 ) -> Iterator[Problem]:
-    """Yield the published ports that no host serves. Faults of a port or service are reported as theirs."""
+    """Yield the published ports that no host serves, and those at which an agent has found no listener.
+
+    Faults of a port or service are reported as theirs.
+    """
     exits = {(each.network, host.host.name) for host in hosts if host.alive for each in host.exits}
     networks = {network for network, _ in exits}
     for each in _readable(Publication, records):
@@ -209,8 +215,25 @@ def publication_problems(
             text = f"host {each.host} is not alive, or has no address on its network: see 'plait host list'"
         else:
             continue
-        name = f"{each.public_number}/{each.protocol}" if each.name == each.id else each.name
-        yield Problem(kind="published", name=name, project=each.project, text=text)
+        yield Problem(kind=PUBLISHED, name=each.shown_name, project=each.project, text=text)
+    for host in hosts:
+        if host.alive and host.health is not None:
+            yield from (each for each in host.health.problems if each.kind == PUBLISHED)
+
+
+async def admission_problems(store: Store) -> list[Problem]:
+    """Return a problem for each unreadable admission, because managers leave that host's rights unchanged."""
+    found = []
+    for key, item in (await store.snapshot(keys.ADMITTED)).items.items():
+        try:
+            decode(Admission, item.value)
+        except Invalid as error:
+            text = (
+                f"its record can't be read ({error}), so the host's rights can't change: upgrade this host "
+                "and the managers, or delete the host and join it again"
+            )
+            found.append(Problem(kind="admission", name=key.removeprefix(keys.ADMITTED), text=text))
+    return found
 
 
 async def reported_problems(store: Store) -> list[Problem]:

@@ -17,9 +17,11 @@ from msgspec.structs import replace
 from plait.diagnose.chain_status import ChainOverview, chain_overviews
 from plait.diagnose.mesh import PairOfHosts, pairs_of
 from plait.diagnose.problems import (
+    PUBLISHED,
     SILENT,
     BoundPorts,
     FaultyPort,
+    admission_problems,
     bound_ports,
     publication_problems,
     reported_problems,
@@ -39,7 +41,7 @@ SETTLE_S = 3.0
 NO_HOST = Problem(
     kind="cluster", name="", text="no host is known: start an agent, or 'plait lab up' to try things out"
 )
-_SETTLING = ("port", "service", "published")
+_SETTLING = ("port", "service", PUBLISHED)
 _Subject = tuple[str, str | None, str]
 
 
@@ -96,9 +98,10 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
         """The host's part of the verdict, without its ports and its paths to other hosts."""
         name, health = self.state.host.name, self.state.health
         reported = () if health is None or self.state.lost_by else health.problems
+        own = (each for each in reported if not each.peer and each.kind != PUBLISHED)
         return (
             *(Problem(kind="host", name=name, text=text) for text in self._faults()),
-            *(replace(each, kind="host", name=name, project=None) for each in reported if not each.peer),
+            *(replace(each, kind="host", name=name, project=None) for each in own),
         )
 
     @property
@@ -228,7 +231,11 @@ async def overview(store: Store) -> Overview:
         floating=len(floating.items),
         published=len(published.items),
         chains=await chain_overviews(store),
-        others=(*sorted(of_objects, key=_order), *await reported_problems(store)),
+        others=(
+            *sorted(of_objects, key=_order),
+            *await admission_problems(store),
+            *await reported_problems(store),
+        ),
     )
 
 

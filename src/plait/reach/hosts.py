@@ -20,7 +20,7 @@ from plait.store.follow import Available, Changes, Followed, Full, Unavailable, 
 GRACE_S = 15.0
 """How long after an outage of the store a host may take to renew its lease.
 
-More than the time of a lease (10 s) and a follower's pause (3 s) together. A longer grace also keeps the
+More than the time of a lease (8 s) and a follower's pause (3 s) together. A longer grace also keeps the
 endpoints of hosts that died during the outage for longer.
 """
 
@@ -111,6 +111,7 @@ class LeasedHosts:
     def take(self, change: Followed, now: float) -> list[HostEvent]:
         match change:
             case Full():
+                self._refusals.forget_all(keys.HOSTS)
                 records = dict(_records(change, self._refusals))
                 self._losses = Losses(filter(None, records.values()))
                 self._on_losses(self._losses, records.keys())
@@ -151,7 +152,7 @@ def _records(change: Full | Changes, refusals: Refusals) -> Iterator[tuple[str, 
     items = change.items.items() if isinstance(change, Full) else ((c.key, c.value) for c in change.changes)
     for key, value in items:
         name = key.removeprefix(keys.HOSTS)
-        record = None if value is None else refusals.decode(LiveHost, key, value)
+        record = refusals.decode(LiveHost, key, value)
         if record is not None and record.name != name:
             refusals.refuse(key, f"it speaks of host {record.name!r}")
             record = None

@@ -16,6 +16,7 @@ from plait.reach.api import Reach
 from plait.reach.evpn.segments import Segments
 from plait.reach.gossip.options import GossipOptions
 from plait.reach.hosts import Living
+from plait.reach.refusals import Refusals
 from plait.reach.several_planes import JoinedReach
 from plait.reach.watch import WatchReach
 from plait.store.api import Store
@@ -36,7 +37,7 @@ class PlaneOptions:
     `living`: the living hosts, by leases and the planes opened before. `vtep`: this host's underlay address.
     `on_state` gets a plane's state: "ok", or the problem. `gobgp` and `segments`: see reach/evpn. `on_gone`
     gets the value of `LiveHost.gone` for this host's record. `gossip`: this host's options for gossip.
-    `is_one`: only one plane is opened. `covered`: see `Opened`.
+    `is_one`: only one plane is opened. `covered`: see `Opened`. `refusals` returns a plane's decoder.
     """
 
     store: Store
@@ -50,6 +51,7 @@ class PlaneOptions:
     gossip: GossipOptions = field(default_factory=GossipOptions)
     is_one: bool = True
     covered: Callable[[], frozenset[str]] = frozenset
+    refusals: Callable[[Plane], Refusals] = lambda plane: Refusals()
 
 
 Inspect = Callable[[], Awaitable[Any]]
@@ -107,6 +109,7 @@ def _open_gossip(options: PlaneOptions) -> Opened:
         rings=partial(rings, options.store, options.gossip.keys_file),
         leased=options.living,
         on_state=partial(options.on_state, Plane.GOSSIP),
+        refusals=options.refusals(Plane.GOSSIP),
     )
 
     def covered() -> frozenset[str]:
@@ -129,13 +132,15 @@ def _open_evpn(options: PlaneOptions) -> Opened:
         is_alone=options.is_one,
         on_state=on_state,
         on_gone=options.on_gone,
+        refusals=options.refusals(Plane.EVPN),
     )
     return Opened(plane, plane.living, {"bgp neighbours": plane.neighbours, "bgp routes": plane.routes})
 
 
 def _open_watch(options: PlaneOptions) -> Opened:
     covered = None if options.is_one else options.covered
-    plane = WatchReach(options.store, options.host, living=options.living, covered=covered)
+    refusals = options.refusals(Plane.WATCH)
+    plane = WatchReach(options.store, options.host, living=options.living, covered=covered, refusals=refusals)
     return Opened(plane, options.living)
 
 

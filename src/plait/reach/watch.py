@@ -178,6 +178,7 @@ class WatchReach:
     def _decode(self, place: Place, item: Item | None) -> Endpoint:
         key = keys.reach(*place, self.host)
         endpoint = None if item is None else self._refusals.decode(Endpoint, key, item.value)
+        self._refusals.forget(key)  # This host replaces or withdraws its own record.
         return endpoint or unlike(place, self.host)
 
 

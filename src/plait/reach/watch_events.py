@@ -156,6 +156,7 @@ class Joined:
         """
         match update:
             case Full(_, items):
+                self.refusals.forget_all(keys.reach_prefix(network))
                 for key, value in items.items():
                     yield from self._change(network, key, value)
                 self._complete.add(network)
@@ -167,6 +168,7 @@ class Joined:
 
     def forget(self, network: str) -> None:
         self._records.forget(network)
+        self.refusals.forget_all(keys.reach_prefix(network))
         self._complete.discard(network)
 
     def _change(self, network: str, key: str, value: bytes | None) -> list[ReachEvent]:
@@ -180,7 +182,7 @@ class Joined:
 
 def endpoint_at(key: str, value: bytes | None, refusals: Refusals) -> Endpoint | None:
     """Return the record under a key of `reach/`; None if it is removed or refused."""
-    endpoint = None if value is None else refusals.decode(Endpoint, key, value)
+    endpoint = refusals.decode(Endpoint, key, value)
     if endpoint is not None and keys.reach(endpoint.network, endpoint.port, endpoint.host) != key:
         refusals.refuse(key, "it speaks of another endpoint or host than its key")
         return None

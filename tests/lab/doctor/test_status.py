@@ -1,5 +1,6 @@
 """`plait status` is not well after each way to break a lab, and names the object. `-s` shows how soon."""
 
+import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -8,12 +9,14 @@ import pytest
 from tests.lab.doctor import mistakes as m
 from tests.lab.doctor.conftest import healthy, long
 
+from plait.agent.health import published
 from plait.diagnose.problems import line_of
 from plait.diagnose.status import settled_overview
 from plait.diagnose.why import Question, why
 from plait.intent.cluster.host_states import read_host
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec
+from plait.lab import netns
 from plait.lab.host import PHYSICAL, LabHost
 from plait.lab.lab import Lab
 from plait.lab.outside import BRIDGE as OUTSIDE
@@ -77,6 +80,20 @@ def no_backend_listens(lab: Lab) -> None:
 def a_record_is_damaged(lab: Lab) -> None:
     network = lab.frontend.run(lambda intent: intent.networks.get("blue"))
     lab.frontend.run(lambda intent: intent.store.commit((), [Put(keys.subnet(network.id, "odd"), b"{")]))
+
+
+def a_location_is_damaged(lab: Lab) -> None:
+    network = lab.frontend.run(lambda intent: intent.networks.get("blue"))
+    lab.frontend.run(lambda intent: intent.store.commit((), [Put(keys.reach(network.id, "odd", "h2"), b"{")]))
+
+
+def a_published_server_stops(lab: Lab) -> None:
+    endpoint = lab.find_endpoint("on-h1")
+    with netns.inside(endpoint.namespace, lambda: socket.create_server(("", 80))):
+        lab.frontend.run(lambda intent: intent.ports.set("on-h1", namespace=endpoint.namespace))
+        publish_on_the_uplink(lab)
+        wait_until(lambda: not verdict(lab), "all is well")
+        time.sleep(2 * published.ROUND_S)  # No record shows that the agent has seen the listener.
 
 
 def geneve_is_dropped(lab: Lab) -> None:
@@ -146,9 +163,14 @@ LABS: dict[str, tuple[dict, list[Step]]] = {
             (m.a_tool_reset_the_sysctls_of_a_device, "h1:  … can reach this host's own programs"),
             (m.the_tracker_is_full, "h1:  … of at most 20 connections"),
             (a_record_is_damaged, "h1: the record of subnet odd is refused"),
+            (a_location_is_damaged, "h1:  … /odd/h2 is refused"),
             (m.another_agent_is_stopped, "h2: its agent says nothing"),
             (m.the_agent_is_stopped, "h1: its agent says nothing"),
         ],
+    ),
+    "a published port": (
+        {"outside": True},
+        [(a_published_server_stops, "published 80/tcp: nothing listens at port 80 in 'on-h1'")],
     ),
     "the underlay": (
         {},

@@ -155,6 +155,17 @@ def test_reports_of_other_programs_are_problems_even_if_unreadable(world) -> Non
     assert problems(world) == [("reporter", "neutron", "error")]
 
 
+def test_an_unreadable_admission_is_a_problem(world) -> None:
+    world.put(Put(keys.admitted("h2"), b"{"))
+    assert problems(world) == [("admission", "h2", "error")]
+
+
+def test_a_published_port_without_a_listener_is_a_problem_of_its_project_and_not_of_the_host(world) -> None:
+    world.put(health("h1", Problem(kind="published", name="80/tcp", project="shop", text="closed: start it")))
+    assert "published shop/80/tcp: closed: start it" in world("status").out
+    assert [each["state"] for each in world("status", "-o", "json").json["hosts"]] == ["ok", "ok"]
+
+
 def test_a_project_sees_its_own_problems_and_no_details_of_hosts(world) -> None:
     kill(world, "a")
     world.put(health("h2", Faults("h2").problem("secret: secret")))

@@ -18,7 +18,6 @@ from plait.model.entities import Endpoint, LiveHost, Port
 from plait.model.view.facets import Change, Key
 from plait.reach.api import Place
 from plait.reach.records import rank_of
-from plait.reach.refusals import Refusals
 from plait.reach.watch_events import endpoint_at
 from plait.store import keys
 from plait.store.follow import Changes, Full, Together, Unavailable, follow, read_together
@@ -48,7 +47,7 @@ class Locations:
         self._store = store
         self._reach = reach
         self._on_lost = on_lost
-        self._refusals = Refusals()
+        self._refusals = engine.faults.refusals("ask")
         self._followed: dict[Place, _Followed] = {}
         self._new: set[Place] = set()
         self._changed: set[Place] = set()
@@ -82,6 +81,7 @@ class Locations:
         """Stop following these ports; their endpoints stay in the view."""
         for place in places:
             del self.used_at[place]
+            self._refusals.forget_all(keys.reach_of_port(*place))
             followed = self._followed.pop(place)
             followed.settled.set()
             if followed.task is not None:

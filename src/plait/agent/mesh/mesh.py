@@ -81,6 +81,7 @@ class Mesh:
         on_state: Callable[[str, str], None],
         on_mtu: Callable[[], None],
         on_contacts: Callable[[tuple[Contact, ...]], None],
+        refusals: Refusals,
         restart: Callable[[], None],
     ) -> None:
         self._store = store
@@ -92,7 +93,7 @@ class Mesh:
         self._members = {each.name: each for each in membership.peers}
         self._on_device = peers(membership.here, membership.peers)
         self._existing: frozenset[str] | None = None
-        self._refusals = Refusals()
+        self._refusals = refusals
         self._name_problem = ""
         self._way: Way | None = None
         self._guards: Guards | None = None
@@ -113,7 +114,7 @@ class Mesh:
         )
         self._detours = Detours(self.questions, self._arranging)
         self._rotation = Rotation(
-            self, self._detours, living=living, on_state=partial(on_state, KEY_COMPONENT)
+            self, self._detours, living=living, on_state=partial(on_state, KEY_COMPONENT), refusals=refusals
         )
         self.mtu_bytes = 0
         self.kind = ""
@@ -332,7 +333,7 @@ class Mesh:
     def _take(self, records: Mapping[str, bytes | None]) -> None:
         for key, value in records.items():
             name = key.removeprefix(keys.MESH)
-            member = None if value is None else self._refusals.decode(MeshHost, key, value)
+            member = self._refusals.decode(MeshHost, key, value)
             if name == self._here.name:
                 if member != self._here:
                     self._is_unpublished.set()

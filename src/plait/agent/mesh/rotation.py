@@ -65,11 +65,13 @@ class Rotation:
         *,
         living: Callable[[], Set[str] | None],
         on_state: Callable[[str], None],
+        refusals: Refusals,
     ) -> None:
         self._owner = owner
         self._detours = detours
         self._living = living
         self._on_state = on_state
+        self._refusals = refusals
         self._request: KeyRequest | None = None
         self._began_at: dict[str, float] = {}
         self._wake = asyncio.Event()
@@ -83,7 +85,6 @@ class Rotation:
         await until_one_ends(self._follow_requests(store, keys.rekey(host)), self._take_rounds())
 
     async def _follow_requests(self, store: Store, key: str) -> None:
-        refusals = Refusals()
         async with aclosing(follow(store, key)) as followed:
             async for event in followed:
                 match event:
@@ -93,7 +94,7 @@ class Rotation:
                         value = last.value
                     case _:
                         continue
-                self._request = None if value is None else refusals.decode(KeyRequest, key, value)
+                self._request = self._refusals.decode(KeyRequest, key, value)
                 self._wake.set()
 
     async def _take_rounds(self) -> None:

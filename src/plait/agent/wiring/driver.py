@@ -186,6 +186,7 @@ class Driver:
             switch=lambda: self.programming.connection,
             reaches=lambda host: self._intent.reaches(host),
             testify=self.presence.testify,
+            refusals=self.engine.faults.refusals("hosts"),
         )
         interest = Interest()
         reach = self._opened_reach = open_planes(

@@ -18,6 +18,7 @@ from plait.model.losses import PROBES_HOSTS, Losses
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
 from plait.reach.hosts import living_hosts
+from plait.reach.refusals import Refusals
 from plait.reach.shared_hosts import SharedHosts
 from plait.store.api import Store
 
@@ -38,6 +39,7 @@ class FollowedHosts:
         switch: Callable[[], OpenFlowConnection | None],
         reaches: Callable[[LiveHost], bool],
         testify: Testify,
+        refusals: Refusals,
     ) -> None:
         self.echoes = Echoes(view, switch)
         self.living = SharedHosts(
@@ -46,6 +48,7 @@ class FollowedHosts:
                 store,
                 grace_s=config.reach_grace_s,
                 assumed_alive=tuple(view.all(LiveHost)),
+                refusals=refusals,
                 on_losses=self._note_losses,
             )
         )

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from plait.agent.api.calls import Handler
 from plait.agent.frontend import Runs
 from plait.agent.health.checks import HealthChecks
+from plait.agent.health.published import PublishedListeners
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.mesh.entry import Entered
 from plait.agent.mesh.mesh import Mesh
@@ -81,6 +82,8 @@ class OwnMachine(Machine):
             self._parts.append(OwnAddress(outside, driver.config.store, driver.restart))
         if entered is not None:
             self._wire_mesh(entered)
+        if driver.config.self_checks:
+            self._parts.append(PublishedListeners(driver.engine))
         if driver.config.host_services:
             self._wire_services()
         if driver.config.metrics_address is not None:
@@ -151,6 +154,7 @@ class OwnMachine(Machine):
             on_state=driver.presence.component,
             on_mtu=driver.appear_again,
             on_contacts=driver.presence.speak,
+            refusals=driver.engine.faults.refusals("mesh"),
             restart=driver.restart,
         )
         migration = Migration(

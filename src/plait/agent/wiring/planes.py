@@ -34,6 +34,7 @@ def open_planes(
         gobgp=config.gobgp,
         segments=segments_of(engine) if Plane.EVPN in config.reach else Segments(),
         on_gone=on_gone,
+        refusals=engine.faults.refusals,
         gossip=GossipOptions(
             port=config.gossip_port,
             seeds=config.gossip_seeds,

@@ -33,7 +33,7 @@ from plait.reach.evpn.routes import Learner, MacRoute, Route, Segment, Targets
 from plait.reach.evpn.routing import Routing
 from plait.reach.evpn.segments import Segments
 from plait.reach.evpn.stale_routes import StaleRoutes
-from plait.reach.evpn.table import Spot, Table
+from plait.reach.evpn.table import Spot, Table, route_name
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.evpn.wrapping import Wrapping
 from plait.reach.hosts import Living
@@ -68,8 +68,9 @@ class EvpnReach:
         on_state: Callable[[str], None] = lambda state: None,
         on_gone: Callable[[tuple[str, ...]], None] = lambda gone: None,
         retry: Callable[[], Retry] = Retry,
+        refusals: Refusals | None = None,
     ) -> None:
-        self.refusals = Refusals()
+        self.refusals = refusals or Refusals()
         self.vteps = Vteps(here)
         self.table = Table(self.refusals)
         self._address = address
@@ -162,6 +163,7 @@ class EvpnReach:
             gobgp = self._gobgp
             if gobgp is None:
                 return
+            self.refusals.forget_all("own ")
             announce, withdraw = self._own.difference(self._segments)
             wanted = self._targets()
             wrap, asn = gobgp.wrapping, gobgp.asn
@@ -184,7 +186,7 @@ class EvpnReach:
                 # Tried again with the next news: it may have been late.
                 route = decode(path, wrap)
                 if route is not None:
-                    self.refusals.refuse(f"own route {route.key}", reason)
+                    self.refusals.refuse(f"own {route_name(route.key)}", reason)
                     self._own.ledger.lost(route.key)
 
     def _sequenced(self, route: Route) -> Route:
@@ -254,6 +256,7 @@ class EvpnReach:
         self._own.begin(gobgp.router_id)
         self._requested = frozenset()
         self._stale_routes.mark_all_stale()
+        self.refusals.forget_all("malformed ")
         self._has_counted = False
         await self._change(gobgp, paths)
         self._gobgp = gobgp
@@ -291,9 +294,14 @@ class EvpnReach:
         try:
             change = decode(path, wrapping)
         except MalformedMessage as error:
-            self.refusals.refuse(f"route from {path.neighbor_ip}", error.reason)
+            self.refusals.log(f"route from {path.neighbor_ip}", error.reason)
             self._stale_routes.malformed[path.neighbor_ip] += 1
             change = withdrawal_of(path, wrapping)
+            if change is not None:  # A route without a readable key names no endpoint.
+                self.refusals.report(f"malformed {route_name(change.key)}", error.reason)
+        else:
+            if change is not None and self._stale_routes.malformed:
+                self.refusals.forget(f"malformed {route_name(change.key)}")
         if change is None:
             return set()
         neighbour = LOCAL if path.neighbor_ip in _NAMELESS else path.neighbor_ip
@@ -367,6 +375,7 @@ class EvpnReach:
                 missed = missing
 
     def _interest_changed(self) -> None:
+        self.table.report_only(self._targets())
         self._route()
         self._wake.set()
 

@@ -65,7 +65,7 @@ class Routing:
             elif not way.mac:
                 reason = "it names no router's MAC"
             else:
-                self._table.refused.pop(way.key, None)
+                self._table.accept(way.key)
                 yield way
                 continue
             self._table.refuse(way, reason)

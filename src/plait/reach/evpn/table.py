@@ -43,6 +43,8 @@ class Table:
     def __init__(self, refusals: Refusals) -> None:
         self.refusals = refusals
         self.refused: dict[Key, str] = {}
+        self._reported: dict[str, Targets] = {}
+        """The targets of the routes that `refusals` reports, by their names there."""
         self._routes: dict[Key, Route] = {}
         self._macs: dict[str, dict[str, dict[Key, MacRoute]]] = {}
         self._vteps: dict[str, Counter[str]] = {}
@@ -80,11 +82,31 @@ class Table:
         """Note a refused route; it counts once until it is replaced or withdrawn."""
         if route.key not in self.refused:
             self.refused[route.key] = reason
-            _, rd, _, mac, address = route.key
-            self.refusals.refuse(" ".join(filter(None, ("route", rd, mac, address))), reason)
+            self.refusals.log(route_name(route.key), reason)
+        self._report(route_name(route.key), route, reason)
+
+    def accept(self, key: Key) -> None:
+        """Note that a route is usable, or withdrawn."""
+        if self.refused.pop(key, None) is not None:
+            self._forget(route_name(key))
+
+    def report_only(self, targets: Targets) -> None:
+        """Stop reporting the refused routes that have none of the `targets`, which this host imports."""
+        for name in [name for name, own in self._reported.items() if targets.isdisjoint(own)]:
+            self._forget(name)
+
+    def _report(self, name: str, route: Route, reason: str) -> None:
+        self._reported[name] = route.targets
+        self.refusals.report(name, reason)
+
+    def _forget(self, name: str) -> None:
+        self._reported.pop(name, None)
+        self.refusals.forget(name)
 
     def remove(self, key: Key) -> set[Spot]:
-        self.refused.pop(key, None)
+        self.accept(key)
+        if self._reported:
+            self._forget(f"the record in {route_name(key)}")
         route = self._routes.pop(key, None)
         spots = set() if route is None else self._remove_prefix(route)
         if not isinstance(route, MacRoute):
@@ -109,7 +131,7 @@ class Table:
         to_routers = routed(route)
         if to_routers is None:
             return set()
-        self.refused.pop(to_routers.key, None)
+        self.accept(to_routers.key)
         for target in route.targets:
             prefixes = self._prefixes[target]
             del prefixes[to_routers.prefix][route.key]
@@ -174,7 +196,7 @@ class Table:
         elif route.encapsulation != ENCAPSULATIONS[segment.transport]:
             reason = f"its tunnels are of type {route.encapsulation}, the network's are {segment.transport}"
         else:
-            self.refused.pop(route.key, None)
+            self.accept(route.key)
             return True
         self.refuse(route, reason)
         return False
@@ -189,11 +211,18 @@ class Table:
                 try:
                     record = codec.decode(Endpoint, route.record)
                 except Invalid as error:
-                    self.refusals.refuse(f"record in route {route.rd} {route.mac}", str(error))
+                    self.refusals.log(f"record in route {route.rd} {route.mac}", str(error))
+                    self._report(f"the record in {route_name(route.key)}", route, str(error))
                     continue
                 if (record.network, record.mac) == (network, route.mac):
                     return record
         return None
+
+
+def route_name(key: Key) -> str:
+    """Return the name of a route in logs and reports."""
+    _, rd, _, mac, address = key
+    return " ".join(filter(None, ("route", rd, mac, address)))
 
 
 def is_foreign(endpoint: Endpoint) -> bool:

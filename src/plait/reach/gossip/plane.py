@@ -94,6 +94,7 @@ class GossipReach:
         leased: Living,
         on_state: Callable[[str], None] = lambda state: None,
         timing: Timing | None = None,
+        refusals: Refusals | None = None,
     ) -> None:
         self.host = host
         self.living = GossipLiving(leased, grace_s=options.grace_s, on_leased=self._leases_changed)
@@ -111,7 +112,7 @@ class GossipReach:
         self._state = "not started"
         self._card: dict[str, bytes | None] = {}
         self._has_keys = asyncio.Event()
-        self._refusals = Refusals()
+        self._refusals = refusals or Refusals()
         self._records = Records()
         self._excused: frozenset[str] = frozenset()
         self._unread: OrderedDict[tuple[str, str, str], bytes | None] = OrderedDict()
@@ -346,6 +347,7 @@ class GossipReach:
                     self._set_alive(host, is_alive=False)
                 case Closed(topic):
                     self._records.forget(topic)
+                    self._refusals.forget_all(f"gossip/{topic}/")
                     for place in [place for place in self._unread if place[0] == topic]:
                         del self._unread[place]
         for listener in self._listeners:
@@ -354,7 +356,7 @@ class GossipReach:
         progress.set()
 
     def _host_changed(self, host: str, value: bytes | None) -> None:
-        record = None if value is None else self._refusals.decode(LiveHost, f"gossip//{host}", value)
+        record = self._refusals.decode(LiveHost, f"gossip//{host}", value)
         if record is not None and record.name != host:
             self._refusals.refuse(f"gossip//{host}", f"it speaks of host {record.name!r}")
             record = None
@@ -379,14 +381,14 @@ class GossipReach:
 
     def _read_one(self) -> None:
         (network, host, port), value = self._unread.popitem(last=False)
-        endpoint = None if value is None else self._decode(network, port, host, value)
+        endpoint = self._decode(network, port, host, value)
         # An unreadable record replaces the previous one: treat it as withdrawn.
         if endpoint is None:
             self._mark_changed(self._records.remove(network, port, host))
         else:
             self._mark_changed(self._records.put(endpoint))
 
-    def _decode(self, network: str, port: str, host: str, value: bytes) -> Endpoint | None:
+    def _decode(self, network: str, port: str, host: str, value: bytes | None) -> Endpoint | None:
         name = f"gossip/{network}/{port}/{host}"
         endpoint = self._refusals.decode(Endpoint, name, value)
         if endpoint is not None and (endpoint.network, endpoint.port, endpoint.host) != (network, port, host):

@@ -74,9 +74,20 @@ def test_routes_that_packets_could_not_follow_are_refused_and_counted() -> None:
         assert [each.host for each in holders(known)] == ["b"]
     assert known.refusals.count == 2
     assert len(known.refused) == 2
+    assert "it has VNI 77" in known.refusals.text
     for each in list(known):
         known.remove(each.key)
-    assert known.refused == {}
+    assert (known.refused, known.refusals.text) == ({}, "")
+
+
+def test_a_refused_route_is_reported_only_while_its_target_is_imported() -> None:
+    known = filled(wrong := route(FOREIGN, vni=77))
+    for _ in range(2):
+        holders(known)
+        known.report_only(wrong.targets)
+        assert "it has VNI 77" in known.refusals.text
+        known.report_only(frozenset())
+        assert known.refusals.text == ""
 
 
 def test_a_record_that_is_unreadable_or_of_another_cluster_leaves_mac_and_addresses() -> None:
@@ -88,7 +99,9 @@ def test_a_record_that_is_unreadable_or_of_another_cluster_leaves_mac_and_addres
         known = filled(record)
         (found,) = holders(known)
         assert (found.port, found.ips) == ("mac-5000-020000000001", ("10.0.0.1",))
-        assert known.refusals.count == refused
+        assert known.refusals.count == bool(known.refusals.text) == refused
+        known.remove(record.key)
+        assert known.refusals.text == ""
 
 
 def test_removed_routes_leave_nothing_in_the_table() -> None:
