@@ -4,6 +4,7 @@
     an event          --> its container is inspected
 
 Rule 1: an event only names the container to inspect. After an outage all containers are inspected again.
+A failed inspection is repeated, and is a problem of the host until it succeeds.
 Rule 2: a leftover existed before Docker was asked, and Docker, asked container by container, does not have
 it. Each inspection waits until Docker has finished with the container, so an endpoint in the making is no
 leftover.
@@ -70,6 +71,9 @@ class Containers:
         self._services: dict[str, set[str]] = {}
         """The ids of the services that each container's ports are backends of."""
         self._without_route: set[str] = set()
+        self._tasks: set[str] = set()
+        """The running containers that belong to a swarm's service."""
+        self._is_listening = False
         self._problems: dict[str, str] = {}
         self._has_problems = asyncio.Event()
         site.engine.on_dirty(self._view_changed, endpoints=False)
@@ -94,8 +98,9 @@ class Containers:
                 async with aclosing(self._engine.events()) as events:
                     async for event in events:
                         if event is None:
-                            self._site.engine.faults.clear(_ENGINE)
+                            self._is_listening = True
                             await self._inspect_all()
+                            self._site.engine.faults.clear(_ENGINE)
                             retry.succeeded()
                         elif event.container is not None:
                             self._changed(event.container, event)
@@ -106,8 +111,11 @@ class Containers:
                 log.info("Docker has ended, waiting for it")
             except (*_TROUBLE, StoreError) as error:
                 log.debug("Docker can't be followed, trying again", reason=str(error))
-                if not isinstance(error, StoreError):
+                if isinstance(error, StoreError):
+                    self._site.engine.faults.clear(_ENGINE)
+                else:
                     await self._report_silence(error)
+            self._is_listening = False
             self._networks.settle()
             self._stops.forget()
             await asyncio.sleep(retry.next_delay_s())
@@ -142,10 +150,8 @@ class Containers:
         async with aclosing(follow(self._site.store, keys.SERVICE_LABELS)) as events:
             async for each in events:
                 if isinstance(each, Changes):
-                    with suppress(*_TROUBLE):  # With Docker gone, all are looked at when it is back.
-                        for listed in await self._engine.containers():
-                            if SERVICE_ID in (listed.labels or {}):
-                                self._inspect_later(listed.id)
+                    for id in self._tasks:
+                        self._inspect_later(id)
 
     async def _inspect(self, queue: asyncio.Queue[str]) -> None:
         """For ever: inspect one container after the other; several events may lead to one inspection."""
@@ -158,8 +164,18 @@ class Containers:
             except StoreError:
                 queue.put_nowait(id)
                 await asyncio.sleep(retry.next_delay_s())
-            except _TROUBLE:
-                pass  # With Docker gone, all are looked at when it is back.
+            except _TROUBLE as error:
+                self._inspection_failed(id, error)
+
+    def _inspection_failed(self, id: str, error: Exception) -> None:
+        """Report the failure as the container's problem, so that `_open` repeats the inspection."""
+        self._applied.pop(id, None)
+        problem = (
+            f"container {id[:12]} can't be inspected ({' '.join(str(error).split())}), so its names and "
+            f"labels are not applied: check that 'docker inspect {id[:12]}' works"
+        )
+        # Without a connection to Docker, `_listen` reports the outage, and inspects all containers after it.
+        self._note(id, problem if self._is_listening else None)
 
     def _inspect_later(self, id: str) -> None:
         """Queue a container for inspection, always by the same task, so that inspections never overlap."""
@@ -212,14 +228,18 @@ class Containers:
         """Inspect a container, and apply what has changed. Raises StoreError, and what `Engine` raises."""
         container = await self._engine.container(id)
         if await self._note_guest(id, container):
+            self._note(id, None)
             return
         if container is None or not container.state.running:
             self._applied.pop(id, None)
             self._services.pop(id, None)
             self._without_route.discard(id)
+            self._tasks.discard(id)
             self._stops.watch(id, None)
             self._note(id, None)
             return
+        if SERVICE_ID in container.labels:
+            self._tasks.add(id)
         if (of_service := await self._service_labels.of(container.labels)) is None:
             # A new one is closed meanwhile; one that runs stays as it is.
             reason = "no manager of its swarm could read its service's labels yet"
