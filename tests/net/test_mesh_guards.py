@@ -69,6 +69,49 @@ def test_either_guard_alone_stops_tunnels_while_the_device_is_down(guards: Guard
     assert not is_sent(WAY.address, PEER)
 
 
+def test_either_guard_alone_admits_packets_of_the_mesh_device_only(guards: Guards) -> None:
+    """Each sender has a namespace behind one device. Its datagrams travel in fragments."""
+    senders = {"eth0": "192.0.2.2", WAY.device: PEER}
+
+    def arrivals() -> set[str]:
+        with inside(HOST, lambda: socket.socket(type=socket.SOCK_DGRAM)) as receiver:
+            receiver.settimeout(10)
+            receiver.bind((WAY.address, 7948))
+            for place in (*(f"{HOST}-{device}" for device in senders), HOST):
+                with inside(place, lambda: socket.socket(type=socket.SOCK_DGRAM)) as sender:
+                    sender.sendto(bytes(3000), (WAY.address, 7948))
+            sources = set[str]()
+            while not sources >= {PEER, WAY.address}:
+                sources.add(receiver.recvfrom(1)[1][0])
+            return sources - {WAY.address}
+
+    try:
+        for device, address in senders.items():
+            place = f"{HOST}-{device}"
+            run("ip", "netns", "add", place)
+            sh(f"""ip link set x{device} mtu 1420 netns {place} up
+                ip -n {place} address add {address}/24 dev x{device}
+                ip -n {place} route add default via {WAY.address} dev x{device} onlink""")
+        assert arrivals() == {PEER}
+        inside(HOST, guards.ensure_policy)
+        sh("nft flush ruleset")
+        assert arrivals() == {PEER}
+        sh("ip xfrm policy flush")
+        assert arrivals() == set(senders.values()), "without any guard the other device's packets arrive"
+    finally:
+        for device in senders:
+            run("ip", "netns", "del", f"{HOST}-{device}")
+
+
+def test_a_host_that_leaves_removes_its_own_policy_only(guards: Guards) -> None:
+    sh("ip xfrm policy add dst 192.0.2.1 dir in action block")
+    before = sh("ip xfrm policy")
+    inside(HOST, guards.ensure_policy)
+    assert sh("ip xfrm policy") != before
+    inside(HOST, lambda: mesh_way.remove(WAY.digest, WAY.network))
+    assert sh("ip xfrm policy") == before
+
+
 def test_a_vpn_with_addresses_in_the_prefix_keeps_its_connections() -> None:
     sh("ip address add 198.19.9.1/24 dev eth0")
     assert is_sent("198.19.9.1", "198.19.9.2")

@@ -85,6 +85,7 @@ async def run(config: Config, underlay_address: str, frontends: MakeFrontends = 
             port=config.mesh_port,
             network=config.mesh,
             migrates=config.encryption is Encryption.MIGRATE,
+            ovs_rundir=config.ovs_rundir,
             digest=digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host),
         )
         if config.encryption is Encryption.OFF:

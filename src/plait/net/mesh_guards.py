@@ -3,17 +3,19 @@
     a route       refuses packets to the mesh while its device is down or missing
     chain leave   drops the same packets on their way out of any other device, whatever the routes are
     chain come    drops packets to this host's address in the mesh that another device has received
+    a policy      of IPsec drops the same packets; the mesh's devices and `lo` are exempt from policies
 
 Rule 1: the route and the table each stop outgoing packets alone, so the loss of one leaks nothing.
-Rule 2: a host whose table can't be restored gives up its address in the mesh, and so receives nothing.
-Source: ip-route(8); nft(8).
+Rule 2: the policy and the table each stop incoming packets alone, so `nft flush ruleset` admits nothing.
+Rule 3: a host whose table can't be restored gives up its address in the mesh, and so receives nothing.
+Source: ip-route(8); nft(8); ip-xfrm(8); Linux, ip-sysctl.rst, `disable_policy`.
 """
 
 import socket
 from ipaddress import IPv4Network
 
 from plait.net import links, nftables
-from plait.net.mesh_way import LAST_RESORT, Way
+from plait.net.mesh_way import LAST_RESORT, Way, blocked_addresses, exempt_from_policy
 from plait.net.namespaces import NamespaceUnusable, run
 from plait.net.netlink_messages import messages
 
@@ -30,6 +32,14 @@ class Guards:
     def ensure_route(self) -> None:
         """Write the route; this changes nothing if it exists. Raises OSError."""
         links.make_unreachable(self._way.network, metric=LAST_RESORT)
+
+    def ensure_policy(self) -> None:
+        """Write the policy, unless it exists. Raises NamespaceUnusable, OSError."""
+        way = self._way
+        for device in ("lo", way.entry, way.detour):
+            exempt_from_policy(device)
+        if way.address not in blocked_addresses(way.network):
+            run("ip", "xfrm", "policy", "update", "dst", way.address, "dir", "in", "action", "block")
 
     def ensure_table(self) -> None:
         """Write the table, unless it is intact. Raises NamespaceUnusable."""

@@ -11,17 +11,19 @@ Only missing parts are made, so that a repair disturbs no packet. `mesh_guards.p
 Source: ip-route(8).
 """
 
+import re
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
-from ipaddress import IPv4Network, ip_network
+from ipaddress import IPv4Network, ip_address, ip_network
 from pathlib import Path
 from time import monotonic, sleep
 from typing import TypeVar
 
 from plait.net import links, namespaces, netlink, wireguard
 from plait.net.links import Reached
-from plait.net.namespaces import NamespaceUnusable, inside, make, run
+from plait.net.namespaces import NamespaceUnusable, inside, make, output, run
 from plait.net.udp_ports import in_use
 from plait.net.wireguard import WireguardUnusable
 
@@ -151,11 +153,12 @@ def make_device(way: Way, device: str, *, key: str, port: int, mtu_bytes: int) -
     _refuse_taken(port)
     wireguard.make(device)
     try:
+        exempt_from_policy(device)
         wireguard.set_device(device, key=key, port=port)
         run("ip", "link", "set", device, "mtu", str(mtu_bytes), "up")
         if way.is_userspace:
             run("ip", "link", "set", device, "netns", way.namespace)
-    except (WireguardUnusable, NamespaceUnusable):
+    except UNUSABLE:
         wireguard.remove(device)
         raise
 
@@ -216,6 +219,7 @@ def join(way: Way, mtu_bytes: int) -> bool:
 
 def lead_in(way: Way, mtu_bytes: int) -> None:
     """Give the host its address in the mesh, and routes there. Raises NamespaceUnusable, OSError."""
+    exempt_from_policy(way.entry)
     lines = [f"link set {way.entry} up" if way.is_userspace else f"link set {way.entry} mtu {mtu_bytes} up"]
     # The kernel announces even an address that replaces itself, which costs the userspace datapath packets.
     if way.own not in links.addresses(way.entry):
@@ -226,6 +230,21 @@ def lead_in(way: Way, mtu_bytes: int) -> None:
             f"route replace {way.network} via {way.gateway} dev {way.entry} onlink src {way.address}"
         )
     batch(*lines)
+
+
+def exempt_from_policy(device: str) -> None:
+    """Let the packets of a device, if it exists, pass the policy of `mesh_guards.py`. Raises OSError."""
+    setting = _SYSCTL / f"ipv4/conf/{device}/disable_policy"
+    with suppress(FileNotFoundError):
+        if setting.read_text().strip() != "1":
+            setting.write_text("1")
+
+
+def blocked_addresses(network: IPv4Network) -> list[str]:
+    """Return the addresses of the mesh that such a policy protects. Raises NamespaceUnusable."""
+    listed = output("ip", "-4", "xfrm", "policy", "list", "dir", "in", "action", "block", may_fail=True)
+    found = re.findall(r"^src 0\.0\.0\.0/0 dst ([\d.]+)/32 *$", listed, re.MULTILINE)
+    return [each for each in found if ip_address(each) in network]
 
 
 def faults(way: Way, mtu_bytes: int) -> list[str]:
@@ -262,6 +281,8 @@ def remove(digest: str, network: IPv4Network) -> None:
     run("ip", "-4", "addr", "flush", "dev", BRIDGE, "to", str(network), may_fail=True)
     run("ip", "route", "del", "unreachable", str(network), "metric", str(LAST_RESORT), may_fail=True)
     run("nft", f"delete table {way.filter_table}", may_fail=True)
+    for address in blocked_addresses(network):
+        run("ip", "xfrm", "policy", "delete", "dst", address, "dir", "in")
 
 
 def _write_settings() -> None:

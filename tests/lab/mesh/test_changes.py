@@ -93,6 +93,8 @@ def test_a_host_that_encrypts_no_more_leaves_the_mesh_until_it_does_again(lab: L
     with pytest.raises((LabError, wireguard.WireguardUnusable)):
         at_device(lab, host, wireguard.state)
     assert "198.19.0." not in host.run("ip", "route", "show", "table", "all")
+    assert host.run("ip", "xfrm", "policy").strip() == ""
+    assert "User:" not in host.run("ovs-appctl", "ovs/route/show")
     host.kill_agent(signal.SIGTERM)
     host.start_agent(**OPTIONS)
     lab.wait_ready("h1", "h2")

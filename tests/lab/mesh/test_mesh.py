@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 from tests.lab.failures.restarting import outlived
-from tests.lab.mesh.devices import address_of, at_device, way_of
+from tests.lab.mesh.devices import NETWORK, address_of, at_device, way_of
 
 from plait.intent import IntentError
 from plait.lab import netns
@@ -20,7 +20,7 @@ from plait.lab.traffic.pinger import Pinger
 from plait.lab.traffic.streams import TcpStream
 from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
-from plait.net import wireguard
+from plait.net import mesh_way, wireguard
 from plait.net.vswitch.types import KERNEL
 
 
@@ -108,24 +108,66 @@ def test_a_switch_that_is_killed_finds_its_way_into_the_mesh_again(mesh: Lab) ->
     mesh.host("h2").restart_vswitchd()
     wait_until(lambda: one.ping(two.v4, count=1).lost == 0, "packets pass again")
     mesh.wait_ready("h2")
+    if mesh.settings.datapath != KERNEL:
+        wait_until(lambda: "User:" in mesh.host("h2").run("ovs-appctl", "ovs/route/show"), "it has its route")
 
 
-def test_packets_to_a_host_s_address_in_the_mesh_are_dropped_if_they_come_from_elsewhere(mesh: Lab) -> None:
-    """The sender knows the addresses, and is on the hosts' own network. A firewall has emptied the table."""
-    host, other = mesh.host("h1"), mesh.host("h2")
+def test_tunnels_stay_in_the_mesh_without_its_routes_when_the_default_route_is_on_a_bridge(mesh: Lab) -> None:
+    """The userspace datapath ignores `unreachable` routes, and its tunnels never pass nftables."""
+    if mesh.settings.datapath == KERNEL:
+        pytest.skip("the kernel datapath sends tunnels by the kernel's routes")
+    one, two, _ = mesh.endpoints().values()
+    host, gateway = mesh.host("h1"), "192.0.2.1"
+
+    def routes() -> str:
+        return host.run("ovs-appctl", "ovs/route/show")
+
+    netns.ip_batch(["link add wan up type veth peer name provider"], namespace=host.namespace)
+    host.run("ovs-vsctl", "add-br", "br-wan", "--", "set", "bridge", "br-wan", "datapath_type=netdev")
+    host.run("ovs-vsctl", "add-port", "br-wan", "wan")
+    commands = ["link set provider up", "link set br-wan up", "addr add 192.0.2.2/24 dev br-wan"]
+    netns.ip_batch([*commands, f"route add 128.0.0.0/1 via {gateway}"], namespace=host.namespace)
+    host.run("ovs-appctl", "tnl/neigh/set", "br-wan", gateway, "02:ee:00:00:00:01")
+    wait_until(lambda: "User:" in routes(), "the agent has given the switch its route")
     host.kill_agent()
-    host.run("nft", f"flush table ip plait-mesh-{way_of(mesh, host).digest}")
-    mesh.start_agents()
+    try:
+        host.run("ip", "route", "del", str(NETWORK), "dev", mesh_way.BRIDGE)
+        wait_until(lambda: f"Cached: {NETWORK}" not in routes(), "the switch has read the routes again")
+        host.run("ovs-appctl", "revalidator/purge")
+        with Wire(host.namespace, "provider") as provider, Wire(host.namespace, "br-wan") as bridge:
+            pings = one.ping(two.v4, count=5)
+            ends = ("02:ee:00:00:00:02", "192.0.2.2"), ("02:ee:00:00:00:01", gateway)
+            sent = provider.all_before(partial(crafted.udp, *ends), sender=bridge)
+        assert [frame for frame in sent if socket.inet_aton(one.v4) in frame] == []
+        assert pings.lost == 0
+    finally:
+        host.run("ovs-vsctl", "del-br", "br-wan")
+        host.run("ip", "link", "del", "wan")
+        mesh.start_agents()
+
+
+@pytest.mark.parametrize("removal", ["nft flush ruleset", "ip xfrm policy flush"])
+def test_either_guard_alone_drops_packets_to_the_mesh_address_from_other_devices(
+    mesh: Lab, removal: str
+) -> None:
+    """The sender knows the addresses, and is on the hosts' own network. No agent restores the other guard."""
+    host, other = mesh.host("h1"), mesh.host("h2")
     own, forged = address_of(mesh, host), address_of(mesh, other)
     there = netns.inside(host.namespace, receiver)
     link = host.run("cat", "/sys/class/net/underlay/address").strip()
+    host.kill_agent()
+    host.run(*removal.split())
     with there, Wire(mesh.settings.fabric, BRIDGE) as wire:
         for source, destination in ((forged, own), ("172.16.0.77", own), ("172.16.0.77", host.address)):
             sender = "02:ee:00:00:00:77", source
             data = f"{source} {destination}".encode()
             wire.send(crafted.udp(sender, (link, destination), data, dport=there.getsockname()[1]))
-        # Only the last one is to an address outside of the mesh, which anyone may send to.
-        assert there.recv(100) == f"172.16.0.77 {host.address}".encode()
+        first = there.recv(100)
+    mesh.start_agents()
+    # Only the last one is to an address outside of the mesh, which anyone may send to.
+    assert first == f"172.16.0.77 {host.address}".encode()
+    assert "drop" in host.run("nft", f"list table {way_of(mesh, host).filter_table}")
+    assert "action block" in host.run("ip", "xfrm", "policy")
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.mesh.membership import Membership, made_at, public_key, remember, remembered
+from plait.agent.mesh.switch_route import remove_switch_route
 from plait.intent.cluster.host_states import host_states
 from plait.intent.cluster.mesh import join_mesh, leave_mesh
 from plait.intent.errors import IntentError
@@ -18,6 +19,7 @@ from plait.model.checks import Invalid
 from plait.model.entities import LiveHost
 from plait.model.mesh import IN_FRAGMENTS, MeshHost, endpoint_text
 from plait.net import mesh_way
+from plait.net.appctl import AppctlError
 from plait.net.mesh_way import UNUSABLE
 from plait.net.threads import to_its_end
 from plait.reach.gossip.secrets_on_disk import read_secret, write_secret
@@ -52,6 +54,7 @@ class MeshSettings:
     network: IPv4Network
     digest: str
     migrates: bool = False
+    ovs_rundir: Path = Path("/var/run/openvswitch")
 
     @property
     def key_file(self) -> Path:
@@ -185,10 +188,11 @@ async def leave(store: Store, host: str, settings: MeshSettings) -> None:
     if not settings.file.exists():
         return
     try:
+        await remove_switch_route(settings.ovs_rundir)
         await to_its_end(partial(mesh_way.remove, settings.digest, settings.network))
         await leave_mesh(store, host)
         settings.stage_file.unlink(missing_ok=True)
         settings.file.unlink()
         log.info("this host has left the mesh")
-    except (StoreError, IntentError, Invalid, *UNUSABLE) as error:
+    except (StoreError, IntentError, Invalid, AppctlError, *UNUSABLE) as error:
         log.warning("this host has not left the mesh, trying again at the next start", reason=str(error))

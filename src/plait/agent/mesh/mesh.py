@@ -32,6 +32,7 @@ from plait.agent.mesh.peers import difference, endpoints, others, peers
 from plait.agent.mesh.questions import Questions
 from plait.agent.mesh.relays import Relays
 from plait.agent.mesh.rotation import Rotation
+from plait.agent.mesh.switch_route import keep_switch_route
 from plait.agent.switch.database import SwitchTrouble
 from plait.agent.switch.paired_tasks import until_one_ends
 from plait.intent.cluster.mesh import join_mesh
@@ -42,6 +43,7 @@ from plait.model.mesh import KEY_COMPONENT, MeshHost, endpoint
 from plait.net import links, mesh_detour, mesh_guards, mesh_way, netlink, nftables, wireguard
 from plait.net.mesh_guards import Guards
 from plait.net.mesh_way import UNUSABLE, Way
+from plait.net.namespaces import NamespaceUnusable
 from plait.net.threads import to_its_end
 from plait.net.vswitch import SwitchMisconfigured, Vswitch
 from plait.net.wireguard import DeviceState, Peer
@@ -107,7 +109,7 @@ class Mesh:
         self._followed: tuple[MeshHost, dict[str, MeshHost]] | None = None
         self._has_way = asyncio.Event()
         self._device_key = ""
-        self._is_unsaved = False
+        self._is_unsaved = self._lacks_policy = False
         self.questions = Questions()
         self._contacts = Contacts(
             self, self.questions, relays=Relays(settings.state_dir), on_change=on_contacts
@@ -165,9 +167,19 @@ class Mesh:
             self._filtered_at = monotonic()  # Before the work: a notice that comes meanwhile resets it.
             try:
                 await to_its_end(self._guards.ensure_table)
+                await self._ensure_policy(self._guards)
             except BaseException:
                 self._filtered_at = -inf
                 raise
+
+    async def _ensure_policy(self, guards: Guards) -> None:
+        """A kernel without IPsec policies still carries the mesh, with the table as its only filter."""
+        try:
+            await to_its_end(guards.ensure_policy)
+        except (NamespaceUnusable, OSError) as error:
+            if not self._lacks_policy:
+                log.warning("only nftables protects the mesh address", reason=str(error))
+            self._lacks_policy = True
 
     async def _make(self, way: Way, mtu_bytes: int) -> None:
         make = partial(
@@ -260,7 +272,17 @@ class Mesh:
 
     async def run(self) -> None:
         """Run for ever."""
-        await until_one_ends(self._follow(), self._publish(), self._repair(), self._keep_in_contact())
+        await until_one_ends(
+            self._follow(), self._publish(), self._repair(), self._keep_in_contact(), self._route_switch()
+        )
+
+    async def _route_switch(self) -> None:
+        await self._has_way.wait()
+        if self._way is not None and self._way.is_userspace:
+            await keep_switch_route(
+                self._settings.ovs_rundir, self._way, partial(self._on_state, "mesh route")
+            )
+        await asyncio.Event().wait()
 
     async def _repair(self) -> None:
         """After every change of the hosts and of the devices, see that all is as it has to be."""

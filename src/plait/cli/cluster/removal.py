@@ -1,11 +1,13 @@
 """The removal of the devices, keys and rules that the agent has created. The agent must be stopped."""
 
+import asyncio
 import subprocess
 from pathlib import Path
 
 import click
 
 from plait.agent.host_uplink import uplink
+from plait.agent.mesh.switch_route import remove_switch_route
 from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError
 from plait.agent.resolver.options import socket_of
@@ -15,6 +17,7 @@ from plait.frontends.host_networks import interface_of
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.mesh import Encryption
 from plait.net import links, mesh_way, namespaces
+from plait.net.appctl import AppctlError
 from plait.net.fastpath import junction
 from plait.net.host_services import digest_of, place_of
 from plait.net.host_uplink import link
@@ -49,9 +52,10 @@ def leave_mesh(config: Config) -> None:
         socket_of(config).unlink(missing_ok=True)
         namespaces.remove(place_of(**agent).namespace)
         if config.encryption is not Encryption.OFF:
+            asyncio.run(remove_switch_route(config.ovs_rundir))
             mesh_way.remove(digest_of(**agent), config.mesh)
             run(*_vsctl(config), "--if-exists", "del-br", mesh_way.BRIDGE)
-    except (NamespaceUnusable, OSError) as error:
+    except (NamespaceUnusable, AppctlError, OSError) as error:
         raise click.ClickException(
             f"this host has left, but its mesh devices could not be removed: {error}"
         ) from None
