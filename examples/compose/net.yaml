@@ -9,8 +9,8 @@ routers:
   shop:
     interfaces: [shop-front, shop-back]
 
-# Containers enter groups by the label plait.groups.
-# A rule with a name is edited in place. To delete one, take it out and apply with --prune-lists.
+# Containers join these security groups with the label plait.groups.
+# A rule with a name is edited in place. To delete one, remove it here and apply with --prune-lists.
 groups:
   shop-web:
     rules:
@@ -19,7 +19,7 @@ groups:
     rules:
       - {name: from-web, protocol: tcp, port: 9000, group: shop-web}
 
-# Containers become backends by the label plait.service.
+# A service is a load balancer. Containers become its backends with the label plait.service.
 services:
   shop:
     network: shop-front

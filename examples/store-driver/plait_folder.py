@@ -30,7 +30,7 @@ def open_store(url: str) -> Driver:
 
 
 class FolderLog:
-    """An OSError of any call ends this connection, and Plait makes a new one."""
+    """An OSError of any call ends this connection, and Plait opens a new one."""
 
     def __init__(self, folder: Path) -> None:
         self.name = f"folder {folder}"
