@@ -5,7 +5,7 @@ session.py  options that every command has: store, project, output
 lists.py    options that every list has: filters and order (selection.py), --watch (watching.py)
 lab.py      hosts on this machine
 
-project/    what a project has: networks, ports, routers, groups, services
+project/    a project's objects: networks, ports, routers, security groups, services
 cluster/    hosts and the store; this host's agent, BGP and container engines
 diagnose/   questions that change nothing: status, trace, why, who, flows, audit
 rendering/  answers as tables, JSON and YAML

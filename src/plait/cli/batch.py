@@ -31,7 +31,7 @@ from_option = click.option(
     "lines",
     type=Names(),
     metavar="FILE",
-    help="File with more of them, one a line; - is standard input.",
+    help="A file with more of them, one on each line; - is standard input.",
 )
 
 
@@ -44,7 +44,7 @@ def named(given: tuple[str, ...], lines: TextIO | None, *, missing: str) -> list
 
 
 def _lines(file: TextIO) -> Iterator[str]:
-    """The lines of a file of names. Raises UsageError for a file of something else, as soon as it shows."""
+    """Read the lines of a file of names. Raises UsageError at the first sign that it is no such file."""
     number = 0
     try:
         while line := file.readline(LONGEST_LINE + 1):

@@ -52,7 +52,7 @@ def examples_of(command: click.Command) -> list[str]:
 
 
 def given(ctx: click.Context, *names: str) -> list[str]:
-    """Return the long spellings of those of the named options that the command line has."""
+    """Return the long spellings of the named options that are on the command line."""
     return [
         max(each.opts, key=len)
         for each in ctx.command.params

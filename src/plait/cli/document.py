@@ -24,10 +24,10 @@ Commands that ask this host's agent take `--socket PATH`. `ls`, `inspect` and `r
 
 | setting | option | environment | `/etc/plait/plait.toml` | or else |
 |---|---|---|---|---|
-| where intent stands | `--store` | `PLAIT_STORE` | `store` | `sqlite:///var/lib/plait/plait.db` |
-| whose things | `--project` | `PLAIT_PROJECT` | `project` | `default` |
+| the store's URL | `--store` | `PLAIT_STORE` | `store` | `sqlite:///var/lib/plait/plait.db` |
+| the project to work in | `--project` | `PLAIT_PROJECT` | `project` | `default` |
 | VNIs that networks are given | | | `vni_first`, `vni_last` | 4096 to 16777215 |
-| where the agent of this host answers | `--socket` | `PLAIT_SOCKET` | `socket` | `/run/plait/agent.sock` |
+| the socket of this host's agent | `--socket` | `PLAIT_SOCKET` | `socket` | `/run/plait/agent.sock` |
 | that file itself | | `PLAIT_CONFIG` | | |
 
 `plait config show` prints all settings with their sources, and hides secrets. `plait agent --check` tries the
@@ -37,10 +37,10 @@ agent's options against the store, Open vSwitch and this host, and changes nothi
 
 | `-o, --output` | prints |
 |---|---|
-| `table` | the default; of a thing that was created or changed, the name by which other commands take it |
+| `table` | the default; for a created or changed object, the name that other commands accept |
 | `wide` | more columns, and nothing is cut |
 | `json`, `yaml` | all fields |
-| `name`, or `-q` | a name a line, after its project with `--all-projects`; nothing for `status` and `why` |
+| `name`, or `-q` | only names, after their projects with `--all-projects`; nothing for `status` and `why` |
 
 On a terminal, a table that is too wide loses its empty and minor columns, then the ends of long cells. A pipe
 gets it whole. Control characters are written out (`\\x1b`), and a cell that a spreadsheet would compute gets
@@ -48,9 +48,9 @@ a leading `'`; JSON and YAML keep the exact values. After a second, a command sh
 error, if that is a terminal.
 
 An error is one line on standard error. Exit codes: 0 done; 1 refused or failed, or `why` finds that it would
-not pass; 2 called wrongly; 3 `status`, `doctor`, `audit` or `connectivity-test` sees a fault, or `diff` a
+not pass; 2 wrong usage; 3 `status`, `doctor`, `audit` or `connectivity-test` sees a fault, or `diff` a
 difference; 4 `trace` finds that the packet, or its answer, would not arrive; 130 interrupted by SIGINT
-(Ctrl-C), SIGTERM or SIGHUP, after what was half done has been taken back.
+(Ctrl-C), SIGTERM or SIGHUP, after what was half done has been undone.
 
 ## Lists
 
@@ -60,12 +60,12 @@ difference; 4 `trace` finds that the packet, or its answer, would not arrive; 13
 | `--address 10.0.0.0/24` | rows with an address or prefix that overlaps this one |
 | `--label rack=2`, `--label rack` | hosts with this label; only hosts have labels |
 | `-f, --filter 'name=web-*'` | by any field of `-o json`, in any case; `!=` excludes; `host=`: no value |
-| `--sort host,-address` | `-` sorts downwards; numbers and addresses by value, `web-2` before `web-10` |
+| `--sort host,-address` | `-` is descending; numbers and addresses by value, `web-2` before `web-10` |
 | `-A, --all-projects` | the rows of all projects, which `plait project list` names |
 | `-w, --watch` | the table, then the rows that change; with `-o json` the whole list again, in one line |
 
 All filters must hold; of several values for one field any may, except for labels. A watch ends with an error
-when the store stays away. Rows that come from the agent are read every second.
+when the store stays unavailable. Rows that come from the agent are read every second.
 
 ## Who may reach a port
 
@@ -78,10 +78,10 @@ FROM   ADDRESS   NETWORK  TRAFFIC   RULE
 web-1  10.0.0.2  web      tcp 5432  db/postgres
 ```
 
-`who` lists the senders for which `plait why` finds that a connection passes. A second table has the prefixes
-outside that get in by floating addresses, published ports and routed IPv6. `icmp` is a ping; `other` is every
-protocol but TCP, UDP, SCTP and ICMP. Ports of other projects appear as addresses. Left out are ports that are
-not up, machines on a physical network, and endpoints that only BGP knows.
+`who` lists the senders for which `plait why` finds that a connection passes. A second table has the external
+prefixes that reach the port by floating IPs, published ports and routed IPv6. `icmp` is a ping; `other` is
+any protocol but TCP, UDP, SCTP and ICMP. Ports of other projects appear as addresses. Left out are ports that
+are not up, machines on a physical network, and endpoints that only BGP knows.
 
 ## Commands
 
@@ -92,12 +92,12 @@ Each has the arguments that it needs, its purpose, and the names of its other op
 
 
 def document() -> str:
-    """The page as Markdown."""
+    """Return the command reference as Markdown."""
     return HEAD + "".join(_entry(path, command) for path, command in commands("", cli))
 
 
 def commands(path: str, group: click.Group) -> Iterator[tuple[str, click.Command]]:
-    """All commands below a group, each group before what is in it; what is not installed is left out."""
+    """Yield all installed commands below a group, each group before its own commands."""
     context = click.Context(group, info_name=path)
     for name in group.list_commands(context):
         lazy = group.lazy.get(name) if isinstance(group, LazyGroup) else None
@@ -132,7 +132,7 @@ def _names(option: click.Option) -> str:
 
 
 def main() -> None:
-    """Write the page, from the top of a checkout."""
+    """Write the command reference. The working directory must be the top of a checkout."""
     PAGE.write_text(document())
     print(f"{PAGE} written", file=sys.stderr)
 

@@ -1,6 +1,6 @@
 """Options that name files. A command opens no file itself, because it may run on the API's server.
 
-The client then sends the files with the command, and the server's disk stays closed.
+The client then sends the files with the command, and no file on the server is read.
 """
 
 from collections.abc import Callable, Sequence
@@ -30,7 +30,7 @@ class Files:
 
 
 class FileContent(click.ParamType[Any]):
-    """A file, or `-` for standard input. Subclasses make the option's value of it.
+    """A file, or `-` for standard input. Subclasses parse it into the option's value.
 
     One byte more than `most_bytes` is read, so that `parse` can refuse a file that is too large.
     """

@@ -31,10 +31,10 @@ _which = click.option(
     metavar="LAB",
     envvar=LAB_VARIABLE,
     show_envvar=True,
-    help="The lab; not needed when there is only one.",
+    help="The lab's name; not needed if there is only one lab.",
 )
 _new_name = click.option(
-    "--name", metavar="LAB", help="The lab's name; the first free of lab, lab2 ... if left out."
+    "--name", metavar="LAB", help="The lab's name [default: the first free one of lab, lab2 and so on]."
 )
 
 
@@ -85,7 +85,7 @@ def _printer() -> Printer:
 )
 @click.pass_context
 def lab(ctx: click.Context) -> None:
-    """Hosts on this machine: network namespaces, each with a real Open vSwitch and agent."""
+    """Run a cluster on this machine: each host is a network namespace with a real Open vSwitch and agent."""
     for option in given(ctx.find_root(), "store_option", "project_option"):
         raise click.UsageError(f"a lab has its own store and project: leave out {option}")
     ctx.with_resource(ctx.ensure_object(Session).progress())
@@ -93,7 +93,7 @@ def lab(ctx: click.Context) -> None:
 
 @lab.command(epilog=examples("plait lab up --hosts 2 --outside"))
 @output_options
-@click.option("--hosts", default=3, show_default=True, help="How many hosts.")
+@click.option("--hosts", default=3, show_default=True, help="The number of hosts.")
 @_new_name
 @click.option(
     "--store", type=click.Choice(STORES), default="sqlite", show_default=True, help="The store of the lab."
@@ -103,17 +103,20 @@ def lab(ctx: click.Context) -> None:
 )
 @click.option("--v6-underlay", is_flag=True, help="Give the hosts IPv6 addresses only.")
 @click.option("--outside", is_flag=True, help="Give the hosts uplinks, with a gateway on them.")
-@click.option("--encryption", is_flag=True, help="Encrypt what the hosts send to each other, by WireGuard.")
+@click.option("--encryption", is_flag=True, help="Encrypt the traffic between the hosts with WireGuard.")
 @click.option(
-    "--hidden", default=0, show_default=True, help="How many hosts are behind a NAT each; they all encrypt."
+    "--hidden",
+    default=0,
+    show_default=True,
+    help="The number of hosts that are each behind a NAT. This turns on encryption.",
 )
 @click.option("--docker", is_flag=True, help="Give the hosts Docker, with an image called 'lab'.")
-@click.option("--no-agents", is_flag=True, help="Leave the agents out; start them yourself.")
+@click.option("--no-agents", is_flag=True, help="Do not start the agents; start them yourself.")
 @click.option(
     "--controllers",
     type=click.IntRange(0, 9),
     default=0,
-    help="Give the hosts no agents, but a pool of so many controllers.",
+    help="Run this many controllers instead of an agent on each host.",
 )
 @_one_line_errors
 def up(
@@ -129,7 +132,7 @@ def up(
     no_agents: bool,
     controllers: int,
 ) -> None:
-    """Make a lab, and start an agent on every host."""
+    """Create a lab, and start an agent on every host."""
     if controllers and (encryption or hidden):
         raise click.UsageError("hosts without an agent can't encrypt: leave out --controllers")
     made = Lab.up(
@@ -173,10 +176,12 @@ def up(
 @lab.command(epilog=examples("plait lab down"))
 @output_options
 @_which
-@click.option("--all", "everything", is_flag=True, help="All labs of this machine, whole or not.")
+@click.option(
+    "--all", "everything", is_flag=True, help="Remove all labs of this machine, including incomplete ones."
+)
 @_one_line_errors
 def down(name: str | None, everything: bool) -> None:
-    """End every process and remove every namespace and file of a lab."""
+    """Stop every process and remove every namespace and file of a lab."""
     require()
     there = directory.labs()
     if everything:
@@ -187,10 +192,10 @@ def down(name: str | None, everything: bool) -> None:
         raise LabError(f"no lab {name!r}: {known}")
     if name is None and not everything:
         if len(there) > 1:
-            raise LabError(f"which lab? there are {', '.join(there)}: say --name or --all")
+            raise LabError(f"which lab? there are {', '.join(there)}: give --name or --all")
         if not there:
             raise LabError("there is no lab: nothing to take down")
-    # Not opened as a lab: one that was killed half made has to be removed as well.
+    # The lab is not opened, because one whose creation was killed must be removed as well.
     gone = [name] if name is not None else there
     for each in gone:
         directory.remove(directory.root() / each)
@@ -202,11 +207,11 @@ def down(name: str | None, everything: bool) -> None:
 @click.option(
     "--controllers",
     type=click.IntRange(2, 9),
-    help="Give the hosts no agents, but a pool of so many controllers.",
+    help="Run this many controllers instead of an agent on each host.",
 )
 @_one_line_errors
 def demo(name: str | None, controllers: int | None) -> None:
-    """Show the main job on three hosts, in a lab that is gone afterwards; checks all that it claims."""
+    """Demonstrate Plait on three hosts in a temporary lab, and verify each step."""
     from plait.lab.demo.__main__ import main as play
 
     require()
@@ -217,7 +222,7 @@ def demo(name: str | None, controllers: int | None) -> None:
 @output_options
 @_one_line_errors
 def list_labs() -> None:
-    """Show the labs of this machine."""
+    """List the labs of this machine."""
     rows = []
     for name in directory.labs():
         journal = Journal(directory.root() / name)
@@ -232,7 +237,7 @@ def list_labs() -> None:
             row["store"] = found.settings.store_url
         rows.append(row)
     if not rows and not _printer().is_data:
-        remark("no labs: `plait lab up` makes one")
+        remark("no labs: `plait lab up` creates one")
         return
     _printer().listing(
         rows, Columns(("name", "state", "hosts", "agents", "endpoints", "store"), spare=("store",))
@@ -250,7 +255,7 @@ def list_labs() -> None:
 @_one_line_errors
 @_with_lab
 def exec_(lab: Lab, where: str, command: tuple[str, ...]) -> None:
-    """Run COMMAND on a host or in an endpoint, WHERE being its name; or outside, in 'far'.
+    """Run COMMAND in WHERE: the name of a host or an endpoint, or 'far' for the machine outside.
 
     On a host the ovs-* tools talk to that host's switch, and plait to the lab's store.
     """
@@ -267,7 +272,7 @@ def exec_(lab: Lab, where: str, command: tuple[str, ...]) -> None:
 @_one_line_errors
 @_with_lab
 def env(lab: Lab) -> None:
-    """Print what makes plait in this shell use the lab, and ask the agent of h1: eval $(plait lab env)."""
+    """Print the variables that point plait at the lab's store and h1's agent: eval $(plait lab env)."""
     variables = {
         LAB_VARIABLE: lab.name,
         "PLAIT_STORE": lab.settings.store_url,
@@ -282,7 +287,7 @@ def env(lab: Lab) -> None:
 
 @lab.group()
 def endpoint() -> None:
-    """Containers of a lab, each a network namespace with an eth0."""
+    """Manage the containers of a lab, each a network namespace with an eth0."""
 
 
 @endpoint.command("add", epilog=examples("plait lab endpoint add a --network blue --host h1"))
@@ -292,9 +297,15 @@ def endpoint() -> None:
 @click.option("--network", required=True, metavar="NETWORK", help="Name or id of the network.")
 @click.option("--host", required=True, metavar="HOST", help="Host to run on, such as h1.")
 @click.option(
-    "--address", "addresses", multiple=True, metavar="ADDRESS", help="An address to have (repeatable)."
+    "--address",
+    "addresses",
+    multiple=True,
+    metavar="ADDRESS",
+    help="An IP address of the container; repeatable.",
 )
-@click.option("--multicast", multiple=True, metavar="GROUP", help="A multicast group to hear (repeatable).")
+@click.option(
+    "--multicast", multiple=True, metavar="GROUP", help="A multicast group to subscribe to; repeatable."
+)
 @_one_line_errors
 @_with_lab
 def add(
@@ -328,6 +339,6 @@ def remove(lab: Lab, endpoints: tuple[str, ...]) -> None:
 @_one_line_errors
 @_with_lab
 def move(lab: Lab, endpoint: str, host: str) -> None:
-    """Move a container to another host; MAC and addresses stay."""
+    """Move a container to another host. It keeps its MAC and IP addresses."""
     lab.find_endpoint(endpoint).move(host)
     _printer().answer({"name": endpoint, "host": host}, ())

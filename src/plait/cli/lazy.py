@@ -1,4 +1,4 @@
-"""Groups of commands: found by other names, too, suggested after a slip, and imported only when called."""
+"""Groups of commands, with aliases, suggestions after a typo, and imports only on use."""
 
 import importlib
 from collections.abc import Mapping, Sequence
@@ -50,10 +50,10 @@ class Group(click.Group):
 
 
 class LazyGroup(Group):
-    """A group whose commands stand elsewhere: name -> ("module:attribute", one line of help).
+    """A group whose commands are in other modules: name -> ("module:attribute", one line of help).
 
-    A command without help is not for people: it works, and is not listed. `headings` has the names of the
-    commands under each heading of the help.
+    A command without help is internal: it works, and is not listed. `headings` has the names of the commands
+    under each heading of the help.
     """
 
     def __init__(
@@ -73,7 +73,7 @@ class LazyGroup(Group):
         return super().parse_args(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """In the order in which they were declared: what is used most comes first."""
+        """Return the commands in the order of their declaration, which has the most used first."""
         return [*(name for name, (_, help) in self.lazy.items() if help), *super().list_commands(ctx)]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
@@ -105,7 +105,7 @@ def check_options(command: click.Command, words: Sequence[str], parent: click.Co
 
 
 def load(target: str) -> click.Command | None:
-    """The command at "module:attribute"; None if there is no such module."""
+    """Return the command at "module:attribute"; None if there is no such module."""
     module, _, attribute = target.partition(":")
     try:
         if find_spec(module) is None:

@@ -26,12 +26,12 @@ Rows = Sequence[Row]
 Callback = Callable[..., Any]
 
 _FILTERS = {
-    "state": ("STATE", "Only those in this state"),
-    "host": ("HOST", "Only those of this host"),
-    "network": ("NETWORK", "Only those of the network with this name"),
-    "address": ("ADDRESS", "Only those with this address, or one in this prefix"),
-    "mac": ("MAC", "Only those with this MAC"),
-    "label": ("KEY[=VALUE]", "Only those with this label"),
+    "state": ("STATE", "Only rows in this state"),
+    "host": ("HOST", "Only rows of this host"),
+    "network": ("NETWORK", "Only rows of the network with this name"),
+    "address": ("ADDRESS", "Only rows with this address, or one in this prefix"),
+    "mac": ("MAC", "Only rows with this MAC"),
+    "label": ("KEY[=VALUE]", "Only rows with this label"),
 }
 
 filter_option = click.option(
@@ -39,12 +39,16 @@ filter_option = click.option(
     "--filter",
     multiple=True,
     metavar="FIELD[!]=VALUE",
-    help="Only those with, or without, this value in a field of -o json; * is any text; repeatable.",
+    help="Only rows with (=) or without (!=) this value in a field of -o json; * matches any text; "
+    "repeatable.",
 )
 sort_option = click.option(
-    "--sort", multiple=True, metavar="[-]FIELD", help="Sort by this field, with - downwards; repeatable."
+    "--sort",
+    multiple=True,
+    metavar="[-]FIELD",
+    help="Sort by this field, descending with a leading -; repeatable.",
 )
-watch_option = click.option("-w", "--watch", is_flag=True, help="Go on and print changes, until Ctrl-C.")
+watch_option = click.option("-w", "--watch", is_flag=True, help="Keep printing changes until Ctrl-C.")
 
 
 class ListOf(NamedTuple):
@@ -93,7 +97,7 @@ class Listing:
         self.is_polled = False
         """Whether the rows change without a change of the store."""
         self.document: Callable[[Rows], Any] = list
-        """Makes the answer in JSON and YAML of the rows."""
+        """Builds the JSON or YAML document from the rows."""
         self.by_name: ByName | None = None
 
     def read(self, rows: "Callable[[Reader, str | None], Awaitable[Rows]]") -> None:
@@ -155,8 +159,8 @@ class Listing:
             things, after = await things_after(
                 intent.store, by_name.kind, intent.project, after=after, count=count, within=within
             )
-            # For more things at once, rows would read whole prefixes instead of single keys. Without any
-            # thing, the call still refuses an option that names no object.
+            # For more objects at once, rows would read whole prefixes instead of single keys. Without any
+            # object, the call still refuses an option that names none.
             for first in range(0, len(things) or 1, MAX_COMMIT_OPS):
                 some = await by_name.rows(intent, things[first : first + MAX_COMMIT_OPS])
                 rows += some if self._selection is None else self._selection.of(some)
@@ -164,7 +168,7 @@ class Listing:
         return rows
 
     async def _checked(self, rows: Awaitable[Rows]) -> Rows:
-        """The session takes an empty list, but no empty tuple, for a slip in the project's name."""
+        """The session treats an empty list, but not an empty tuple, as a typo in the project's name."""
         is_of_project = "project" in self._of.row.__annotations__ and not self.all_projects
         return list(await rows) if is_of_project else tuple(await rows)
 
@@ -245,5 +249,5 @@ def _options(of: ListOf) -> Iterator[Callable[[Callback], Callback]]:
         )
     yield from (filter_option, sort_option)
     if "project" in of.row.__annotations__:
-        yield click.option("-A", "--all-projects", is_flag=True, help="Those of all projects.")
+        yield click.option("-A", "--all-projects", is_flag=True, help="List the rows of all projects.")
     yield watch_option

@@ -1,8 +1,8 @@
-"""The root of all commands, and what becomes of errors: one line, and an exit code.
+"""The root of all commands, which turns an error into one line and an exit code.
 
 0    done
 1    refused or failed; `plait why` finds that it would not pass
-2    called wrongly
+2    wrong usage
 3    `plait status`, `doctor`, `audit` or `connectivity-test` sees a fault; `plait diff` finds a difference
 4    `plait trace` finds that the packet, or its answer, would not arrive
 130  interrupted, by SIGINT (Ctrl-C), SIGTERM or SIGHUP
@@ -45,14 +45,14 @@ COMMANDS = {
         "plait.cli.project.addresses:addresses",
         "Address groups: named sets of prefixes for rules.",
     ),
-    "service": ("plait.cli.project.services:service", "Load-balanced services with health checks."),
+    "service": ("plait.cli.project.services:service", "Load balancers with health checks."),
     "backend": ("plait.cli.project.backends:backend", "Add, drain and remove the backends of services."),
     "chain": ("plait.cli.project.chains:chain", "Service chains: steer traffic through functions."),
     "function": ("plait.cli.project.functions:function", "Firewalls and other functions of chains."),
-    "connect": ("plait.cli.project.connections:connect", "Allow traffic between two groups or ports."),
+    "connect": ("plait.cli.project.connections:connect", "Allow traffic between security groups or ports."),
     "disconnect": (
         "plait.cli.project.connections:disconnect",
-        "Deny traffic between two groups or ports.",
+        "Deny traffic between security groups or ports.",
     ),
     "connections": (
         "plait.cli.project.connections:connections",
@@ -69,7 +69,7 @@ COMMANDS = {
         "plait.cli.cluster.membership:cluster",
         "Create, join or leave a cluster of hosts.",
     ),
-    "host": ("plait.cli.cluster.hosts:host", "Hosts that the cluster knows, alive or not."),
+    "host": ("plait.cli.cluster.hosts:host", "The cluster's hosts, their labels and their keys."),
     "host-uplink": (
         "plait.cli.cluster.host_uplink:host_uplink",
         "Egress and published ports by the hosts' own addresses.",
@@ -185,7 +185,7 @@ def _report_membership(args: Sequence[str]) -> None:
 
 
 def run(args: Sequence[str]) -> int:
-    """Run one command; returns the exit code. Errors that a user can mend are one line on standard error."""
+    """Run one command; returns the exit code. Errors that a user can fix are one line on standard error."""
     session = Session()
     try:
         result = _dispatch(args, session)
@@ -199,7 +199,7 @@ def run(args: Sequence[str]) -> int:
     except (click.Abort, KeyboardInterrupt):
         return _fail("interrupted", INTERRUPTED)
     except BrokenPipeError:
-        # Nobody reads the rest of the buffer: the interpreter must not complain of it at the end.
+        # The reader has closed the pipe: the interpreter must not fail to flush the buffer at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return FAILED
     except Exception as error:
@@ -207,8 +207,8 @@ def run(args: Sequence[str]) -> int:
             return _fail(*failure_of(error))
         if not session.has_opened_bundle:
             raise
-        # Its records are well-formed each, but may contradict each other as no store's do.
-        return _fail(f"the bundle is inconsistent ({repr(error)[:200]}): have another one made", FAILED)
+        # Each record of a bundle is well-formed, but unlike a store's they may contradict each other.
+        return _fail(f"the bundle is inconsistent ({repr(error)[:200]}): ask for a new one", FAILED)
 
 
 def _dispatch(args: Sequence[str], session: Session) -> object:
@@ -224,7 +224,7 @@ def _dispatch(args: Sequence[str], session: Session) -> object:
 
 
 def failure_of(error: Exception) -> tuple[str, int]:
-    """Return the message and the exit code for an error that a user can mend."""
+    """Return the message and the exit code for an error that a user can fix."""
     if isinstance(error, click.NoSuchOption) and error.ctx is not None:
         from plait.cli.suggestions import for_option
 
@@ -246,7 +246,7 @@ def _fail(message: str, code: int) -> int:
 
 
 def _is_expected(error: Exception) -> bool:
-    """Whether `error` is an answer and no fault of ours. The import is here because only errors need it."""
+    """Whether `error` is a refusal, and not a bug. The imports are here because only errors need them."""
     from plait.intent.errors import IntentError
     from plait.model.checks import Invalid
     from plait.store.api import StoreError

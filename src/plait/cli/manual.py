@@ -24,7 +24,7 @@ _END = f"""\
 .SH OPTIONS OF ALL COMMANDS
 .TP
 .BI "\\-\\-store " URL
-The store that has everything:
+The store that holds the intent:
 .B sqlite:///PATH
 or
 .BR etcd://HOST:2379 .
@@ -33,21 +33,21 @@ or
 The project to work in [default: default].
 .TP
 .BI "\\-o, \\-\\-output " {"|".join(FORMS)}
-Form of the output.
+The output format.
 .TP
 .B \\-q, \\-\\-quiet
-Only names.
+Print only names.
 .SH FILES
 .TP
 .B {DEFAULT_FILE}
 Options of this host's agent, and where the command finds the store: see
 .BR plait.toml (5).
 .SH EXIT STATUS
-0 done; 1 refused or failed; 2 called wrongly; 3
+0 done; 1 refused or failed; 2 wrong usage; 3
 .B status
 or
 .B audit
-sees something that is not well; 4
+finds a fault; 4
 .B trace
 finds that the packet, or its answer, would not arrive; 130 interrupted.
 .SH SEE ALSO
@@ -93,7 +93,7 @@ def _command(path: str, command: click.Command) -> str:
 
 
 def _flags(command: click.Command, context: click.Context) -> Iterator[str]:
-    """Those that differ from command to command."""
+    """The options that differ from command to command."""
     for each in command.params:
         record = each.get_help_record(context) if isinstance(each, click.Option) else None
         if record is not None and each.name not in SHARED:

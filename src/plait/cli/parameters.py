@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from plait.intent import Intent
 
 title_option = click.option(
-    "--title", metavar="TEXT", help="Title for people, which needs not be unique ('': none)."
+    "--title", metavar="TEXT", help="A display name, which need not be unique; '' removes it."
 )
-"""It stands for the name where only one thing has it."""
+"""A title can replace the name if only one object has it."""
 
 
 class OneOf(click.Choice[str]):
@@ -36,7 +36,7 @@ class OneOf(click.Choice[str]):
 class ProtocolName(OneOf):
     """A protocol by name or number; its value is a `spelling.KnownProtocol`.
 
-    Help and completion show those `among` which the usual ones are; ANY has to be one of them.
+    Help and completion show the usual protocols, which `among` lists. ANY is valid only if it is among them.
     """
 
     def __init__(self, among: Iterable[Protocol]) -> None:

@@ -76,15 +76,15 @@ class Selection:
             self._conditions.setdefault((name, value) if name.startswith("label") else name, []).append(holds)
 
     def _named(self, written: str) -> tuple[str, Sequence[str]]:
-        """Return the name and fields of a filter or field, which may be a head or a singular."""
+        """Return the name and fields of a filter or field, also given as a heading or a singular."""
         name = re.sub("[ -]", "_", written.strip().lower())
         if name in self._filters:
             return name, self._filters[name]
         for field in (name, f"{name}s", f"{name}es"):
             if field in self._fields:
                 return field, (field,)
-        way_out = keyword_question(name, self._fields) or f"choose one of {', '.join(self._fields)}"
-        raise click.UsageError(f"this list has no field {written!r}: {way_out}")
+        remedy = keyword_question(name, self._fields) or f"choose one of {', '.join(self._fields)}"
+        raise click.UsageError(f"this list has no field {written!r}: {remedy}")
 
 
 def _test(name: str, value: str) -> Test:

@@ -1,6 +1,6 @@
 """The settings that every command needs: the store, the project, and the form of the output.
 
-Options may stand before or after the command's name. One after the name overrides one before it, so that a
+Options may be given before or after the command's name. One after the name overrides one before it, so that a
 shell alias can set defaults.
 """
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 CONFIG_FILE = "/etc/plait/plait.toml"
 CLUSTER_FILE = "/etc/plait/cluster.toml"
-"""What `plait cluster` decided: it comes before `CONFIG_FILE`."""
+"""The options that `plait cluster` has written, which override `CONFIG_FILE`."""
 DEFAULT_STORE = "sqlite:///var/lib/plait/plait.db"
 DEFAULT_SOCKET = "/run/plait/agent.sock"
 DEFAULT_PROJECT = "default"
@@ -99,7 +99,7 @@ class Session:
 
     @property
     def doubts_project(self) -> bool:
-        """Whether an empty project counts as a slip in its name."""
+        """Whether an empty project counts as a typo in its name."""
         return True
 
     @property
@@ -210,7 +210,7 @@ class Session:
         return self.wait(call())
 
     def read(self, work: "Callable[[Reader], Coroutine[Any, Any, R]]") -> R:
-        """As `run`, for what only reads: a store in a file answers before an event loop would be imported."""
+        """As `run`, for work that only reads. A store in a file is read without importing an event loop."""
         from plait.model import checks
         from plait.store.open import open_file
 
@@ -231,7 +231,7 @@ class Session:
         return store
 
     async def _answer(self, store: "Reader", work: Awaitable[R]) -> R:
-        """Return what `work` returns, unless a slip in the store's or the project's name made it empty."""
+        """Return what `work` returns, unless a typo in the store's or the project's name made it empty."""
         from plait.intent.errors import IntentError, NotFound
         from plait.intent.lookup.listing import refuse_unknown_project
 
@@ -246,7 +246,7 @@ class Session:
 
                 raise await with_suggestion(store, self.project, error) from None
             raise
-        # Commands that write have made the store by now.
+        # Commands that write have created the store by now.
         self.refuse_missing_store()
         return answer
 
@@ -272,7 +272,9 @@ class Session:
         for path, found in self._files.items():
             value = found.get(name)
             if value is not None and not isinstance(value, kind):
-                raise click.ClickException(f"{name} = {value!r} in {path} is no {kind.__name__}: correct it")
+                raise click.ClickException(
+                    f"{name} = {value!r} in {path} is not a valid {kind.__name__}: correct it"
+                )
             if value is not None:
                 return value, str(path)
         return None, "default"
@@ -314,9 +316,14 @@ def shared_options(command: Command) -> Command:
 def output_options(command: Command) -> Command:
     """`-o` and `-q`."""
     forms = click.Choice(FORMS, case_sensitive=False)
-    output = _option("-o", "--output", "output_option", type=forms, help="Form of the output.")
+    output = _option("-o", "--output", "output_option", type=forms, help="The output format.")
     quiet = click.option(
-        "-q", "--quiet", is_flag=True, expose_value=False, callback=_quiet, help="Only names: -o name."
+        "-q",
+        "--quiet",
+        is_flag=True,
+        expose_value=False,
+        callback=_quiet,
+        help="Print only names, like -o name.",
     )
     return output(quiet(command))
 
@@ -327,17 +334,17 @@ def _quiet(ctx: click.Context, _: click.Parameter, is_quiet: bool) -> None:
 
 
 def socket_option(command: Command) -> Command:
-    """`--socket`, for what asks the agent of this host."""
+    """`--socket`, for commands that query the agent of this host."""
     return _option(
         "--socket",
         "socket_option",
         metavar="PATH",
-        help=f"Where the agent of this host answers [default: {DEFAULT_SOCKET}].",
+        help=f"The socket of this host's agent [default: {DEFAULT_SOCKET}].",
     )(command)
 
 
 def wait_options(command: Command, until: str = "the host reports that it is up") -> Command:
-    """`--wait` and `--timeout`, for what a host has to carry out."""
+    """`--wait` and `--timeout`, for changes that a host has to apply."""
     timeout = click.option(
         "--timeout",
         "timeout_s",
@@ -346,7 +353,7 @@ def wait_options(command: Command, until: str = "the host reports that it is up"
         show_default=True,
         metavar="SECONDS",
         callback=_timeout,
-        help="Longest time that --wait waits.",
+        help="How long --wait waits at most.",
     )
     wait = click.option("--wait", is_flag=True, is_eager=True, help=f"Wait until {until}.")
     return wait(timeout(command))

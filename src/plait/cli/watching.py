@@ -69,7 +69,7 @@ class Changes:
         if self._printer.is_data:
             self._printer.data([row for row in marked if row["change"] != _SAME], of=self._name)
             return
-        # Unchanged rows count for the widths, so the head is printed again only when columns move.
+        # Unchanged rows count for the widths, so the heading is printed again only when columns move.
         head, *lines = self._printer.table(marked, self._columns)
         if head != self._head:
             click.echo(head)

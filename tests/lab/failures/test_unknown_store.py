@@ -100,7 +100,7 @@ def test_bindings_that_another_tool_removed_are_written_again(cluster: Lab, ping
     host.start_agent()
     wait_until(lambda: etcdctl(cluster, "get", "--prefix", keys.bound_prefix("h1")) == before, "put back")
     cluster.wait_ready("h1", "h2")
-    assert plait(cluster, "audit") == "nothing is leaked, missing or doubled\n"
+    assert plait(cluster, "audit") == "nothing is leaked, missing or duplicated\n"
 
 
 @pytest.fixture

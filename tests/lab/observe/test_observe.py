@@ -64,13 +64,13 @@ def test_each_connection_is_shown_once_with_and_without_groups(ends: Ends, obser
     wait_until(lambda: udp(two, one, 4), "the datagram is answered")
     send(web, FAR_V4, 123, 3)
     observer.sees(
-        "h1 allow free-2 free-1 53: the receiver is in no group",
+        "h1 allow free-2 free-1 53: the receiver is in no security group",
         f"h1 allow web-1 {FAR_V4} 123: egress default of group 'web'",
     )
     assert observer.stop().drops == {}
     assert sorted(each for each in observer.flows if " 53:" not in each) == [
         f"h1 allow web-1 {FAR_V4} 123: egress default of group 'web'",
-        *["h2 allow free-1 free-2 5432: the receiver is in no group"] * 6,
+        *["h2 allow free-1 free-2 5432: the receiver is in no security group"] * 6,
         *["h2 allow web-1 db-1 5432: ingress rule 'sql' of group 'db'"] * 6,
     ]
 
@@ -148,7 +148,7 @@ def test_a_project_sees_nothing_of_another_with_equal_addresses(ends: Ends, obse
     send(twin, ends["twin-2"].v4, 514, 3)
     send(web, ends["twin-2"].v4, 514, 3)
     denied = "h1 drop web-1 free-1 514: egress rule 'no-syslog' of group 'web'"
-    allowed = "h2 allow twin-1 twin-2 514: the receiver is in no group"
+    allowed = "h2 allow twin-1 twin-2 514: the receiver is in no security group"
     ours.sees(denied)
     theirs.sees(allowed)
     assert (ours.stop().drops, set(ours.flows)) == ({"no-syslog": 3}, {denied})

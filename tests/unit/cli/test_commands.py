@@ -44,7 +44,7 @@ def test_things_are_made_shown_changed_and_deleted_by_name(plait) -> None:
     assert plait.ok("subnet", "delete", "six").out == "subnet six deleted\n"
     assert plait.ok("host", "delete", "h1").out == "host h1 deleted\n"
     assert plait.ok("network", "delete", "front", "--force").out == "network front deleted\n"
-    assert plait.ok("audit").out == "nothing is leaked, missing or doubled\n"
+    assert plait.ok("audit").out == "nothing is leaked, missing or duplicated\n"
 
 
 def test_commands_that_create_or_change_print_the_name_that_other_commands_take(plait) -> None:
@@ -231,7 +231,7 @@ def test_ports_of_a_silent_host_are_unknown_since_its_last_report(plait) -> None
         "up",
         row["silent_since"],
     )
-    assert "the agent of host 'h2' says nothing since 2024-05-01" in plait.ok("port", "show", "b").out
+    assert "the agent of host 'h2' has not reported since 2024-05-01" in plait.ok("port", "show", "b").out
     assert plait.ok("host", "show", "h2", "-o", "json").json["silent_since"] == row["silent_since"]
     says = "port 'b2' is not up after 0 s: host 'h2' is not alive"
     assert says in plait("port", "set", "b", "--name", "b2", "--wait", "--timeout", "0").err

@@ -74,7 +74,7 @@ def test_the_largest_mirror_is_replaced_in_one_commit(plait) -> None:
     ("arguments", "code", "says"),
     [
         ("create m --to ids", 2, "no source"),
-        ("create m --port a", 2, "nowhere to go"),
+        ("create m --port a", 2, "has no destination"),
         ("create watch --port a --to ids", 1, "already"),
         ("create m --port a --to a", 1, "can't be one of its sources"),
         ("create m --port a --to ids --collector gre://192.0.2.9", 1, "choose one"),
@@ -88,7 +88,7 @@ def test_the_largest_mirror_is_replaced_in_one_commit(plait) -> None:
         ("create m --port a --collector gre://192.0.2.9:47", 1, "does not take"),
         ("create m --port a --collector erspan://192.0.2.9/1024", 1, "0 to 1023"),
         ("create m --port a --collector vxlan://192.0.2.9:0", 1, "1 to 65535"),
-        ("set watch", 2, "nothing is to change"),
+        ("set watch", 2, "nothing to change"),
         ("set watch --to a", 1, "can't be one of its sources"),
         ("set watch --port a --no-ports", 2, "contradict"),
         ("delete watch missing", 1, "no mirror 'missing'"),

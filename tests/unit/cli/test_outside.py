@@ -46,7 +46,7 @@ def test_a_network_with_several_segments_is_made_shown_and_changed(plait) -> Non
     changed = plait.ok("network", "show", "racks", "-o", "json").json
     assert (changed["external"], changed["vlan"], changed["other_segments"]) == ("rack2", None, ["rack3/7"])
     both = plait("network", "create", "more", "--segment", "rack4", "--vlan", "7")
-    assert "--segment stands for --physical and --vlan: leave these out" in both.err
+    assert "--segment replaces --physical and --vlan: leave these out" in both.err
 
 
 def test_a_routers_gateway_is_set_shown_and_unset(plait) -> None:
@@ -87,8 +87,8 @@ def test_a_floating_address_is_taken_assigned_released_and_given_back(plait) -> 
     assert row.split()[:5] == ["203.0.113.10", "ext", "b", "10.0.0.3", "f"]
     assert plait.ok("port", "delete", "b").out == "port b deleted\n"
     assert plait.ok("floating", "show", "f", "-o", "json").json["port"] is None
-    assert plait.ok("floating", "delete", "f").out == "floating address 203.0.113.10 deleted\n"
-    assert plait.ok("audit").out == "nothing is leaked, missing or doubled\n"
+    assert plait.ok("floating", "delete", "f").out == "floating IP 203.0.113.10 deleted\n"
+    assert plait.ok("audit").out == "nothing is leaked, missing or duplicated\n"
 
 
 def test_a_port_says_what_leads_to_it(plait) -> None:
@@ -105,7 +105,7 @@ def test_status_counts_what_leads_in(plait) -> None:
     plait.ok("floating", "create", "--network", "ext")
     plait.ok("floating", "create", "--network", "ext")
     plait.ok("publish", "a", "80", "--network", "ext")
-    assert plait("status").out.endswith("ports up, 2 floating addresses, 1 published port\n")
+    assert plait("status").out.endswith("ports up, 2 floating IPs, 1 published port\n")
     answer = plait("status", "-o", "json").json
     assert (answer["floating"], answer["published"]) == (2, 1)
 
@@ -207,7 +207,7 @@ def test_bad_outside_command_is_refused_in_one_line(refused, command: str, says:
         ("publish a --network ext", "name a PORT and a NUMBER"),
         ("publish a 80 --service s --network ext", "--service and a NUMBER"),
         ("subnet set web4 --pool 10.0.0.1-10.0.0.2 --no-pool", "--pool and --no-pool exclude each other"),
-        ("qos set port a", "say what is limited: --ingress, --egress or --dscp"),
+        ("qos set port a", "nothing to set: give --ingress, --egress or --dscp"),
         ("qos set host h1 --egress 1mbit", "'host' is not one of 'port', 'network', 'floating'"),
         ("router set-gateway edge ext --v6 tunnel", "'tunnel' is not one of 'routed', 'nat66'"),
     ],
@@ -228,7 +228,7 @@ def test_a_range_is_published_and_taken_back(plait, refused) -> None:
     refused("publish", "a", "1-2", "--network", "ext", "--name", "n", says="1-2 are 2 ports")
     refused("unpublish", "8000-8001/udp", says="there is no published port '8001/udp'")
     assert len(plait.ok("published", "list", "-o", "json").json) == 4
-    assert plait.ok("audit").out == "nothing is leaked, missing or doubled\n"
+    assert plait.ok("audit").out == "nothing is leaked, missing or duplicated\n"
 
 
 def test_ports_share_a_floating_address_at_gateway_hosts(plait, refused) -> None:
@@ -244,7 +244,7 @@ def test_ports_share_a_floating_address_at_gateway_hosts(plait, refused) -> None
         ("81/tcp", address, None, "port b"),
     ]
     plait.ok("publish", "b", "80", "--network", "ext")  # the same number of the hosts' own addresses
-    assert plait.ok("audit").out == "nothing is leaked, missing or doubled\n"
+    assert plait.ok("audit").out == "nothing is leaked, missing or duplicated\n"
     for command, says in (
         (f"publish b 80 --address {address}", f"80/tcp of network 'ext' is published at {address} already"),
         ("floating assign f a", f"floating address {address} has 2 published ports (80/tcp, 81/tcp)"),
@@ -253,14 +253,14 @@ def test_ports_share_a_floating_address_at_gateway_hosts(plait, refused) -> None
         refused(*command.split(), says=says)
     plait.ok("unpublish", *(row["id"] for row in rows))
     assert plait.ok("floating", "assign", "f", "a", "-o", "json").json["port"] == "a"
-    assert plait.ok("audit").out == "nothing is leaked, missing or doubled\n"
+    assert plait.ok("audit").out == "nothing is leaked, missing or duplicated\n"
 
 
 def test_a_port_is_refused_that_a_floating_address_can_not_lead_to(plait, refused) -> None:
     made = plait.ok("floating", "create", "--network", "ext", "--name", "f", "-o", "json").json
     address = made["address"]
     for command, says in (
-        ("publish a 80", "name the external network (--network), or a floating address there (--address)"),
+        ("publish a 80", "name the external network (--network), or a floating IP there (--address)"),
         (f"publish a 80 --address {address}", "router 'edge' has no gateway hosts, which would have"),
         (f"publish a 80 --address {address} --host h1", "is at no host of one's choice: leave out --host"),
         (f"publish a 80 --address {address} --inside fd00::2", "are of two families: choose IPv4 for both"),

@@ -121,7 +121,7 @@ def test_rule_add_prints_what_the_rule_matches_and_refuses_one_that_names_nothin
     plait: Cli, refused: Refused
 ) -> None:
     plait.ok("group", "create", "g")
-    refused("rule", "add", "g", "--name", "sql", code=2, says="would let everybody in at every port")
+    refused("rule", "add", "g", "--name", "sql", code=2, says="would allow all traffic from anywhere")
     added = plait("rule", "add", "g", "--name", "out", "--egress")
     assert (added.out, added.err) == ("out\n", "rule out of g allows every protocol to everybody\n")
 

@@ -141,7 +141,7 @@ def test_bad_routing_command_is_refused_in_one_line(refused, command: str, says:
         ("router route add edge 10.9.0.0/16", "a route needs either --next-hop or --via"),
         ("router route add edge 10.9.0.0/16 --via second --next-hop 10.1.0.9", "either --next-hop or --via"),
         ("router interface add edge bare wide --address 10.7.0.9", "--address and --mac are for one subnet"),
-        ("router set edge", "nothing is to change: give --name"),
+        ("router set edge", "nothing to change: give --name"),
     ],
 )
 def test_a_wrong_call_is_refused_in_one_line(refused, command: str, says: str) -> None:

@@ -77,7 +77,7 @@ def test_backends_are_weighed_drained_and_removed(world) -> None:
     world.ok("service", "create", "web", "--network", "n", "--port", "80")
     assert world.ok("backend", "add", "web", "a", "--weight", "2", "-o", "json").json[0]["slots"] == [0, 1]
     assert world.ok("backend", "set", "web", "a", "--weight", "3", "-o", "json").json["slots"] == [0, 1, 2]
-    assert world.ok("backend", "undrain", "web", "a").out == "backend a of service web taken back\n"
+    assert world.ok("backend", "undrain", "web", "a").out == "backend a of service web undrained\n"
     assert world.ok("backend", "remove", "web", "a").out == "backend a of service web removed\n"
     assert world.ok("service", "show", "web", "-o", "json").json["backends"] == []
 

@@ -228,7 +228,7 @@ def test_tables_are_shown_on_request_below_the_same_lines(world) -> None:
 def test_a_lost_packet_is_described_without_the_names_of_tables(world) -> None:
     text = world("trace", "a", "c", "--size", "1431").out
     assert "host 'h1' drops it: it is larger than the network's MTU" in text
-    assert "way out: network 'red' carries up to 1430 bytes" in text
+    assert "remedy: network 'red' carries up to 1430 bytes" in text
     assert world("trace", "a", "c", "--size", "1430").code == 0
 
 

@@ -175,7 +175,7 @@ def test_trace_explains_why_a_packet_can_not_come_in(world) -> None:
     assert result.out.startswith(f"not delivered: {CLIENT} to 203.0.113.20 (d)")
     assert "group 'servers' denies by default what goes into 'd'" in result.out
     assert "the defaults of 'servers' deny it into 'd'" in result.out
-    (command,) = re.findall("way out: 'plait (.*)' allows it", result.out)
+    (command,) = re.findall("remedy: 'plait (.*)' allows it", result.out)
     world.ok(*command.split())
     arrives(world, "--from-outside", CLIENT, "203.0.113.20", "--tcp", "80")
     result = world("trace", "--from-outside", CLIENT, "203.0.113.101", "--tcp", "80")
@@ -186,7 +186,7 @@ def test_trace_explains_why_a_packet_can_not_come_in(world) -> None:
     ("args", "code", "says"),
     [
         (("a",), 2, "Missing argument 'TO'"),
-        (("--from-outside", CLIENT, "a", "203.0.113.20"), 2, "--from-outside stands instead of FROM"),
+        (("--from-outside", CLIENT, "a", "203.0.113.20"), 2, "--from-outside replaces FROM"),
         (("--from-outside", CLIENT, "web"), 1, "is not an IPv4 or IPv6 address"),
         (("--from-outside", CLIENT, "2001:db8::1"), 1, "are of two families"),
     ],

@@ -260,7 +260,7 @@ def test_the_way_out_of_a_denial_is_a_command_that_lets_the_packet_pass(world, d
         line
         for result in (traced, asked)
         for line in result.out.splitlines()
-        if line.startswith("  way out: ")
+        if line.startswith("  remedy: ")
     }
     world.ok(*re.findall("'plait (.*?)'", way_out)[0].split())
     assert world("trace", "a", "d", *kind).code == 0

@@ -145,7 +145,7 @@ def test_every_backend_is_weighed(world) -> None:
     assert found["b"]["there"]["router"] is None
     assert found["c"]["there"]["router"] == "r"
     assert found["d"]["there"]["in"][0]["rule"] == "in"
-    assert "service shop, 80/tcp: led to one of 3 of 3 backends" in text
+    assert "service shop, 80/tcp: balanced to one of 3 of 3 backends" in text
     assert "  b  10.0.0.3:8080  passes" in text
     assert "into d: allowed by rule 'in'" in text
 
@@ -167,7 +167,7 @@ def test_dead_and_draining_backends_get_nothing(world) -> None:
     world.ok("backend", "drain", "shop", "d")
     answer, text = passes(world, "a", "shop", "--port", "80")
     assert [name for name, each in backends(answer).items() if each["chosen"]] == ["c"]
-    assert "  b  10.0.0.3, fd00::3  gets nothing: dead (connection refused, says host 'h2')" in text
+    assert "  b  10.0.0.3, fd00::3  gets nothing: dead (connection refused, checked by host 'h2')" in text
     assert "gets nothing new: draining" in text
     say(world, "c", is_alive=False, reason="timeout")
     answer, _ = fails(world, "a", "shop", "--port", "80")
@@ -420,7 +420,7 @@ def test_a_floating_address_leads_to_its_port(world) -> None:
     )
     assert "in from network 'wan' by host 'h2', from 198.51.100.7" in text
     assert "  203.0.113.20:443: floating address 'f' -> 10.0.0.3:443 of port b" in text
-    assert "into b: allowed: it is in no group" in text
+    assert "into b: allowed: it is in no security group" in text
     passes(world, "--from-outside", CLIENT, "203.0.113.20")
 
 
@@ -463,7 +463,7 @@ def test_a_published_service_leads_to_its_backends(world) -> None:
     answer, text = passes(world, "--from-outside", CLIENT, "203.0.113.101:8080")
     chosen = {each["port"]: each["chosen"] for each in answer["from_outside"]["service"]["backends"]}
     assert chosen == {"b": True, "c": True, "d": False}
-    assert "service shop, 80/tcp: led to one of 2 of 3 backends" in text
+    assert "service shop, 80/tcp: balanced to one of 2 of 3 backends" in text
 
 
 def test_a_published_service_whose_backends_have_no_way_back_is_not_reached(world) -> None:
@@ -506,9 +506,9 @@ def test_why_explains_why_a_connection_can_not_come_in(world) -> None:
     ("args", "code", "says"),
     [
         (("a",), 2, "Missing argument 'TO'"),
-        (("--from-outside", CLIENT, "a", "203.0.113.20"), 2, "--from-outside stands instead of FROM"),
-        (("--from-outside", CLIENT, "203.0.113.20:http"), 2, "'http' is no port"),
-        (("--from-outside", CLIENT, "203.0.113.20:99999"), 2, "'99999' is no port"),
+        (("--from-outside", CLIENT, "a", "203.0.113.20"), 2, "--from-outside replaces FROM"),
+        (("--from-outside", CLIENT, "203.0.113.20:http"), 2, "'http' is not a port number"),
+        (("--from-outside", CLIENT, "203.0.113.20:99999"), 2, "'99999' is not a port number"),
         (("--from-outside", CLIENT, "web"), 1, "there is no port 'web'"),
         (("--from-outside", "x", "203.0.113.20"), 1, "address 'x' is not an IPv4 or IPv6 address"),
         (("--from-outside", CLIENT, "[2001:db8::1]:80"), 1, "are of two families"),

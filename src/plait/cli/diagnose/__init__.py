@@ -1,1 +1,1 @@
-"""Commands that change nothing: how things are, where a packet would go, and why."""
+"""Commands that change nothing: the cluster's state, where a packet would go, and why."""

@@ -1,4 +1,4 @@
-"""Facts that only the agent of this host knows: endpoints in racks, and which gateway hosts live."""
+"""Facts that only the agent of this host knows: endpoints in racks, and which gateway hosts are alive."""
 
 from contextlib import suppress
 from ipaddress import ip_address
@@ -28,7 +28,7 @@ async def knowledge_of_agent(session: Session, target: str) -> AgentKnowledge:
 async def _elsewhere_at(
     session: Session, target: str
 ) -> tuple[tuple[ForeignEndpoint, ...], tuple[RemotePrefix, ...]]:
-    """Return who has the address `target`, and the learned prefixes that contain it; else nothing."""
+    """Return the owner of the address `target`, and the learned prefixes that contain it; else nothing."""
     with suppress(ValueError, CallFailed):
         found = await session.call("bgp_strangers", address=str(ip_address(target)))
         foreign_endpoints = (

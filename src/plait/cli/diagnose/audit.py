@@ -17,5 +17,5 @@ def audit(session: Session) -> int:
     Exit code 0 if there are none, 3 otherwise. Run it while nothing changes: half-done changes look wrong.
     """
     faults = session.run(lambda intent: find_faults(intent.store))
-    session.printer.answer(faults, faults or ["nothing is leaked, missing or doubled"])
+    session.printer.answer(faults, faults or ["nothing is leaked, missing or duplicated"])
     return 3 if faults else 0

@@ -1,4 +1,4 @@
-"""`plait bundle`: collects the parts of the archive, each as far as it can be had."""
+"""`plait bundle`: collects the parts of the archive, and notes those that are unavailable."""
 
 import asyncio
 import json
@@ -46,7 +46,7 @@ PROGRAMS = {
 
 
 class Bundled(TypedDict):
-    """`name` is the archive. `missing`: the parts that could not be had, with the reason."""
+    """`name` is the archive. `missing`: the parts that could not be collected, with the reason."""
 
     name: str
     parts: list[str]
@@ -62,9 +62,10 @@ class Bundled(TypedDict):
 def bundle(session: Session, file: Path | None) -> None:
     """Write an archive for support to FILE [default: plait-HOST-TIME.zip].
 
-    It has the store's records of all projects, this host's flows, settings and log, and the findings of
-    'plait doctor'. It has names and addresses, but no keys, tokens, passwords or user data. With --store
-    bundle:FILE, commands that only read answer from it on any machine: status, flows, trace, why, lists.
+    The archive contains the store's records of all projects, this host's flows, settings and log, and the
+    findings of 'plait doctor'. It has names and addresses, but no keys, tokens, passwords or user data. With
+    --store bundle:FILE, the read-only commands work on the archive on any machine: status, flows, trace, why
+    and the lists.
     """
     if session.store_url.startswith(BUNDLE_SCHEME):
         raise click.UsageError("--store names a bundle already: copy that file")
@@ -84,7 +85,7 @@ def bundle(session: Session, file: Path | None) -> None:
     for name, reason in missing.items():
         reasons.setdefault(reason, []).append(name)
     lines = [f"without {', '.join(names)}: {reason}" for reason, names in reasons.items()]
-    lines.append(f"wrote {file}: read it by 'plait --store {BUNDLE_SCHEME}{file} status'")
+    lines.append(f"wrote {file}: read it with 'plait --store {BUNDLE_SCHEME}{file} status'")
     session.printer.answer(Bundled(name=str(file), parts=list(members), missing=missing), lines)
 
 

@@ -75,7 +75,8 @@ class ConnectivityAnswer(TypedDict):
 @click.option(
     "--external",
     metavar="NETWORK",
-    help="External network for the ways out and in; hosts keep the addresses that they claim there.",
+    help="The external network for the egress and ingress checks. Hosts keep the addresses that they "
+    "claim there.",
 )
 @click.option("--inside-only", is_flag=True, help="Send nothing to an external network, and publish no port.")
 @answers(ConnectivityAnswer)
@@ -83,11 +84,11 @@ class ConnectivityAnswer(TypedDict):
 def connectivity_test(
     session: Session, hosts: tuple[str, ...], transport: str | None, external: str | None, inside_only: bool
 ) -> int:
-    """Test the cluster with real packets, between endpoints that each host makes for the test.
+    """Test the cluster with real packets, between endpoints that each host creates for the test.
 
-    It checks all pairs of hosts in IPv4 and IPv6, routers, groups, large packets, DHCP, names, services and
-    the ways out and in. The test removes itself, also if this command is killed.
-    Exit code 0: all checks passed. 3: one failed, or a host that --host names can't take part.
+    It checks all pairs of hosts in IPv4 and IPv6, routers, security groups, large packets (MTU), DHCP, DNS,
+    load balancing, egress and ingress. The test cleans up after itself, even if this command is killed. Exit
+    code 0: all checks passed. 3: one failed, or a host that --host names can't take part.
     """
     from plait.diagnose.connectivity.conduct import Scope, conduct
 

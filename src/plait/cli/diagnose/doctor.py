@@ -20,7 +20,7 @@ _COLOURS = {"ok": "green", "skipped": "yellow", "warning": "yellow", "error": "r
 @shared_options
 @socket_option
 @click.argument("checks", metavar="[CHECK...]", nargs=-1)
-@click.option("--fix", is_flag=True, help="Carry out the remedies that can't interrupt traffic.")
+@click.option("--fix", is_flag=True, help="Apply the remedies that can't interrupt traffic.")
 @click.option(
     "--host", "hosts", metavar="HOST", multiple=True, help="Probe only this other host; repeatable."
 )
@@ -35,10 +35,11 @@ _COLOURS = {"ok": "green", "skipped": "yellow", "warning": "yellow", "error": "r
 def doctor(
     session: Session, checks: tuple[str, ...], fix: bool, hosts: tuple[str, ...], file: Path | None
 ) -> int:
-    """Check this host and the cluster, and name a remedy for each finding; all checks, or those named.
+    """Check this host and the cluster, and name a remedy for each finding.
 
-    Run it as root, on a host. It works without the agent, the switch or the store, and probes the tunnels to
-    the other hosts. Exit code 0: all is well. 3: something was found, or a check was skipped.
+    Run it as root, on a host. It runs all checks, or only those that you name. It works without the agent,
+    the switch or the store, and probes the tunnels to the other hosts. Exit code 0: all is well. 3: something
+    was found, or a check was skipped.
     """
     session.activity = "checking"
     try:
@@ -55,7 +56,7 @@ def doctor(
 
 
 def _lines(report: Report) -> Iterator[str | Headline]:
-    """The checks without findings first, so that the findings stay on the screen."""
+    """Yield the checks without findings first, so that the findings stay on the screen."""
     for check in (each for each in report["checks"] if each["state"] != "found"):
         detail = f" ({check['detail']})" if check["detail"] else ""
         yield Headline(check["state"], _COLOURS[check["state"]], check["check"] + detail)

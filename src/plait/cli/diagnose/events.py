@@ -70,7 +70,7 @@ class _Filter:
     "--tail",
     type=click.IntRange(min=0),
     metavar="COUNT",
-    help=f"Begin with so many objects that were written last [default: {_TAIL}; 0 with --follow].",
+    help=f"Begin with this many of the most recently written objects [default: {_TAIL}; 0 with --follow].",
 )
 @click.option(
     "--kind",
@@ -85,14 +85,26 @@ class _Filter:
     "actions",
     type=click.Choice(("created", "changed", "deleted"), case_sensitive=False),
     multiple=True,
-    help="Only such changes, with --follow (repeatable).",
+    help="Only changes of this type, with --follow (repeatable).",
 )
-@click.option("--name", "names", multiple=True, metavar="PATTERN", help="Only such names (repeatable).")
-@click.option("--host", "hosts", multiple=True, metavar="PATTERN", help="Only such hosts and their ports.")
 @click.option(
-    "--network", "networks", multiple=True, metavar="PATTERN", help="Only such networks and their objects."
+    "--name",
+    "names",
+    multiple=True,
+    metavar="PATTERN",
+    help="Only objects with a matching name (repeatable).",
 )
-@click.option("-A", "--all-projects", is_flag=True, help="All projects, and the details of hosts.")
+@click.option(
+    "--host", "hosts", multiple=True, metavar="PATTERN", help="Only matching hosts and their ports."
+)
+@click.option(
+    "--network",
+    "networks",
+    multiple=True,
+    metavar="PATTERN",
+    help="Only matching networks and their objects.",
+)
+@click.option("-A", "--all-projects", is_flag=True, help="Show all projects, and the details of hosts.")
 @shared_options
 @answers(list[Event])
 @click.pass_obj
@@ -124,7 +136,7 @@ def events(
         return latest(snapshot, Model(snapshot.revision, {k: v.value for k, v in snapshot.items.items()}))
 
     async def following(intent: Intent) -> None:
-        # A store that is away at the start is an error; a later outage is waited out.
+        # A store that is unavailable at the start is an error; a later outage is waited out.
         first = Together(intent.store.snapshots, [keys.ROOT])
         snapshot = await first.snapshot(keys.ROOT)
         refuse_missing(session.store_url)

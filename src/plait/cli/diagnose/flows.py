@@ -38,7 +38,7 @@ class SwitchFlowRow(TypedDict):
 
 
 class FastRow(TypedDict):
-    """A connection that goes past the switch. `to` is the other host's address; None: it ends here."""
+    """A connection on the fast path. `to` is the other host's address; None: it ends here."""
 
     protocol: str
     source: str
@@ -65,25 +65,23 @@ class FastRow(TypedDict):
     shell_complete=names_of("host"),
     help="Host whose flows are shown [default: this one].",
 )
-@click.option(
-    "--port", metavar="PORT", shell_complete=names_of("port"), help="Only those made for this port."
-)
+@click.option("--port", metavar="PORT", shell_complete=names_of("port"), help="Only the flows of this port.")
 @click.option(
     "--network",
     metavar="NETWORK",
     shell_complete=names_of("network"),
-    help="Only those made for this network and its ports.",
+    help="Only the flows of this network and its ports.",
 )
-@click.option("--table", metavar="TABLE", help="Only those of this table: a name or number.")
+@click.option("--table", metavar="TABLE", help="Only the flows of this table: a name or number.")
 @click.option(
     "--from-store",
     is_flag=True,
-    help="Compute the flows from the store; asks no agent and shows no counters.",
+    help="Compute the flows from the store, without an agent and without counters.",
 )
 @click.option(
     "--fast",
     is_flag=True,
-    help="Connections that go past the userspace datapath instead (option fast_path of the agent).",
+    help="Instead, list the connections that bypass the userspace datapath (the agent's option fast_path).",
 )
 @filter_option
 @sort_option
@@ -100,15 +98,15 @@ def flows(
     fast: bool,
     **asked: tuple[str, ...],
 ) -> None:
-    """The flows of a host, with the table, app and owner of each.
+    """List the OpenFlow flows of a host, with the table, app and owner of each.
 
-    On a terminal long flows are cut at its width; in a pipe or file they are whole.
-    This asks the agent of this host. For another host use --from-store.
+    On a terminal, long flows are cut at its width; in a pipe or file they are whole. The command queries this
+    host's agent. For another host, use --from-store.
     """
     selection = Selection(tuple((FastRow if fast else SwitchFlowRow).__annotations__), {}, asked)
     wanted_table = None if table is None else _table(table)
     if from_store and host is None:
-        raise click.UsageError("--from-store needs --host: it asks no agent where it is")
+        raise click.UsageError("--from-store needs --host: it does not ask the agent for this host's name")
 
     if fast:
         if from_store or table is not None:
@@ -137,7 +135,7 @@ def flows(
 
 
 def _table(text: str) -> int:
-    """The number of a table. Raises UsageError with those that there are."""
+    """Return the number of a table. Raises UsageError, which lists the tables."""
     from plait.flows.pipeline import Table
 
     for table in Table:
@@ -175,7 +173,7 @@ async def _call(session: Session, what: str, host: str | None) -> dict[str, Any]
 async def _ways(
     session: Session, host: str | None, port: str | None, network: str | None, intent: "Intent"
 ) -> list[FastRow]:
-    """Return the connections that go past the switch, of a port or a network. Raises NotFound."""
+    """Return the connections on the fast path, of a port or a network. Raises NotFound."""
     answer = await _call(session, "fast_path", host)
     if answer["state"].startswith("off"):
         raise click.ClickException(
@@ -254,7 +252,7 @@ def _show(rows: list[SwitchFlowRow], session: Session) -> None:
         session.printer.data(rows, of="owner_name")
         return
     width = session.printer.width
-    # On a terminal the place is for the flow: its app is seldom another one than its table's.
+    # A terminal needs its width for the flow, whose app seldom differs from its table's.
     left_out = {"app"} if width is not None else set()
     if all(row["in_step"] is not False for row in rows):
         left_out.add("state")

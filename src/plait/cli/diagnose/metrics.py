@@ -12,6 +12,6 @@ from plait.cli.session import Session, socket_option
 def metrics(session: Session) -> None:
     """Print the metrics of this host's agent, in Prometheus's text format.
 
-    Prometheus scrapes the same at the agent's option metrics_listen.
+    Prometheus can scrape the same metrics at the address in the agent's option metrics_listen.
     """
     click.echo(session.wait(session.ask("metrics")), nl=False)

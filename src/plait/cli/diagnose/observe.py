@@ -65,7 +65,7 @@ _PORT_NAMES = names_of("port")
     multiple=True,
     metavar="END",
     shell_complete=_PORT_NAMES,
-    help="Only from there (repeatable).",
+    help="Only traffic from END (repeatable).",
 )
 @click.option(
     "--to",
@@ -73,7 +73,7 @@ _PORT_NAMES = names_of("port")
     multiple=True,
     metavar="END",
     shell_complete=_PORT_NAMES,
-    help="Only to there (repeatable).",
+    help="Only traffic to END (repeatable).",
 )
 @click.option(
     "--endpoint",
@@ -81,13 +81,19 @@ _PORT_NAMES = names_of("port")
     multiple=True,
     metavar="END",
     shell_complete=_PORT_NAMES,
-    help="Only from or to there (repeatable).",
+    help="Only traffic from or to END (repeatable).",
 )
 @click.option("--verdict", type=Written("verdict", _verdict), metavar="allow|drop", help="Only this verdict.")
 @click.option("--protocol", type=ProtocolName(Protocol), default="any", help="Only this IP protocol.")
-@click.option("--port", "ports", type=PORTS, metavar="PORTS", help="Only to these ports: 443, 8000-8099.")
 @click.option(
-    "-f", "--follow", "follows", is_flag=True, help="Go on until Ctrl-C; JSON is one object a line."
+    "--port", "ports", type=PORTS, metavar="PORTS", help="Only traffic to these ports, like 443, 8000-8099."
+)
+@click.option(
+    "-f",
+    "--follow",
+    "follows",
+    is_flag=True,
+    help="Keep running until Ctrl-C. JSON output has one object on each line.",
 )
 @click.option(
     "--for",
@@ -111,9 +117,9 @@ def observe(
 ) -> None:
     """Show connections that are allowed and packets that are dropped, on all hosts, with the reason.
 
-    An END is a port, a group, a network, an address or a prefix; port:NAME, group:NAME and network:NAME tell
-    equal names apart. Lines are samples where there are many packets. The counts of drops are exact.
-    Nothing is recorded before the command starts.
+    An END is a port, a security group, a network, an address or a prefix; port:NAME, group:NAME and
+    network:NAME tell equal names apart. Under heavy traffic the lines are samples, but the counts of drops
+    are exact. Nothing is recorded before the command starts.
     """
     lasts_s = duration_s if duration_s is not None else math.inf if follows else USUAL_S
     if not follows and lasts_s > LONGEST_S:
@@ -150,7 +156,7 @@ def observe(
 
 
 class _Observer:
-    """Hands the news of an inquiry to a form of output."""
+    """Passes the reports of an observation to an output format."""
 
     def __init__(self, inquiry: Inquiry, names: Names, form: "_Text | _Stream | _Document") -> None:
         self._inquiry = inquiry
@@ -205,7 +211,7 @@ class _Observer:
 
 
 class _Text:
-    """Lines as they come; the total now and then while drops are left out; a table at the end."""
+    """Prints each report, a running total while drops are sampled, and a table at the end."""
 
     def __init__(self, printer: Printer, verdict: Verdict | None) -> None:
         self._printer = printer

@@ -33,7 +33,7 @@ PAIRS_SHOWN = 10
 PROBLEMS_SHOWN = 10
 """The number of problems that are printed for each kind of object but hosts."""
 RETRY_S = 0.5
-"""Between attempts at a store that does not answer, while waiting."""
+"""The pause between attempts to reach the store during --wait."""
 
 
 class HostStatus(TypedDict):
@@ -89,7 +89,7 @@ class ChainStatus(TypedDict):
 
 
 class StatusAnswer(TypedDict):
-    """The state of the cluster, with the numbers of floating addresses and published ports.
+    """The state of the cluster, with the numbers of floating IPs and published ports.
 
     `problems` is the whole verdict: `well` is true when it is empty.
     """
@@ -113,10 +113,10 @@ class StatusAnswer(TypedDict):
 @answers(StatusAnswer)
 @click.pass_obj
 def status(session: Session, wait_s: float | None, watch: bool) -> int:
-    """How the store, every host, all ports, services and chains are doing.
+    """Show the health of the store, and of all hosts, ports, services and chains.
 
-    All is well when every declared thing is in force, and was seen to work as far as Plait can see. A port or
-    service that is not ready gets 3 seconds to come up or to go, before it counts as a problem.
+    All is well when every declared object is in force, and was seen to work as far as Plait can see. A port
+    or service that is not ready gets 3 seconds to come up or to be deleted before it counts as a problem.
 
     Exit code 0: all is well. 3: something is not, or no host is known. 1: the store gives no answer.
     """
@@ -135,7 +135,7 @@ def status(session: Session, wait_s: float | None, watch: bool) -> int:
         session.printer.lines([f"bundle of {made.made_at} UTC, by Plait {made.version} on {made.machine}"])
         _show(session.printer, seen)
     else:
-        # Where a cluster's certificates are is long, and no news.
+        # The paths of a cluster's certificates are long, and never change.
         url = without_password(session.store_url).partition("?")[0]
         session.printer.lines([f"store {url} answers ({answered_ms:.0f} ms)"])
         _show(session.printer, seen)
@@ -169,7 +169,7 @@ async def _follow(session: Session, store: Store) -> None:
 
 
 async def _until_well(session: Session, store: Store, wait_s: float) -> Overview:
-    """The first overview that is well, or the last one when time is over."""
+    """Return the first healthy overview, or the last one at the timeout."""
     session.activity = "waiting for the store"
     last: Overview | None = None
     unavailable: StoreUnavailable | None = None
@@ -226,7 +226,10 @@ def _findings(seen: Overview) -> Iterator[str]:
         if host.slower_because:
             yield f"{host.state.host.name}: slower than it could be, the fast path is {host.slower_because}"
         if host.unguarded_because:
-            yield f"{host.state.host.name}: open to floods, budgets of frames are {host.unguarded_because}"
+            yield (
+                f"{host.state.host.name}: open to floods, the per-port frame limits are "
+                f"{host.unguarded_because}"
+            )
     yield from _problems(seen)
     yield from _lacking(seen)
     yield from _pairs(seen)
@@ -261,7 +264,7 @@ def _lacking(seen: Overview) -> Iterator[str]:
 
 
 def _pairs(seen: Overview) -> Iterator[str]:
-    """How hosts that encrypt speak to each other; in large clusters only those that could do better."""
+    """Describe the paths between encrypting hosts; in large clusters only those that could be better."""
     # The verdict has the pairs without an answer.
     answering = [pair for pair in seen.pairs if pair.answers]
     shown = [pair for pair in answering if pair.relay or len(seen.pairs) <= PAIRS_SHOWN]
@@ -302,8 +305,8 @@ def _unknown(seen: Overview) -> str:
 
 
 def _outside(seen: Overview) -> str:
-    """Like ", 2 floating addresses, 1 published port"; nothing of what there is none."""
-    counts = ((seen.floating, "floating address"), (seen.published, "published port"))
+    """Like ", 2 floating IPs, 1 published port"; counts of zero are left out."""
+    counts = ((seen.floating, "floating IP"), (seen.published, "published port"))
     return "".join(f", {counted(count, what)}" for count, what in counts if count)
 
 
@@ -334,7 +337,7 @@ def _row(host: HostOverview) -> HostStatus:
 
 
 def _is_fast(host: HostOverview) -> str | None:
-    """Whether connections go past the switch: "on" or "off"; None where the kernel forwards anyway."""
+    """Whether the fast path forwards connections: "on" or "off"; None where the kernel forwards anyway."""
     live = host.state.live
     if live is None or live.datapath != USERSPACE or not live.fast_path:
         return None

@@ -18,7 +18,7 @@ TIMEOUT_S = 5.0
 
 
 async def switch_agrees(socket: str, verdict: Verdict) -> bool | None:
-    """Whether the sender's switch takes its packets the same way; None if it can't be asked from here.
+    """Whether the sender's switch sends its packets along the same path; None if it can't be asked from here.
 
     Packets that the switch translates can't be compared: `ofproto/trace` does not follow them further.
     Nor can packets that would wait for an endpoint which the host has not asked for yet.
@@ -51,7 +51,7 @@ def _is_translated(passage: Passage) -> bool:
 
 
 def _possible(site: Site, passage: Passage) -> set[tuple[SwitchStep, ...]]:
-    """The ways that a packet may take: a hash decides where there are several."""
+    """Return the paths that a packet may take. If there are several, a hash chooses one."""
     links = max((count for leg in passage.path.legs[:1] for count in leg.links), default=1)
     return {
         _stored(

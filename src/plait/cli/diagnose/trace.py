@@ -39,9 +39,11 @@ PROTOCOL = Written("protocol", spelling.protocol)
 @click.option(
     "--protocol", type=PROTOCOL, metavar="NAME", help="A packet of another IP protocol: vrrp, gre, 47."
 )
-@click.option("--arp", is_flag=True, help="Only the question for the MAC: ARP or neighbour solicitation.")
 @click.option(
-    "--from-outside", "client", metavar="CLIENT", help="From this address outside, instead of FROM."
+    "--arp", is_flag=True, help="Only the address resolution: an ARP request or a neighbour solicitation."
+)
+@click.option(
+    "--from-outside", "client", metavar="CLIENT", help="Start from this external address, instead of FROM."
 )
 @click.option("--size", type=int, metavar="BYTES", help="Size of the IP packet [default: as ping sends it].")
 @click.option("--live", is_flag=True, help="Send one real packet, and follow it through the hosts' switches.")
@@ -60,13 +62,13 @@ def trace(
     verbose: bool,
     **kinds: Any,
 ) -> int:
-    """Where would a packet go, and its answer, and why?
+    """Show the path of a packet and of its reply, and where and why one would be dropped.
 
-    FROM is a port; TO is a port, a service, an address, or a name as FROM's endpoint would ask for it.
-    Without --live nothing is sent: the flows are computed from the store.
-    If an agent runs here, the answer includes endpoints in racks. If FROM is on this host, it also says which
-    gateway host is used, and whether the switch agrees.
-    Exit code 0: it would be delivered, and its answer would come back. 4: one of them would not.
+    FROM is a port; TO is a port, a service, an address, or a DNS name as FROM's endpoint would resolve it.
+    Without --live nothing is sent: the flows are computed from the store. If an agent runs here, the answer
+    includes endpoints in racks. If FROM is on this host, it also shows which gateway host is used, and
+    whether the switch agrees. Exit code 0: it would be delivered, and its reply would come back. 4: one of
+    them would not.
     """
     from plait.cli.diagnose.agent_knowledge import knowledge_of_agent
     from plait.cli.diagnose.switch_trace import switch_agrees
@@ -79,7 +81,7 @@ def trace(
     if client is None and target is None:
         raise click.UsageError("Missing argument 'TO'.")
     if client is not None and target is not None:
-        raise click.UsageError("--from-outside stands instead of FROM")
+        raise click.UsageError("--from-outside replaces FROM")
     probe = _probe(size, **kinds)
     if live:
         _check_live(probe, client)

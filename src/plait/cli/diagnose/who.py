@@ -53,7 +53,7 @@ class SourceRow(TypedDict):
 
 
 class ClientsRow(TypedDict):
-    """A prefix outside, `without` some parts. `all_hosts`: other hosts' addresses lead there, too."""
+    """An external prefix, `without` some parts. `all_hosts`: other hosts forward to the port, too."""
 
     clients: str
     without: list[str]
@@ -91,8 +91,9 @@ class WhoAnswer(TypedDict):
 def who(session: Session, target: str, number: int | None, protocol: KnownProtocol | None) -> None:
     """Who may reach a port, and by which rule?
 
-    Lists the ports, and the clients outside, for which `plait why` finds that a connection passes: the rules
-    of both ends allow it, and routers lead there and back. Ports of other projects appear as addresses.
+    The command lists the ports and the external clients for which 'plait why' finds that a connection passes:
+    the rules of both ends allow it, and there is a route in both directions. Ports of other projects appear
+    as addresses.
     """
     usual = None if number is None else Protocol.TCP
     only = Only(usual if protocol is None else protocol.protocol, number)

@@ -67,16 +67,17 @@ WhyAnswer = TypedDict(
 @click.option(
     "--protocol",
     type=PROTOCOLS,
-    help="Also by name or number: gre, 47 [default: tcp with --port, else icmp: a ping].",
+    help="The protocol; others by name or number, like gre or 47 [default: tcp with --port, else icmp: "
+    "a ping].",
 )
-@click.option("--from-address", metavar="ADDRESS", help="This one of FROM's addresses.")
-@click.option("--to-address", metavar="ADDRESS", help="This one of TO's addresses.")
+@click.option("--from-address", metavar="ADDRESS", help="Use this one of FROM's addresses.")
+@click.option("--to-address", metavar="ADDRESS", help="Use this one of TO's addresses.")
 @click.option(
     "--from-outside",
     "client",
     metavar="CLIENT",
-    help="From this address outside, instead of FROM; TO is a port, a service, an address, or like "
-    "203.0.113.20:443.",
+    help="Start from this external address, instead of FROM. TO is then a port, a service, an address, "
+    "or like 203.0.113.20:443.",
 )
 @socket_option
 @answers(WhyAnswer)
@@ -86,12 +87,12 @@ def why(
 ) -> int:
     """Would a connection pass, and which rule decides?
 
-    FROM is a port; TO is a port, a service, an address, or a name as FROM's endpoint would ask for it.
-    The answer comes from the store: rules, groups, routers, services, ways in and out. If an agent runs here,
-    it includes endpoints in racks and, if FROM is on this host, the gateway host. `plait trace` goes through
-    the flows themselves. Ports that are down are judged as if they were up, and named. "May pass" depends on
-    routers outside, which Plait can't see.
-    Exit code 0: it passes, and so does its answer. 1: it does not.
+    FROM is a port; TO is a port, a service, an address, or a DNS name as FROM's endpoint would resolve it.
+    The answer comes from the store: security groups and their rules, routers, services, NAT and published
+    ports. If an agent runs here, it includes endpoints in racks and, if FROM is on this host, the gateway
+    host. 'plait trace' follows the flows themselves. Ports that are down are judged as if they were up, and
+    named. "May pass" depends on external routers, which Plait can't see. Exit code 0: it passes, and so does
+    its reply. 1: it does not.
     """
     from plait.cli.diagnose.agent_knowledge import knowledge_of_agent
     from plait.diagnose.why import Answer, why_from_outside
@@ -103,7 +104,7 @@ def why(
     to = source if target is None else target
     if client is not None:
         if target is not None or asked["from_address"] is not None:
-            raise click.UsageError("--from-outside stands instead of FROM, and its address")
+            raise click.UsageError("--from-outside replaces FROM and its address")
         to, own = ends(source)
         number = _number(own) if own else number
     question = _question(number, **asked)
@@ -121,7 +122,7 @@ def why(
 
 def _number(text: str) -> int:
     if not text.isascii() or not text.isdigit() or int(text) > 65535:
-        raise click.UsageError(f"{text!r} is no port: choose 0 to 65535")
+        raise click.UsageError(f"{text!r} is not a port number: choose 0 to 65535")
     return int(text)
 
 
@@ -152,7 +153,7 @@ def _lines(answer: "Answer") -> Iterator[str | Headline]:
     for condition in answer.conditions:
         yield f"  only if {condition}"
     if answer.way_out:
-        yield f"  way out: {answer.way_out}"
+        yield f"  remedy: {answer.way_out}"
     for note in answer.notes:
         yield f"  note: {note}"
     for name, passage in (("there", answer.there), ("and back", answer.back)):

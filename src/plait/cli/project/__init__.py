@@ -1,1 +1,1 @@
-"""Commands about what a project has: networks, ports, routers, groups, services."""
+"""Commands for a project's objects: networks, ports, routers, security groups and services."""

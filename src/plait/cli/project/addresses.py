@@ -42,7 +42,10 @@ LIST = ListOf(AddressGroupRow, Columns(("name", "id")))
 
 @click.group()
 def addresses() -> None:
-    """Address groups: named sets of prefixes that rules can refer to. GROUP is a name or an id."""
+    """Manage address groups: named sets of prefixes that rules can refer to.
+
+    GROUP is a name or an id.
+    """
 
 
 @addresses.command(epilog=examples("plait addresses create office 198.51.100.0/24 2001:db8::/48"))
@@ -53,7 +56,7 @@ def addresses() -> None:
 @answers(AddressGroupDetails)
 @click.pass_obj
 def create(session: Session, name: str, prefixes: tuple[str, ...], title: str | None) -> None:
-    """Make an address group, with prefixes to begin with."""
+    """Create an address group, optionally with its first prefixes."""
 
     async def work(intent: Intent) -> AddressGroupDetails:
         return await _row(intent, await intent.address_groups.create(name, prefixes, title=title or ""))
@@ -102,7 +105,7 @@ def show(session: Session, group: str) -> None:
 def set_(session: Session, group: str, name: str | None, title: str | None) -> None:
     """Change an address group."""
     if name is None and title is None:
-        raise click.UsageError("nothing is to change: give --name or --title")
+        raise click.UsageError("nothing to change: give --name or --title")
 
     async def work(intent: Intent) -> AddressGroupRow:
         changed = await intent.address_groups.set(
@@ -138,7 +141,7 @@ def delete(session: Session, groups: tuple[str, ...]) -> None:
 @answers(batch.Counts)
 @click.pass_obj
 def add(session: Session, group: str, prefixes: tuple[str, ...], lines: TextIO | None) -> None:
-    """Put prefixes or addresses into an address group."""
+    """Add prefixes or addresses to an address group."""
     wanted = _named(prefixes, lines)
 
     async def work(intent: Intent) -> int:
@@ -155,7 +158,7 @@ def add(session: Session, group: str, prefixes: tuple[str, ...], lines: TextIO |
 @answers(batch.Counts)
 @click.pass_obj
 def remove(session: Session, group: str, prefixes: tuple[str, ...], lines: TextIO | None) -> None:
-    """Take prefixes out of an address group."""
+    """Remove prefixes from an address group."""
     wanted = _named(prefixes, lines)
 
     async def work(intent: Intent) -> int:

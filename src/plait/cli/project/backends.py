@@ -1,4 +1,4 @@
-"""`plait backend`: the endpoints of services."""
+"""`plait backend`: the backends of load-balanced services."""
 
 from typing import TypedDict
 
@@ -18,7 +18,7 @@ ports_argument = click.argument(
 
 
 class ChangedBackend(TypedDict):
-    """An endpoint of a service. `slots` are its shares of new connections."""
+    """A backend of a service. `slots` are the hash slots whose new connections it receives."""
 
     port: str
     port_id: str
@@ -31,7 +31,10 @@ class ChangedBackend(TypedDict):
 
 @click.group()
 def backend() -> None:
-    """The endpoints of a service. SERVICE and PORT are names or ids; 'plait service show' lists them."""
+    """Manage the backends of a load-balanced service.
+
+    SERVICE and PORT are names or ids. 'plait service show' lists the backends.
+    """
 
 
 @backend.command(epilog=examples("plait backend add shop web-1 web-2"))
@@ -43,12 +46,12 @@ def backend() -> None:
     type=int,
     default=1,
     show_default=True,
-    help="Share of new connections, relative to the other backends.",
+    help="The backend's share of new connections, relative to the other backends.",
 )
 @answers(list[ChangedBackend])
 @click.pass_obj
 def add(session: Session, service: str, ports: tuple[str, ...], weight: int) -> None:
-    """Put ports behind a service: it leads new connections to them, too."""
+    """Add ports to a service as backends, so that they receive new connections."""
 
     async def work(intent: Intent) -> list[ChangedBackend]:
         wanted = dict.fromkeys(ports)
@@ -62,12 +65,15 @@ def add(session: Session, service: str, ports: tuple[str, ...], weight: int) -> 
 @service_argument
 @port_argument
 @click.option(
-    "--weight", type=int, required=True, help="Share of new connections, relative to the other backends."
+    "--weight",
+    type=int,
+    required=True,
+    help="The backend's share of new connections, relative to the other backends.",
 )
 @answers(ChangedBackend)
 @click.pass_obj
 def set_(session: Session, service: str, port: str, weight: int) -> None:
-    """Change a backend; connections stay where they are."""
+    """Change the weight of a backend. Open connections keep their backends."""
 
     async def work(intent: Intent) -> ChangedBackend:
         return _row(port, await intent.backends.set(service, port, weight=weight))
@@ -83,7 +89,7 @@ def set_(session: Session, service: str, port: str, weight: int) -> None:
 @answers(list[ChangedBackend])
 @click.pass_obj
 def drain(session: Session, service: str, ports: tuple[str, ...]) -> None:
-    """Lead no new connections to backends; those that they have go on."""
+    """Stop sending new connections to backends. Their open connections continue."""
     _drain(session, service, ports, "drained", draining=True)
 
 
@@ -94,8 +100,8 @@ def drain(session: Session, service: str, ports: tuple[str, ...]) -> None:
 @answers(list[ChangedBackend])
 @click.pass_obj
 def undrain(session: Session, service: str, ports: tuple[str, ...]) -> None:
-    """Lead new connections to backends again."""
-    _drain(session, service, ports, "taken back", draining=False)
+    """Send new connections to drained backends again."""
+    _drain(session, service, ports, "undrained", draining=False)
 
 
 @backend.command(epilog=examples("plait backend remove shop web-1"))
@@ -105,7 +111,7 @@ def undrain(session: Session, service: str, ports: tuple[str, ...]) -> None:
 @answers(list[ChangedBackend])
 @click.pass_obj
 def remove(session: Session, service: str, ports: tuple[str, ...]) -> None:
-    """Take ports from behind a service. To let their connections end before, drain them first."""
+    """Remove backends from a service. To let their open connections finish, drain them first."""
 
     async def work(intent: Intent) -> list[ChangedBackend]:
         return [_row(port, await intent.backends.remove(service, port)) for port in dict.fromkeys(ports)]

@@ -1,4 +1,4 @@
-"""`plait chain`: which packets pass which functions."""
+"""`plait chain`: service chains, which steer traffic through functions."""
 
 from collections.abc import Callable, Sequence
 
@@ -32,12 +32,12 @@ def _course_options(*, required: bool) -> Callable[[Command], Command]:
             "ports",
             multiple=True,
             metavar="PORT[-LAST][/PROTOCOL]",
-            help="Only requests to these ports and their answers, like 443 or 53/udp; repeatable.",
+            help="Steer only requests to these ports and their replies, like 443 or 53/udp; repeatable.",
         )(command)
         for option, kind, text in (
-            ("--through", "function", "Function that packets pass, in this order"),
-            ("--to", "group", "Group whose members receive the requests"),
-            ("--from", "group", "Group whose members send the requests"),
+            ("--through", "function", "A function that packets pass through, in the order given"),
+            ("--to", "group", "A security group whose members receive the requests"),
+            ("--from", "group", "A security group whose members send the requests"),
         ):
             command = click.option(
                 option,
@@ -54,7 +54,10 @@ def _course_options(*, required: bool) -> Callable[[Command], Command]:
 
 @click.group()
 def chain() -> None:
-    """Lead the packets between groups through functions. CHAIN is a name or an id."""
+    """Manage service chains, which steer the traffic between security groups through functions.
+
+    CHAIN is a name or an id.
+    """
 
 
 @chain.command(
@@ -67,12 +70,13 @@ def chain() -> None:
     "--position",
     type=int,
     metavar="NUMBER",
-    help="Of the chains that match a packet, it takes that with the lowest [default: behind all others].",
+    help="If several chains match a packet, the one with the lowest position applies [default: after "
+    "all others].",
 )
 @answers(ChainRow)
 @click.pass_obj
 def create(session: Session, /, name: str, position: int | None, **options: tuple[str, ...]) -> None:
-    """Make a chain; without --port, all IP packets between the groups take it."""
+    """Create a service chain. Without --port, it applies to all IP packets between the groups."""
     course = _course(options)
 
     async def work(intent: Intent) -> ChainRow:
@@ -85,7 +89,7 @@ def create(session: Session, /, name: str, position: int | None, **options: tupl
 @shared_options
 @list_options(LIST)
 def list_(listed: Listing) -> None:
-    """List the project's chains."""
+    """List the project's service chains."""
 
     async def work(intent: Intent) -> list[ChainRow]:
         return await _rows(intent, await intent.chains.list())
@@ -99,7 +103,7 @@ def list_(listed: Listing) -> None:
 @answers(ChainRow)
 @click.pass_obj
 def show(session: Session, chain: str) -> None:
-    """Show one chain; 'plait function show' has the members of its functions."""
+    """Show one chain; 'plait function show' lists the members of its functions."""
 
     async def work(intent: Intent) -> ChainRow:
         return (await _rows(intent, [await intent.chains.get(chain)]))[0]
@@ -117,7 +121,7 @@ async def _lists(intent: Intent, ref: str) -> ChainRow:
 @click.argument("chain", shell_complete=names_of("chain"))
 @click.option("--name", metavar="NAME", help="New name.")
 @_course_options(required=False)
-@click.option("--no-port", is_flag=True, help="All IP packets between the groups.")
+@click.option("--no-port", is_flag=True, help="Steer all IP packets between the groups.")
 @answers(ChainRow)
 @click.pass_obj
 def set_(
@@ -140,7 +144,7 @@ def set_(
 @answers(list[ChainRow])
 @click.pass_obj
 def delete(session: Session, chains: tuple[str, ...]) -> None:
-    """Delete chains: their packets take the usual way again. The functions stay."""
+    """Delete chains, but not their functions. Their traffic takes the normal path again."""
 
     async def work(intent: Intent) -> list[ChainRow]:
         found = dict.fromkeys([(await intent.chains.get(ref)).id for ref in chains])

@@ -51,9 +51,9 @@ def _ends() -> Completer:
 @answers(ConnectionRow)
 @click.pass_obj
 def connect(session: Session, one: str, other: str) -> None:
-    """Let two groups or ports reach each other, effective at once.
+    """Allow traffic between two security groups or ports, effective at once.
 
-    Where a group and a port have one name, write group:NAME or port:NAME.
+    If a group and a port have the same name, write group:NAME or port:NAME.
     """
 
     async def work(intent: Intent) -> ConnectionRow:
@@ -74,10 +74,10 @@ def connect(session: Session, one: str, other: str) -> None:
 @answers(ConnectionRow)
 @click.pass_obj
 def disconnect(session: Session, one: str, other: str, forget: bool) -> None:
-    """Cut two groups or ports off from each other. Open connections end, too.
+    """Deny traffic between two security groups or ports, and cut their open connections.
 
-    This takes back what 'connect' allowed. If it had allowed nothing, or if an end accepts everything by
-    default, a rule above all others denies them each other until they are connected.
+    This removes what 'connect' allowed. If 'connect' had allowed nothing, or if one side accepts everything
+    by default, a rule above all others denies the traffic until you connect them.
     """
 
     async def work(intent: Intent) -> ConnectionRow:
@@ -93,7 +93,7 @@ def disconnect(session: Session, one: str, other: str, forget: bool) -> None:
 @shared_options
 @list_options(LIST)
 def connections(listed: Listing) -> None:
-    """List which groups and ports were connected or disconnected."""
+    """List which security groups and ports were connected or disconnected."""
 
     async def work(intent: Intent) -> list[ConnectionRow]:
         return [_row(intent, each) for each in await intent.connections.list()]

@@ -1,4 +1,4 @@
-"""Counters of rules and of limits on this host, as its agent reads them from the switch."""
+"""Counters of rules and of rate limits on this host, as its agent reads them from the switch."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, TypedDict
@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     from plait.intent.networks.qos import Limited
 
 _PATIENCE_S = 3.0
-"""The wait for an agent's answer; the rest of the output does not wait longer."""
+"""How long the output waits for the agent's counters."""
 
 
 class LimitCounters(TypedDict, total=False):
-    """One host's packets since the limits changed; None if nothing limited is there."""
+    """One host's packets since the limits changed; None if the host has nothing that is limited."""
 
     ingress_packets: int | None
     ingress_dropped: int | None
@@ -32,7 +32,7 @@ def with_counters(columns: Columns) -> Columns:
 
 
 async def counted(session: Session, rules: Sequence[RuleRow]) -> list[RuleRow]:
-    """Rows of rules with `packets` and `bytes`; None for a rule of which this host knows nothing.
+    """Return rows of rules with `packets` and `bytes`, which are None if this host lacks the rule.
 
     Raises ClickException when no agent answers.
     """
@@ -42,7 +42,7 @@ async def counted(session: Session, rules: Sequence[RuleRow]) -> list[RuleRow]:
 
 
 async def limit_counters(session: Session, things: "Sequence[Limited]") -> LimitCounters:
-    """Return the sums for limited things: `packets` and `dropped` each way; None if none is on this host.
+    """Return `packets` and `dropped` in each direction; None if no limited object is on this host.
 
     Raises ClickException when no agent answers.
     """
@@ -66,7 +66,7 @@ async def limit_counters(session: Session, things: "Sequence[Limited]") -> Limit
 
 
 async def port_counters(session: Session, port: str) -> tuple[Row | None, Row | None]:
-    """Return a port's dropped packets, by reason, and what went past the switch.
+    """Return a port's dropped packets, by reason, and the traffic that took the fast path.
 
     Both are None unless its agent answers here.
     """
@@ -95,5 +95,7 @@ def counts_text(counts: Row) -> str:
 
 
 counters_option = click.option(
-    "--counters", is_flag=True, help="With what each rule decided on this host, both ways of connections."
+    "--counters",
+    is_flag=True,
+    help="Add the packets and bytes that each rule matched on this host, in both directions.",
 )

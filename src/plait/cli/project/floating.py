@@ -20,7 +20,10 @@ LIST = ListOf(
 
 @click.group()
 def floating() -> None:
-    """Outside addresses that belong to one endpoint. FLOATING is a name, an id or the address itself."""
+    """Manage floating IPs: external addresses that are mapped to one port each by 1:1 NAT.
+
+    FLOATING is a name, an id or the address itself.
+    """
 
 
 @floating.command(epilog=examples("plait floating create --network wan --port web-1"))
@@ -30,15 +33,19 @@ def floating() -> None:
     metavar="NETWORK",
     required=True,
     shell_complete=names_of("network"),
-    help="External network: name, PROJECT/NAME or id.",
+    help="The external network: name, PROJECT/NAME or id.",
 )
-@click.option("--address", metavar="ADDRESS", help="This address [default: the next free one].")
-@click.option("--name", metavar="NAME", help="Name for people [default: the id].")
-@click.option("--port", metavar="PORT", shell_complete=names_of("port"), help="Port that gets the address.")
+@click.option("--address", metavar="ADDRESS", help="The address to allocate [default: the next free one].")
+@click.option("--name", metavar="NAME", help="A name for the floating IP [default: the id].")
 @click.option(
-    "--inside", metavar="ADDRESS", help="Address of the port [default: its first one of the same family]."
+    "--port", metavar="PORT", shell_complete=names_of("port"), help="The port to assign the floating IP to."
 )
-@click.option("--v6", is_flag=True, help="Choose an IPv6 address [default: IPv4].")
+@click.option(
+    "--inside",
+    metavar="ADDRESS",
+    help="The port's address to map it to [default: its first one of the same IP version].",
+)
+@click.option("--v6", is_flag=True, help="Allocate an IPv6 address [default: IPv4].")
 @answers(FloatingRow)
 @click.pass_obj
 def create(
@@ -51,7 +58,7 @@ def create(
     inside: str | None,
     v6: bool,
 ) -> None:
-    """Take an address of an external network."""
+    """Allocate a floating IP from an external network."""
     if inside is not None and port is None:
         raise click.UsageError("--inside belongs to a --port: name it too")
 
@@ -69,12 +76,14 @@ def create(
 @click.argument("floating", shell_complete=names_of("floating"))
 @click.argument("port", shell_complete=names_of("port"))
 @click.option(
-    "--inside", metavar="ADDRESS", help="Address of the port [default: its first one of the same family]."
+    "--inside",
+    metavar="ADDRESS",
+    help="The port's address to map it to [default: its first one of the same IP version].",
 )
 @answers(FloatingRow)
 @click.pass_obj
 def assign(session: Session, floating: str, port: str, inside: str | None) -> None:
-    """Give an outside address to PORT, for traffic in and out."""
+    """Assign a floating IP to PORT, for inbound and outbound traffic."""
 
     async def work(intent: Intent) -> FloatingRow:
         after = await intent.floating.assign(floating, port, inside=inside)
@@ -89,7 +98,7 @@ def assign(session: Session, floating: str, port: str, inside: str | None) -> No
 @answers(FloatingRow)
 @click.pass_obj
 def release(session: Session, floating: str) -> None:
-    """Take an address from its port, and keep it."""
+    """Detach a floating IP from its port. The project keeps the address."""
 
     async def work(intent: Intent) -> FloatingRow:
         return (await floating_rows(intent, [await intent.floating.release(floating)]))[0]
@@ -101,7 +110,7 @@ def release(session: Session, floating: str) -> None:
 @shared_options
 @list_options(LIST)
 def list_(listed: Listing) -> None:
-    """List the project's floating addresses."""
+    """List the project's floating IPs."""
 
     async def work(intent: Intent) -> list[FloatingRow]:
         return await floating_rows(intent, await intent.floating.list())
@@ -116,7 +125,7 @@ def list_(listed: Listing) -> None:
 @answers(FloatingRow)
 @click.pass_obj
 def show(session: Session, floating: str) -> None:
-    """Show one floating address."""
+    """Show one floating IP."""
 
     async def work(intent: Intent) -> FloatingRow:
         return (await floating_rows(intent, [await intent.floating.get(floating)]))[0]
@@ -132,10 +141,10 @@ def show(session: Session, floating: str) -> None:
 @answers(list[FloatingRow])
 @click.pass_obj
 def delete(session: Session, floating: tuple[str, ...]) -> None:
-    """Give addresses back, also those that are a port's."""
+    """Delete floating IPs, even if they are assigned to a port."""
 
     async def work(intent: Intent) -> list[FloatingRow]:
         found = [await intent.floating.get(each) for each in dict.fromkeys(floating)]
         return await floating_rows(intent, [await intent.floating.delete(each.id) for each in found])
 
-    session.printer.deleted("floating address", session.run(work), of="address")
+    session.printer.deleted("floating IP", session.run(work), of="address")

@@ -1,4 +1,4 @@
-"""`plait function`: what the packets of a chain pass."""
+"""`plait function`: the network functions that service chains steer traffic through."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -47,21 +47,25 @@ _OPTIONS = (
         "members",
         multiple=True,
         metavar="INGRESS:EGRESS",
-        help="Ports by which requests enter and leave; repeatable: the members share the load.",
+        help="The two ports through which requests enter and leave a member; repeatable. The members "
+        "share the load.",
     ),
     click.option(
-        "--mode", type=OneOf(Mode), help="A router gets frames for the MACs of its ports [default: bridge]."
+        "--mode",
+        type=OneOf(Mode),
+        help="How members forward; a router receives frames addressed to the MACs of its ports "
+        "[default: bridge].",
     ),
     click.option(
         "--on-failure",
         type=OneOf(OnFailure),
-        help="Treatment of packets while no member is alive [default: drop].",
+        help="What happens to packets while no member is alive [default: drop].",
     ),
     click.option(
         "--probe",
         type=SECONDS,
         metavar="SECONDS",
-        help="Send a probe through each member so often; it is dead after three lost ones.",
+        help="The interval of health probes through each member. A member is dead after three lost probes.",
     ),
     click.option(
         "--controller",
@@ -79,7 +83,10 @@ def _options(command: Command) -> Command:
 
 @click.group()
 def function() -> None:
-    """Firewalls and other functions that chains lead packets through. FUNCTION is a name or an id."""
+    """Manage the firewalls and other network functions that service chains steer traffic through.
+
+    FUNCTION is a name or an id.
+    """
 
 
 @function.command(epilog=examples("plait function create fw --member fw-in:fw-out --probe 1s"))
@@ -89,7 +96,7 @@ def function() -> None:
 @answers(FunctionRow)
 @click.pass_obj
 def create(session: Session, /, name: str, members: tuple[str, ...], **options: Any) -> None:
-    """Make a function; it gets packets once a chain names it."""
+    """Create a function. It receives packets once a chain uses it."""
     pairs, settings = [chains.member_ports(each) for each in members], _settings(**options)
 
     async def work(intent: Intent) -> FunctionRow:
@@ -142,8 +149,8 @@ async def _lists(intent: Intent, ref: str) -> Row:
 @click.argument("function", shell_complete=names_of("function"))
 @click.option("--name", metavar="NAME", help="New name.")
 @_options
-@click.option("--no-member", is_flag=True, help="No members.")
-@click.option("--no-probe", is_flag=True, help="No probes: a member is alive while its ports are up.")
+@click.option("--no-member", is_flag=True, help="Remove all members.")
+@click.option("--no-probe", is_flag=True, help="Send no probes: a member is alive while its ports are up.")
 @click.option("--no-controller", is_flag=True, help="Remove the members' bridges.")
 @answers(FunctionRow)
 @click.pass_obj

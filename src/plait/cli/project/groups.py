@@ -1,4 +1,4 @@
-"""`plait group`: groups of ports, and their members."""
+"""`plait group`: security groups and their members."""
 
 from collections.abc import Sequence
 from typing import TextIO
@@ -29,7 +29,7 @@ LOGGED = OneOf(Logged)
 
 
 class GroupDetails(GroupRow):
-    """A group with the names of its ports, and its rules."""
+    """A security group with the names of its ports, and its rules."""
 
     members: list[str]
     rules: list[RuleRow]
@@ -37,7 +37,10 @@ class GroupDetails(GroupRow):
 
 @click.group()
 def group() -> None:
-    """Security groups and their members. GROUP is a name or an id."""
+    """Manage security groups and their members.
+
+    GROUP is a name or an id.
+    """
 
 
 @group.command(epilog=examples("plait group create web", "plait group create db --isolated --egress deny"))
@@ -61,9 +64,11 @@ def group() -> None:
 @click.option(
     "--stateful/--stateless",
     default=True,
-    help="Let answers pass, or judge each packet by itself [default: stateful].",
+    help="Allow the replies of allowed connections, or filter each packet on its own [default: stateful].",
 )
-@click.option("--log", type=LOGGED, help="Log these packets of its ports, whichever rule decides.")
+@click.option(
+    "--log", type=LOGGED, help="Log the members' packets that get this verdict, whichever rule decides."
+)
 @title_option
 @answers(GroupRow)
 @click.pass_obj
@@ -78,7 +83,10 @@ def create(
     log: str | None,
     title: str | None,
 ) -> None:
-    """Make a group. Its members reach each other; nobody else reaches them."""
+    """Create a security group.
+
+    By default, its members can reach each other, and all other incoming traffic is denied.
+    """
 
     async def work(intent: Intent) -> GroupRow:
         return group_row(
@@ -100,7 +108,7 @@ def create(
 @shared_options
 @list_options(LIST)
 def list_(listed: Listing) -> None:
-    """List the project's groups."""
+    """List the project's security groups."""
 
     async def work(store: Reader, project: str | None) -> list[GroupRow]:
         return [group_row(each) for each in await listing.groups(store, project)]
@@ -120,7 +128,7 @@ def list_(listed: Listing) -> None:
 @answers(GroupDetails)
 @click.pass_obj
 def show(session: Session, group: str, counters: bool) -> None:
-    """Show one group, its members and its rules."""
+    """Show one security group with its members and its rules."""
 
     async def work(intent: Intent) -> GroupDetails:
         found = await intent.groups.get(group)
@@ -148,10 +156,13 @@ def show(session: Session, group: str, counters: bool) -> None:
 @click.option(
     "--stateful/--stateless",
     default=None,
-    help="Let answers pass, or judge each packet by itself; only while no port is in it.",
+    help="Allow the replies of allowed connections, or filter each packet on its own; only while the "
+    "group has no members.",
 )
-@click.option("--log", type=LOGGED, help="Log these packets of its ports, whichever rule decides.")
-@click.option("--no-log", is_flag=True, help="Log only packets that rules with --log decide on.")
+@click.option(
+    "--log", type=LOGGED, help="Log the members' packets that get this verdict, whichever rule decides."
+)
+@click.option("--no-log", is_flag=True, help="Log only the packets that match a rule with --log.")
 @title_option
 @answers(GroupRow)
 @click.pass_obj
@@ -167,7 +178,7 @@ def set_(
     no_log: bool,
     title: str | None,
 ) -> None:
-    """Change a group."""
+    """Change a security group."""
     if no_log and log is not None:
         raise click.UsageError("--log and --no-log exclude each other")
 
@@ -193,7 +204,7 @@ def set_(
 @answers(list[GroupRow])
 @click.pass_obj
 def delete(session: Session, groups: tuple[str, ...]) -> None:
-    """Delete groups with their rules, if they have no members and no other rule names them."""
+    """Delete security groups with their rules, if they have no members and no other rule refers to them."""
 
     async def work(intent: Intent) -> list[GroupRow]:
         found = [await intent.groups.get(each) for each in dict.fromkeys(groups)]
@@ -204,7 +215,7 @@ def delete(session: Session, groups: tuple[str, ...]) -> None:
 
 @group.group()
 def member() -> None:
-    """The ports in a group."""
+    """Add ports to a security group, or remove them."""
 
 
 @member.command(
@@ -217,7 +228,7 @@ def member() -> None:
 @answers(batch.Counts)
 @click.pass_obj
 def add(session: Session, group: str, ports: tuple[str, ...], lines: TextIO | None) -> None:
-    """Put ports into a group, effective at once."""
+    """Add ports to a security group, effective at once."""
     wanted = _named(ports, lines)
 
     async def work(intent: Intent) -> int:
@@ -236,7 +247,7 @@ def add(session: Session, group: str, ports: tuple[str, ...], lines: TextIO | No
 @answers(batch.Counts)
 @click.pass_obj
 def remove(session: Session, group: str, ports: tuple[str, ...], lines: TextIO | None) -> None:
-    """Take ports out of a group, effective at once."""
+    """Remove ports from a security group, effective at once."""
     wanted = _named(ports, lines)
 
     async def work(intent: Intent) -> int:

@@ -50,7 +50,7 @@ class Manifests(FileContent):
 
 
 def _is_manifest(path: Path) -> bool:
-    """Whether a file of a folder is meant; hidden files, Compose files and the schema may lie there, too."""
+    """Whether a file in a folder is a manifest, and not a hidden file, a Compose file or the schema."""
     name = path.name.lower()
     is_other = name.startswith((".", "compose.", "docker-compose.")) or name.endswith("schema.json")
     return name.endswith(SUFFIXES) and not is_other and not path.is_dir()

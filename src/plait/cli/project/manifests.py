@@ -33,7 +33,7 @@ DIFFERS = 3
 
 
 class Validation(TypedDict):
-    """The number of objects in valid files, and the statements that are probably slips."""
+    """The number of objects in valid files, and the statements that are probably mistakes."""
 
     objects: int
     warnings: list[str]
@@ -44,7 +44,7 @@ class Interrupted(click.ClickException):
 
 
 def files_option(command: Command) -> Command:
-    """`-f FILE`, and the files that a shell's pattern puts behind it."""
+    """`-f FILE`, and the files that a shell's pattern adds after it."""
     option = click.option(
         "-f",
         "--file",
@@ -70,7 +70,7 @@ prune_lists_option = click.option(
 
 
 def _apply_on_server(ctx: click.Context, call: Callable[..., int]) -> int:
-    """Ask here, since the server has no terminal; a dry run there finds the question."""
+    """Ask for approval here, because the server has no terminal. A dry run there lists the changes."""
     session, given = ctx.obj, ctx.params
     if session.can_ask and not given["yes"] and not given["dry_run"]:
         flags = [f"--{each}" for each in ("prune", "prune-lists", "force") if given[each.replace("-", "_")]]
@@ -95,7 +95,7 @@ def _apply_on_server(ctx: click.Context, call: Callable[..., int]) -> int:
     is_flag=True,
     help="Apply even if ports on hosts lose addresses, or other connections are opened or cut for a moment.",
 )
-@click.option("-y", "--yes", is_flag=True, help="Delete objects and take addresses away without asking.")
+@click.option("-y", "--yes", is_flag=True, help="Delete objects and remove addresses without asking.")
 @answers(Report)
 @on_server(_apply_on_server)
 @click.pass_obj
@@ -110,10 +110,10 @@ def apply(
     force: bool,
     yes: bool,
 ) -> None:
-    """Make the project as files describe it.
+    """Make the project match YAML or JSON files.
 
-    At a terminal it asks before it deletes objects or takes addresses away. Files that are refused change
-    nothing. After an interruption, repeat the command.
+    On a terminal, the command asks before it deletes objects or removes addresses. If the files are refused,
+    nothing changes. After an interruption, repeat the command.
     """
 
     async def rehearse(intent: Intent) -> Report:
@@ -192,7 +192,7 @@ def export(session: Session) -> None:
 @answers(dict[str, Any])
 @click.pass_obj
 def schema(session: Session) -> None:
-    """Print the JSON Schema by which editors complete and check files for 'plait apply'."""
+    """Print the JSON Schema with which editors complete and check files for 'plait apply'."""
     session.printer.data(json_schema())
 
 
@@ -268,7 +268,7 @@ def _ask(report: Report) -> list[Key]:
 
 @contextmanager
 def _counting(session: Session) -> Iterator[Callable[[int, int], None]]:
-    """Yield the counter of commits. If the block fails, the user reads how many were made."""
+    """Yield the counter of commits. If the block fails, report how many were made."""
     progress, has_written = "", False
 
     def count(made: int, planned: int) -> None:

@@ -13,7 +13,7 @@ from plait.model.metadata import Metadata, MetadataSettings
 
 
 class MetadataRow(NamedRow):
-    """A port's metadata; of the user data only the size."""
+    """A port's metadata; it has only the size of the user data."""
 
     user_data_bytes: int
     ssh_keys: list[str]
@@ -23,7 +23,10 @@ class MetadataRow(NamedRow):
 
 @click.group()
 def metadata() -> None:
-    """Metadata that guests read about themselves when they boot. PORT is a name or an id."""
+    """Manage the metadata that guests read at boot, such as user data and SSH keys for cloud-init.
+
+    PORT is a name or an id.
+    """
 
 
 async def _lists(intent: Intent, ref: str) -> MetadataRow:
@@ -35,16 +38,23 @@ async def _lists(intent: Intent, ref: str) -> MetadataRow:
 @shared_options
 @click.argument("port", shell_complete=names_of("port"))
 @metadata_settings
-@click.option("--instance", metavar="ID", help="The guest's id elsewhere, like Nova's [default: the port's].")
-@click.option("--tenant", metavar="ID", help="The id of the guest's owner there [default: the project].")
+@click.option(
+    "--instance",
+    metavar="ID",
+    help="The guest's instance id in another system, such as Nova [default: the port's id].",
+)
+@click.option(
+    "--tenant", metavar="ID", help="The id of the guest's owner in that system [default: the project]."
+)
 @answers(MetadataRow)
 @click.pass_obj
 def set_(
     session: Session, port: str, *, metadata: MetadataSettings, instance: str | None, tenant: str | None
 ) -> None:
-    """Give a port metadata, or change some of it.
+    """Set or change a port's metadata.
 
-    Its host serves it by HTTP, as EC2 and OpenStack do, with the guest's name, addresses and SSH keys.
+    The port's host serves the metadata over HTTP, as EC2 and OpenStack do, with the guest's name, addresses
+    and SSH keys.
     """
     if instance is not None:
         metadata["instance"] = instance
@@ -63,7 +73,7 @@ def set_(
 )
 @shared_options
 @click.argument("port", shell_complete=names_of("port"))
-@click.option("--user-data", is_flag=True, help="Print the user data alone, byte for byte.")
+@click.option("--user-data", is_flag=True, help="Print only the user data, byte for byte.")
 @answers(MetadataRow)
 @click.pass_obj
 def show(session: Session, port: str, user_data: bool) -> None:
@@ -87,7 +97,7 @@ def show(session: Session, port: str, user_data: bool) -> None:
 @answers(NamedRow)
 @click.pass_obj
 def unset(session: Session, port: str, user_data: bool, ssh_keys: bool) -> None:
-    """Take metadata from a port: all of it, or what is named."""
+    """Remove a port's metadata: all of it, or only the parts that the options name."""
 
     async def work(intent: Intent) -> NamedRow:
         if not (user_data or ssh_keys):

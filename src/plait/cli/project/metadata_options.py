@@ -36,13 +36,13 @@ def metadata_settings(command: Command) -> Command:
         type=SshKeys(),
         multiple=True,
         metavar="FILE|KEY",
-        help="Public key, or file with some, that may log in to its guest; repeatable.",
+        help="A public SSH key, or a file of keys, for logging in to the guest; repeatable.",
     )(collect)
     click.option(
         "--user-data",
         type=UserData(),
         metavar="FILE",
-        help="File that its guest carries out at the first boot, such as #cloud-config; - is standard input.",
+        help="A file that the guest runs at its first boot, such as #cloud-config; - is standard input.",
     )(collect)
     return collect  # type: ignore[return-value]
 
@@ -56,7 +56,7 @@ class UserData(FileContent):
         name, content = files[0]
         if not content:
             raise click.UsageError(
-                f"user data {name!r} is empty: 'plait metadata unset' removes what a port has"
+                f"user data {name!r} is empty: 'plait metadata unset' removes a port's user data"
             )
         return content
 
@@ -79,7 +79,7 @@ class SshKeys(FileContent):
     def parse(self, files: Sequence[File]) -> list[str]:
         name, text = files[0].name, files[0].content.decode(errors="replace")
         if "PRIVATE KEY-----" in text:
-            raise click.UsageError(f"{name!r} is a private key, which stays here: name {name}.pub")
+            raise click.UsageError(f"{name!r} is a private key, which must not be shared: name {name}.pub")
         lines = [line.strip() for line in text.splitlines()]
         keys = [metadata.ssh_key(line) for line in lines if line and not line.startswith("#")]
         if not keys:

@@ -27,24 +27,38 @@ LIST = ListOf(
 
 _SETTINGS = (
     click.option(
-        "--port", "ports", multiple=True, metavar="PORT", shell_complete=names_of("port"),
+        "--port",
+        "ports",
+        multiple=True,
+        metavar="PORT",
+        shell_complete=names_of("port"),
         help="Copy the packets of this port; repeatable.",
     ),
     click.option(
-        "--network", "networks", multiple=True, metavar="NETWORK", shell_complete=names_of("network"),
-        help="Copy those of all the project's ports in this network, also of later ones; repeatable.",
+        "--network",
+        "networks",
+        multiple=True,
+        metavar="NETWORK",
+        shell_complete=names_of("network"),
+        help="Copy the packets of all the project's ports in this network, including future ones; "
+        "repeatable.",
     ),
     click.option(
-        "--direction", type=click.Choice([str(each) for each in Copied]),
+        "--direction",
+        type=click.Choice([str(each) for each in Copied]),
         help="Copy what the sources receive (ingress), send (egress), or both [default: both].",
     ),
-    click.option("--to", metavar="PORT", shell_complete=names_of("port"), help="Port that gets the copies."),
     click.option(
-        "--collector", metavar="URL",
-        help="Machine that gets them: gre://ADDRESS, erspan://ADDRESS/SESSION or vxlan://ADDRESS:PORT.",
+        "--to", metavar="PORT", shell_complete=names_of("port"), help="The port that receives the copies."
     ),
-    click.option("--enabled/--disabled", default=None, help="Copy packets, or none for now."),
-)  # fmt: skip
+    click.option(
+        "--collector",
+        metavar="URL",
+        help="A remote collector that receives the copies: gre://ADDRESS, erspan://ADDRESS/SESSION or "
+        "vxlan://ADDRESS:PORT.",
+    ),
+    click.option("--enabled/--disabled", default=None, help="Run or pause the mirror."),
+)
 
 
 def _settings(command: C) -> C:
@@ -62,7 +76,10 @@ def _given(options: dict[str, Any]) -> dict[str, Any]:
 
 @click.group()
 def mirror() -> None:
-    """Copies of the packets of ports, for another port or a collector. MIRROR is a name or an id."""
+    """Manage port mirrors, which copy the packets of ports to another port or a collector.
+
+    MIRROR is a name or an id.
+    """
 
 
 @mirror.command(
@@ -78,17 +95,17 @@ def mirror() -> None:
     "--vni",
     type=int,
     metavar="VNI",
-    help="Its number in tunnels, and GRE's key [default: the next free one].",
+    help="The mirror's VNI in tunnels, which is also its GRE key [default: the next free one].",
 )
 @answers(MirrorRow)
 @click.pass_obj
 def create(session: Session, /, name: str, **options: Any) -> None:
-    """Make a mirror."""
+    """Create a mirror."""
     given = _given(options)
     if given.keys().isdisjoint(("ports", "networks")):
         raise click.UsageError("the mirror has no source: give --port or --network")
     if given.keys().isdisjoint(("to", "collector")):
-        raise click.UsageError("the copies have nowhere to go: give --to or --collector")
+        raise click.UsageError("the mirror has no destination: give --to or --collector")
 
     async def work(intent: Intent) -> MirrorRow:
         return (await mirror_rows(intent, [await intent.mirrors.create(name, **given)]))[0]
@@ -132,8 +149,8 @@ async def _lists(intent: Intent, ref: str) -> MirrorRow:
 @click.argument("mirror", shell_complete=names_of("mirror"))
 @click.option("--name", metavar="NAME", help="New name.")
 @_settings
-@click.option("--no-ports", is_flag=True, help="Copy no single ports any more.")
-@click.option("--no-networks", is_flag=True, help="Copy no whole networks any more.")
+@click.option("--no-ports", is_flag=True, help="Remove all source ports.")
+@click.option("--no-networks", is_flag=True, help="Remove all source networks.")
 @answers(MirrorRow)
 @click.pass_obj
 def set_(session: Session, /, mirror: str, *, no_ports: bool, no_networks: bool, **options: Any) -> None:
@@ -144,7 +161,7 @@ def set_(session: Session, /, mirror: str, *, no_ports: bool, no_networks: bool,
             raise click.UsageError(f"--{name[:-1]} and --no-{name} contradict each other: give one")
         given[name] = ()
     if not given:
-        raise click.UsageError("nothing is to change: give --name or another option")
+        raise click.UsageError("nothing to change: give --name or another option")
 
     async def work(intent: Intent) -> MirrorRow:
         return (await mirror_rows(intent, [await intent.mirrors.set(mirror, **given)]))[0]

@@ -32,12 +32,15 @@ LIST = ListOf(
 _PUBLIC_COLUMNS = Columns(("name", "subnets"))
 TRANSPORTS = OneOf(TransportChoice)
 REACH_MODES = OneOf(ReachMode)
-_REACH_HELP = "Which of its endpoints a host knows: all, or those that it asks for when a packet needs them."
+_REACH_HELP = "Which of the network's endpoints a host knows: all, or only those that it looks up on demand."
 
 
 @click.group()
 def network() -> None:
-    """Layer-2 networks. NETWORK is a name or an id."""
+    """Manage layer-2 networks.
+
+    NETWORK is a name or an id.
+    """
 
 
 @network.command(
@@ -49,43 +52,53 @@ def network() -> None:
 @shared_options
 @click.argument("name")
 @click.option(
-    "--subnet", "subnets", multiple=True, metavar="PREFIX", help="A subnet to begin with; repeatable."
+    "--subnet",
+    "subnets",
+    multiple=True,
+    metavar="PREFIX",
+    help="Also create a subnet with this prefix; repeatable.",
 )
 @click.option(
     "--transport",
     type=TRANSPORTS,
     default="vxlan",
     show_default=True,
-    help="Tunnel protocol between hosts; direct: none, where hosts allow it.",
+    help="The tunnel protocol between hosts; 'direct' uses no tunnel where the hosts allow that.",
 )
 @click.option(
     "--mtu", type=int, metavar="BYTES", help="MTU of the endpoints [default: what all underlays allow]."
 )
 @click.option(
-    "--vni", type=int, metavar="VNI", help="The network's number in tunnels [default: the next free one]."
+    "--vni",
+    type=int,
+    metavar="VNI",
+    help="The network's VNI, which identifies it in tunnels [default: the next free one].",
 )
 @click.option(
     "--physical",
     "--external",
     "physical",
     metavar="PHYSICAL",
-    help="Put it on the physical network of this name (see `bridge_mappings`).",
+    help="Put the network on this physical network (see the agent's option bridge_mappings).",
 )
 @click.option(
-    "--vlan", type=int, metavar="VLAN", help="Its VLAN there, 1 to 4094 [default: untagged frames]."
+    "--vlan",
+    type=int,
+    metavar="VLAN",
+    help="The VLAN on the physical network, 1 to 4094 [default: untagged frames].",
 )
 @click.option(
     "--segment",
     "segments",
     multiple=True,
     metavar="PHYSICAL[/VLAN]",
-    help="Instead of both: one of several such places, of which a host uses the first that it has an uplink "
-    "to; repeatable.",
+    help="One of several segments, instead of --physical and --vlan; repeatable. A host uses the first "
+    "segment to which it has an uplink.",
 )
 @click.option(
     "--internal",
     is_flag=True,
-    help="Isolate it: no router, no published port, and no DNS queries to other servers.",
+    help="Isolate the network: no router, no published port, and no DNS queries to other servers.",
 )
 @click.option("--reach", type=REACH_MODES, default="all", show_default=True, help=_REACH_HELP)
 @title_option
@@ -106,9 +119,9 @@ def create(
     reach: str,
     title: str | None,
 ) -> None:
-    """Make a network, with its subnets."""
+    """Create a network, with its subnets."""
     if segments and (physical, vlan) not in ((None, None), place_of(segments[0])):
-        raise click.UsageError("--segment stands for --physical and --vlan: leave these out")
+        raise click.UsageError("--segment replaces --physical and --vlan: leave these out")
 
     async def work(intent: Intent) -> NetworkRow:
         first, tag = place_of(segments[0]) if segments else (physical, vlan)
@@ -134,7 +147,9 @@ def create(
     name="list", epilog=examples("plait network list", "plait network list --all-projects --address 10.0.0.7")
 )
 @shared_options
-@click.option("--external", is_flag=True, help="The external networks of all projects, which are public.")
+@click.option(
+    "--external", is_flag=True, help="List the external networks of all projects, which are public."
+)
 @list_options(LIST)
 def list_(listed: Listing, external: bool) -> None:
     """List the project's networks. The table ends with the external networks of other projects."""
@@ -168,7 +183,7 @@ def list_(listed: Listing, external: bool) -> None:
 @answers(NetworkRow)
 @click.pass_obj
 def show(session: Session, network: str) -> None:
-    """Show one network; an external network of another project as PROJECT/NAME."""
+    """Show one network. Name an external network of another project as PROJECT/NAME."""
 
     async def work(intent: Intent) -> NetworkRow:
         for each in await listing.external_networks(intent.store):
@@ -190,32 +205,36 @@ async def _lists(intent: Intent, ref: str) -> Row:
 @click.argument("network", shell_complete=names_of("network"))
 @click.option("--name", metavar="NAME", help="New name.")
 @click.option("--mtu", type=int, metavar="BYTES", help="New MTU of the endpoints.")
-@click.option("--auto-mtu", is_flag=True, help="The MTU that all underlays allow.")
+@click.option("--auto-mtu", is_flag=True, help="Use the MTU that all underlays allow.")
 @click.option("--transport", type=TRANSPORTS, help="New transport between hosts.")
 @click.option(
     "--import-target",
     "imports",
     multiple=True,
     metavar="TARGET",
-    help="Take routes with this BGP route target, too, such as 65000:5000; repeatable, '' for its own alone.",
+    help="Also import routes with this BGP route target, such as 65000:5000; repeatable. '' imports "
+    "only the network's own target.",
 )
 @click.option(
     "--export-target",
     "exports",
     multiple=True,
     metavar="TARGET",
-    help="Announce routes with this BGP route target; repeatable, '' for the VNI's own.",
+    help="Announce routes with this BGP route target; repeatable. '' uses the target that follows from "
+    "the VNI.",
 )
 @click.option(
     "--segment",
     "segments",
     multiple=True,
     metavar="PHYSICAL[/VLAN]",
-    help="A physical network and VLAN that it is on; repeatable.",
+    help="A segment of the network: a physical network and its VLAN; repeatable.",
 )
 @click.option("--internal/--no-internal", default=None, help="Whether the network is isolated.")
 @click.option("--reach", type=REACH_MODES, help=_REACH_HELP)
-@click.option("--enabled/--disabled", default=None, help="Let packets of its ports pass, or none.")
+@click.option(
+    "--enabled/--disabled", default=None, help="Forward or drop all packets of the network's ports."
+)
 @title_option
 @answers(NetworkRow)
 @click.pass_obj
@@ -261,11 +280,11 @@ def set_(
 @network.command(epilog=examples("plait network delete web --force"))
 @shared_options
 @click.argument("networks", metavar="NETWORK...", nargs=-1, required=True, shell_complete=names_of("network"))
-@click.option("--force", is_flag=True, help="With all its ports and subnets.")
+@click.option("--force", is_flag=True, help="Also delete all its ports and subnets.")
 @answers(list[NetworkRow])
 @click.pass_obj
 def delete(session: Session, networks: tuple[str, ...], force: bool) -> None:
-    """Delete networks, if nothing is in them."""
+    """Delete networks that are empty."""
 
     async def work(intent: Intent) -> list[NetworkRow]:
         found = [await intent.networks.get(each) for each in dict.fromkeys(networks)]

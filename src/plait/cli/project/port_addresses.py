@@ -17,7 +17,7 @@ class PortAddresses(NamedRow):
 
 @click.group()
 def address() -> None:
-    """Addresses of a port, one by one."""
+    """Add or remove single addresses of a port."""
 
 
 @address.command(
@@ -30,12 +30,12 @@ def address() -> None:
     "--subnet",
     metavar="SUBNET",
     shell_complete=names_of("subnet"),
-    help="The next free address of this subnet (name, id, prefix).",
+    help="Allocate the next free address of this subnet (name, id or prefix).",
 )
 @answers(PortAddresses)
 @click.pass_obj
 def add(session: Session, port: str, address: str | None, subnet: str | None) -> None:
-    """Give a port one more address: ADDRESS, or one of --subnet."""
+    """Add an address to a port: ADDRESS, or a free one from --subnet."""
     if (address is None) == (subnet is None):
         raise click.UsageError("name either an ADDRESS or a --subnet")
 
@@ -54,7 +54,7 @@ def add(session: Session, port: str, address: str | None, subnet: str | None) ->
 @answers(PortAddresses)
 @click.pass_obj
 def remove(session: Session, port: str, address: str) -> None:
-    """Take an address from a port."""
+    """Remove an address from a port."""
 
     async def work(intent: Intent) -> PortAddresses:
         after = await intent.secondary_addresses.remove(port, address)

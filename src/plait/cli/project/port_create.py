@@ -1,4 +1,4 @@
-"""`plait port create`: one port, or as many alike as are wanted."""
+"""`plait port create`: one port, or many with the same settings."""
 
 import time
 
@@ -28,10 +28,17 @@ NUMBER = "{n}"
 @shared_options
 @click.argument("name")
 @click.option(
-    "--network", metavar="NETWORK", required=True, shell_complete=names_of("network"), help="Name or id."
+    "--network",
+    metavar="NETWORK",
+    required=True,
+    shell_complete=names_of("network"),
+    help="The port's network: name or id.",
 )
 @click.option(
-    "--host", metavar="HOST", shell_complete=names_of("host"), help="Host on which it is plugged in."
+    "--host",
+    metavar="HOST",
+    shell_complete=names_of("host"),
+    help="The host on which the port is plugged in.",
 )
 @click.option(
     "--device",
@@ -44,15 +51,15 @@ NUMBER = "{n}"
     multiple=True,
     help="Address of the port [default: one of each IP version]; repeatable.",
 )
-@click.option("--no-address", is_flag=True, help="No address at all.")
+@click.option("--no-address", is_flag=True, help="Give the port no IP address.")
 @click.option(
     "--subnet",
     "subnets",
     multiple=True,
     metavar="SUBNET",
-    help="An address out of this subnet (name, id, prefix); repeatable.",
+    help="Allocate an address from this subnet (name, id or prefix); repeatable.",
 )
-@click.option("--mac", metavar="MAC", help="MAC address of the port [default: chosen].")
+@click.option("--mac", metavar="MAC", help="MAC address of the port [default: generated].")
 @click.option(
     "--count", type=click.IntRange(1, 100_000), metavar="N", help="Number of ports, named NAME-1 to NAME-N."
 )
@@ -78,7 +85,7 @@ def create(
     wait: bool,
     timeout_s: float,
 ) -> None:
-    """Make a port. With --count all are made, or none."""
+    """Create a port. With --count, either all ports are created or none."""
     if count is not None:
         _check_count(addresses, mac, device)
     if no_address and (addresses or subnets):
@@ -102,7 +109,9 @@ def create(
     ]
 
     async def work(intent: Intent) -> list[PortRow]:
-        ports = await intent.ports.create_many(specs, on_progress=session.counter("ports made", len(specs)))
+        ports = await intent.ports.create_many(
+            specs, on_progress=session.counter("ports created", len(specs))
+        )
         if wait:
             up = session.counter("ports up", len(specs))
             await intent.ports.wait_all_up(ports, timeout_s=timeout_s, on_progress=up)
@@ -120,14 +129,14 @@ def create(
         state = f", {up} up" if wait else ""
         took_s = time.monotonic() - began
         session.printer.lines(
-            [f"{count} ports made on network {rows[0]['network']}{state} in {took_s:.2f} s"]
+            [f"{count} ports created on network {rows[0]['network']}{state} in {took_s:.2f} s"]
         )
 
 
 def _check_count(addresses: tuple[str, ...], mac: str | None, device: str | None) -> None:
     for value, option in ((addresses, "--address"), (mac, "--mac")):
         if value:
-            raise click.UsageError(f"{option} is for one port, --count makes many: leave one of them out")
+            raise click.UsageError(f"{option} is for one port, --count creates many: leave one of them out")
     if device is not None and NUMBER not in device:
         raise click.UsageError(
             f"--device {device!r} would be the same for all: write {NUMBER} where its number belongs"

@@ -1,6 +1,6 @@
 """Settings of ports as options, which `plait port create` and `plait port set` share.
 
-A command gets those that were given as `settings`, and hands them on: it knows none of them.
+A command gets those that were given as `settings`, and passes them on without reading them.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -35,8 +35,8 @@ _PLACE = (
     _Setting(
         "host",
         "--host",
-        {"metavar": "HOST", "shell_complete": names_of("host"), "help": "Move it to this host."},
-        without=("--no-host", "Take it off its host."),
+        {"metavar": "HOST", "shell_complete": names_of("host"), "help": "Move the port to this host."},
+        without=("--no-host", "Unbind the port from its host."),
     ),
     _Setting(
         "device",
@@ -48,17 +48,17 @@ _PLACE = (
         "addresses",
         "--address",
         {"multiple": True, "metavar": "ADDRESS", "help": "An IP address; repeatable."},
-        without=("--no-address", "Take all its addresses."),
+        without=("--no-address", "Remove all IP addresses."),
     ),
-    _Setting("mac", "--mac", {"metavar": "MAC", "help": "New MAC; its endpoint has to take it, too."}),
+    _Setting("mac", "--mac", {"metavar": "MAC", "help": "New MAC address. Set it in the endpoint, too."}),
 )
-"""Settings that `plait port create` has options of its own for, because it can make many ports."""
+"""Settings that `plait port create` declares itself, because it can create many ports."""
 
 _SETTINGS = (
     _Setting(
         "title",
         "--title",
-        {"metavar": "TEXT", "help": "Title for people, which needs not be unique ('': none)."},
+        {"metavar": "TEXT", "help": "A display name, which need not be unique; '' removes it."},
     ),
     _Setting(
         "multicast",
@@ -66,19 +66,19 @@ _SETTINGS = (
         {
             "multiple": True,
             "metavar": "GROUP",
-            "help": "A multicast group whose packets it wants; repeatable.",
+            "help": "A multicast group to which the port subscribes; repeatable.",
         },
-        without=("--no-multicast", "It wants no groups."),
+        without=("--no-multicast", "Remove all multicast groups."),
     ),
     _Setting(
         "security",
         "--port-security/--no-port-security",
-        {"default": None, "help": "Send only from its own addresses."},
+        {"default": None, "help": "Anti-spoofing: let the port send only from its own addresses."},
     ),
     _Setting(
         "enabled",
         "--enabled/--disabled",
-        {"default": None, "help": "Let packets pass, or none while its device stays plugged in."},
+        {"default": None, "help": "Forward or drop all packets of the port. Its device stays plugged in."},
     ),
     _Setting(
         "parent",
@@ -86,14 +86,14 @@ _SETTINGS = (
         {
             "metavar": "PORT",
             "shell_complete": names_of("port"),
-            "help": "Make it a subport of this port: one more port of its endpoint, with a VLAN tag.",
+            "help": "Make it a subport of this trunk port: a VLAN-tagged port of the same endpoint.",
         },
-        without=("--no-parent", "Make it a port of its own, on no host yet."),
+        without=("--no-parent", "Turn a subport into an ordinary port, which is on no host yet."),
     ),
     _Setting(
         "vlan",
         "--vlan",
-        {"type": int, "metavar": "VLAN", "help": "The tag that a subport's frames have at its parent."},
+        {"type": int, "metavar": "VLAN", "help": "The VLAN tag of a subport's frames on its parent."},
     ),
     _Setting(
         "groups",
@@ -102,9 +102,9 @@ _SETTINGS = (
             "multiple": True,
             "metavar": "GROUP",
             "shell_complete": names_of("group"),
-            "help": "A security group whose rules filter it; repeatable.",
+            "help": "A security group whose rules filter the port's traffic; repeatable.",
         },
-        without=("--no-groups", "Take it out of its groups."),
+        without=("--no-groups", "Remove the port from all security groups."),
     ),
     _Setting(
         "address_pairs",
@@ -112,22 +112,22 @@ _SETTINGS = (
         {
             "multiple": True,
             "metavar": "PREFIX[,MAC]",
-            "help": "Address that it may send from besides its own; repeatable.",
+            "help": "An allowed address pair: a further address from which the port may send; repeatable.",
         },
-        without=("--no-address-pairs", "Send from its own addresses only."),
+        without=("--no-address-pairs", "Remove all allowed address pairs."),
         parse=parse_pair,
     ),
     _Setting(
         "hostname",
         "--hostname",
-        {"metavar": "NAME", "help": "Host name that DHCP gives it [default: the port's name]."},
-        without=("--no-hostname", "Call it by its name."),
+        {"metavar": "NAME", "help": "The hostname that DHCP gives the endpoint [default: the port's name]."},
+        without=("--no-hostname", "Use the port's name as the hostname."),
     ),
     _Setting(
         "aliases",
         "--alias",
         {"multiple": True, "metavar": "NAME", "help": "Additional DNS name; repeatable."},
-        without=("--no-aliases", "No names but its own and its host name."),
+        without=("--no-aliases", "Remove all DNS aliases."),
     ),
     _Setting(
         "dhcp_options",
@@ -137,7 +137,7 @@ _SETTINGS = (
             "metavar": "CODE=KIND:VALUE",
             "help": "A DHCP option, like 67=text:boot or 6/59=text:http://boot.example; repeatable.",
         },
-        without=("--no-options", "No DHCP options of its own."),
+        without=("--no-options", "Remove the port's own DHCP options."),
         parse=parse_option,
     ),
 )

@@ -1,4 +1,4 @@
-"""`plait port plug` and `plait port unplug`: an endpoint of this host, by its agent, from nothing to "up"."""
+"""`plait port plug` and `plait port unplug`: the agent creates or removes an endpoint's port and link."""
 
 from typing import Any, TypedDict
 
@@ -17,7 +17,7 @@ class Plugged(NamedRow):
 
 
 class Unplugged(TypedDict):
-    """A port that was taken out."""
+    """A port that was unplugged."""
 
     name: str
 
@@ -32,11 +32,15 @@ class Unplugged(TypedDict):
 @socket_option
 @click.argument("name")
 @click.option(
-    "--network", metavar="NETWORK", required=True, shell_complete=names_of("network"), help="Name or id."
+    "--network",
+    metavar="NETWORK",
+    required=True,
+    shell_complete=names_of("network"),
+    help="The port's network: name or id.",
 )
 @click.option("--netns", metavar="PATH", help="The container's network namespace: its path or name.")
-@click.option("--pid", type=int, metavar="PID", help="A process in it, instead.")
-@click.option("--tap", is_flag=True, help="A tap for a virtual machine, instead.")
+@click.option("--pid", type=int, metavar="PID", help="A process in that namespace, instead of --netns.")
+@click.option("--tap", is_flag=True, help="Create a tap device for a virtual machine, instead of --netns.")
 @click.option("--owner", type=int, metavar="UID", help="User who may open the tap besides root.")
 @click.option(
     "--interface",
@@ -51,14 +55,14 @@ class Unplugged(TypedDict):
     multiple=True,
     help="Address of the port [default: one of each IP version]; repeatable.",
 )
-@click.option("--mac", metavar="MAC", help="MAC address of the port [default: chosen].")
+@click.option("--mac", metavar="MAC", help="MAC address of the port [default: generated].")
 @click.option(
     "--group",
     "groups",
     multiple=True,
     metavar="GROUP",
     shell_complete=names_of("group"),
-    help="A group whose rules filter it; repeatable.",
+    help="A security group whose rules filter the port's traffic; repeatable.",
 )
 @click.option("--alias", "aliases", multiple=True, metavar="NAME", help="Additional DNS name; repeatable.")
 @answers(Plugged)
@@ -68,11 +72,11 @@ def plug(
 ) -> None:
     """Plug a container or virtual machine of this host into a network.
 
-    Makes the port and the link, waits until packets flow, and sets up the container's interface. If a step
-    fails, nothing is left behind. Called again, it gives the same answer.
+    The command creates the port and the link, waits until packets flow, and sets up the container's
+    interface. If a step fails, nothing is left behind. Running it again gives the same result.
     """
     if sum((netns is not None, pid is not None, tap)) != 1:
-        raise click.UsageError("name what is to be plugged in: by --netns, --pid or --tap")
+        raise click.UsageError("name the endpoint to plug in: give --netns, --pid or --tap")
     if tap:
         refuse_given("interface", beside="--tap")
     else:
@@ -89,7 +93,7 @@ def plug(
 @answers(list[Unplugged])
 @click.pass_obj
 def unplug(session: Session, name: str) -> None:
-    """Take out what `plait port plug` plugged in: its interface, its port, and all that the port had."""
+    """Undo 'plait port plug': remove the interface, the port, and everything that belongs to the port."""
     if not _ask(session, "unplug", name=name)["was_plugged"]:
         raise click.ClickException(
             f"{name!r} is not plugged in here by `plait port plug`: see `plait port list --host`"

@@ -1,4 +1,4 @@
-"""`plait port`: all but making them, which is `port_create.py`."""
+"""`plait port`, except `create`, which is in `port_create.py`."""
 
 from collections.abc import Sequence
 from ipaddress import ip_address
@@ -44,7 +44,10 @@ LIST = ListOf(
 
 @click.group()
 def port() -> None:
-    """Network ports of containers and VMs. PORT is a name or an id."""
+    """Manage the network ports of containers and VMs.
+
+    PORT is a name or an id.
+    """
 
 
 port.add_command(create)
@@ -63,10 +66,12 @@ port.add_command(unplug)
 )
 @shared_options
 @click.option(
-    "--network", metavar="NETWORK", shell_complete=names_of("network"), help="Only those of this network."
+    "--network", metavar="NETWORK", shell_complete=names_of("network"), help="Only ports in this network."
 )
-@click.option("--host", metavar="HOST", shell_complete=names_of("host"), help="Only those on this host.")
-@click.option("--group", metavar="GROUP", shell_complete=names_of("group"), help="Only those in this group.")
+@click.option("--host", metavar="HOST", shell_complete=names_of("host"), help="Only ports on this host.")
+@click.option(
+    "--group", metavar="GROUP", shell_complete=names_of("group"), help="Only ports in this security group."
+)
 @list_options(LIST)
 def list_(listed: Listing, network: str | None, host: str | None, group: str | None) -> None:
     """List ports."""
@@ -190,7 +195,7 @@ def set_(
 @answers(list[PortRow])
 @click.pass_obj
 def delete(session: Session, ports: tuple[str, ...]) -> None:
-    """Delete ports and free what they had."""
+    """Delete ports and free their addresses."""
 
     async def work(intent: Intent) -> list[PortRow]:
         found = [await intent.ports.get(each) for each in dict.fromkeys(ports)]

@@ -13,7 +13,7 @@ from plait.store.api import Reader
 
 
 class ProjectRow(TypedDict):
-    """A project, with the number of its things of each kind."""
+    """A project, with the number of its objects of each kind."""
 
     name: str
     networks: int
@@ -39,14 +39,17 @@ LIST = ListOf(
 
 @click.group()
 def project() -> None:
-    """Projects, each with names and addresses of its own. A project exists while something is in it."""
+    """Show projects, each of which has its own names and addresses.
+
+    A project exists as long as it contains an object.
+    """
 
 
 @project.command(name="list", epilog=examples("plait project list --sort -ports"))
 @shared_options
 @list_options(LIST)
 def list_(listed: Listing) -> None:
-    """List all projects, and count their things."""
+    """List all projects, and count their objects."""
 
     async def work(store: Reader, _: str | None) -> list[ProjectRow]:
         return [

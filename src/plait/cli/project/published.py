@@ -42,19 +42,19 @@ LIST = ListOf(
     "--service",
     metavar="SERVICE",
     shell_complete=names_of("service"),
-    help="Lead to this service, instead of a PORT.",
+    help="Forward to this load-balanced service, instead of a PORT.",
 )
 @click.option(
     "--network",
     metavar="NETWORK",
     shell_complete=names_of("network"),
-    help="External network: name, PROJECT/NAME or id [default: the host uplink].",
+    help="The external network: name, PROJECT/NAME or id [default: the host uplink].",
 )
 @click.option(
     "--address",
     metavar="FLOATING",
     shell_complete=names_of("floating"),
-    help="Publish at this floating address instead of hosts' addresses: the address, its name or id.",
+    help="Publish at this floating IP (address, name or id), instead of the hosts' addresses.",
 )
 @click.option(
     "--host",
@@ -68,13 +68,14 @@ LIST = ListOf(
     metavar="ADDRESS",
     help="On the host uplink: publish at this address of the host [default: at all]; repeatable.",
 )
-@click.option("--name", metavar="NAME", help="Name for people [default: the id].")
+@click.option("--name", metavar="NAME", help="A name for the published port [default: the id].")
 @click.option(
     "--inside",
     "inside",
     multiple=True,
     metavar="ADDRESS",
-    help="Address of the port, one of a family [default: its first that has a way out]; repeatable.",
+    help="The port's address to forward to; one for each IP version [default: its first address that "
+    "has egress].",
 )
 @answers(PublishedRow | list[PublishedRow])
 @click.pass_obj
@@ -90,11 +91,13 @@ def publish(
     name: str | None,
     inside: tuple[str, ...],
 ) -> None:
-    """Make a PORT (name or id) reachable at the hosts' outside addresses by a NUMBER, like `web 8080:80/tcp`.
+    """Forward a TCP or UDP port of the hosts' external addresses to an endpoint or a service (DNAT).
 
-    A range like 8000-8010:9000-9010 makes a published port of each number. With --service, TARGET is the
-    number of one of the service's ports. With --address several ports share one floating address, each by
-    numbers of its own.
+    Give the endpoint's PORT (name or id) and the port NUMBER, like 'web 8080:80/tcp'.
+
+    A range like 8000-8010:9000-9010 creates one published port for each number. With --service, TARGET is the
+    number of one of the service's ports. With --address, several endpoints can share one floating IP, each
+    with its own port numbers.
     """
     if len(target) != (2 if service is None else 1):
         raise click.UsageError("name a PORT and a NUMBER, like 'web 8080:80/tcp', or --service and a NUMBER")
@@ -129,7 +132,7 @@ async def _host_uplink(intent: Intent) -> str:
     uplink = await find_host_uplink(intent.store)
     if uplink is None:
         raise click.UsageError(
-            "name the external network (--network), or a floating address there (--address), or run "
+            "name the external network (--network), or a floating IP there (--address), or run "
             "'plait host-uplink enable NETWORK'"
         )
     return f"{uplink.project}/{uplink.name}"
@@ -143,7 +146,7 @@ async def _host_uplink(intent: Intent) -> str:
 @answers(list[PublishedRow])
 @click.pass_obj
 def unpublish(session: Session, published: tuple[str, ...]) -> None:
-    """Take published ports back: by name, id, or like 8080/tcp or 8000-8010/tcp."""
+    """Remove published ports, given by name, by id, or like 8080/tcp or 8000-8010/tcp."""
 
     async def work(intent: Intent) -> list[PublishedRow]:
         refs = dict.fromkeys(ref for each in published for ref in _each_number(each))
@@ -156,20 +159,23 @@ def unpublish(session: Session, published: tuple[str, ...]) -> None:
 
 
 def _each_number(ref: str) -> Iterable[str]:
-    """Return the numbers of a range like 8000-8010/tcp; `ref` itself if it is none."""
+    """Return the numbers of a range like 8000-8010/tcp; `ref` itself if it is not a range."""
     numbers = parse_numbers(ref) if "/" in ref else ()
     return [f"{each.number}/{each.protocol}" for each in numbers] or [ref]
 
 
 @click.group()
 def published() -> None:
-    """Ports of the hosts' addresses outside that lead to endpoints and services."""
+    """Show published ports, which forward external TCP and UDP ports to endpoints and services (DNAT)."""
 
 
 @published.command(name="list", epilog=examples("plait published list --host h1"))
 @shared_options
 @click.option(
-    "--host", metavar="HOST", shell_complete=names_of("host"), help="Only those that this host answers."
+    "--host",
+    metavar="HOST",
+    shell_complete=names_of("host"),
+    help="Only ports that are published on this host.",
 )
 @list_options(LIST)
 def list_(listed: Listing, host: str | None) -> None:
@@ -193,7 +199,7 @@ def list_(listed: Listing, host: str | None) -> None:
 @answers(PublishedRow)
 @click.pass_obj
 def show(session: Session, published: str) -> None:
-    """Show one published port: by name, id, or like 8080/tcp."""
+    """Show one published port, given by name, by id, or like 8080/tcp."""
 
     async def work(intent: Intent) -> PublishedRow:
         return (await published_rows(intent, [await intent.published.get(published)]))[0]

@@ -19,7 +19,7 @@ KINDS = OneOf(Kind)
 
 
 class LimitsRow(NamedRow, LimitCounters):
-    """The limits of a port, network or floating address; rates are like 10mbit."""
+    """The rate limits of a port, network or floating IP; rates are like 10mbit."""
 
     ingress: str | None
     ingress_burst: str | None
@@ -34,7 +34,10 @@ def _name(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[s
 
 @click.group()
 def qos() -> None:
-    """Rate limits and DSCP marks. NAME is a name or an id."""
+    """Manage rate limits and DSCP marks.
+
+    NAME is a name or an id.
+    """
 
 
 @qos.command(
@@ -47,20 +50,29 @@ def qos() -> None:
 @shared_options
 @click.argument("kind", type=KINDS)
 @click.argument("name", shell_complete=_name)
-@click.option("--ingress", metavar="RATE[/BURST]", help="Limit of what endpoints receive, like 10mbit/2mbit.")
-@click.option("--egress", metavar="RATE[/BURST]", help="Limit of what endpoints send.")
-@click.option("--dscp", metavar="DSCP", help="DSCP mark of what endpoints send: 0 to 63, or like ef or af41.")
+@click.option(
+    "--ingress",
+    metavar="RATE[/BURST]",
+    help="The rate limit for traffic that endpoints receive, like 10mbit/2mbit.",
+)
+@click.option("--egress", metavar="RATE[/BURST]", help="The rate limit for traffic that endpoints send.")
+@click.option(
+    "--dscp",
+    metavar="DSCP",
+    help="The DSCP mark for traffic that endpoints send: 0 to 63, or a name like ef or af41.",
+)
 @answers(LimitsRow)
 @click.pass_obj
 def set_(
     session: Session, kind: str, name: str, ingress: str | None, egress: str | None, dscp: str | None
 ) -> None:
-    """Limit a port, all ports of a network that have no limits of their own, or a floating address.
+    """Set the rate limits or the DSCP mark of a port, a network or a floating IP.
 
-    Limits that are not given stay as they are. A burst is how much may come at once, in bits.
+    A network's limits apply to each of its ports that has none of its own. Limits that are not given stay as
+    they are. BURST is the number of bits that may pass at once.
     """
     if ingress is None and egress is None and dscp is None:
-        raise click.UsageError("say what is limited: --ingress, --egress or --dscp")
+        raise click.UsageError("nothing to set: give --ingress, --egress or --dscp")
 
     async def work(intent: Intent) -> LimitsRow:
         change = QosChange(
@@ -77,13 +89,13 @@ def set_(
 @shared_options
 @click.argument("kind", type=KINDS)
 @click.argument("name", shell_complete=_name)
-@click.option("--ingress", is_flag=True, help="Remove only the limit of what endpoints receive.")
-@click.option("--egress", is_flag=True, help="Remove only the limit of what endpoints send.")
+@click.option("--ingress", is_flag=True, help="Remove only the ingress rate limit.")
+@click.option("--egress", is_flag=True, help="Remove only the egress rate limit.")
 @click.option("--dscp", is_flag=True, help="Remove only the DSCP mark.")
 @answers(LimitsRow)
 @click.pass_obj
 def unset(session: Session, kind: str, name: str, ingress: bool, egress: bool, dscp: bool) -> None:
-    """Take limits away: all of them, or those that are named."""
+    """Remove rate limits and the DSCP mark: all of them, or only those that the options name."""
 
     async def work(intent: Intent) -> LimitsRow:
         if not (ingress or egress or dscp):
@@ -111,7 +123,7 @@ def unset(session: Session, kind: str, name: str, ingress: bool, egress: bool, d
 @answers(LimitsRow)
 @click.pass_obj
 def show(session: Session, kind: str, name: str, counters: bool) -> None:
-    """Show the limits of a port, a network or a floating address."""
+    """Show the rate limits of a port, a network or a floating IP."""
 
     async def work(intent: Intent) -> LimitsRow:
         thing = await intent.limits.get(Kind(kind), name)

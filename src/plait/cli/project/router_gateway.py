@@ -1,4 +1,4 @@
-"""`plait router set-gateway|unset-gateway`: a router's way out."""
+"""`plait router set-gateway|unset-gateway`: a router's external gateway."""
 
 import click
 
@@ -23,13 +23,13 @@ WAYS = OneOf(V6Way)
 @click.argument("router", shell_complete=names_of("router"))
 @click.argument("network", shell_complete=names_of("network"))
 @click.option(
-    "--no-snat", is_flag=True, help="Translate no IPv4: only endpoints with a floating address can send out."
+    "--no-snat", is_flag=True, help="Turn off SNAT for IPv4: only endpoints with a floating IP have egress."
 )
 @click.option(
     "--v6",
     type=WAYS,
-    help="How IPv6 leaves: as it is, or translated [default: translated from unique local addresses (fd…), "
-    "as it is from others].",
+    help="Whether outgoing IPv6 is routed unchanged or translated by SNAT [default: translated from "
+    "unique local addresses (fd…), routed from all others].",
 )
 @click.option(
     "--via-host",
@@ -37,16 +37,17 @@ WAYS = OneOf(V6Way)
     multiple=True,
     metavar="HOST",
     shell_complete=names_of("host"),
-    help="Gateway host; the first live one is used [default: each host by itself]; repeatable.",
+    help="A gateway host; repeatable. The first live one carries the traffic [default: each host sends "
+    "its own].",
 )
 @click.option(
     "--address",
     "addresses",
     multiple=True,
     metavar="ADDRESS",
-    help="The router's address there, with gateway hosts [default: free ones]; repeatable.",
+    help="With --via-host: the router's address on the external network; repeatable [default: free ones].",
 )
-@click.option("--mac", metavar="MAC", help="The router's MAC there, with gateway hosts.")
+@click.option("--mac", metavar="MAC", help="With --via-host: the router's MAC on the external network.")
 @answers(RouterRow)
 @click.pass_obj
 def set_gateway(
@@ -60,7 +61,10 @@ def set_gateway(
     addresses: tuple[str, ...],
     mac: str | None,
 ) -> None:
-    """Lead a router out to the external NETWORK: name, PROJECT/NAME or id."""
+    """Set a router's external gateway, for egress with SNAT.
+
+    NETWORK is an external network: a name, PROJECT/NAME or an id.
+    """
 
     async def work(intent: Intent) -> RouterRow:
         way = None if v6 is None else V6Way(v6)
@@ -78,7 +82,10 @@ def set_gateway(
 @answers(RouterRow)
 @click.pass_obj
 def unset_gateway(session: Session, router: str) -> None:
-    """Lead a router out no more. Floating addresses stay, and work again once it has a gateway."""
+    """Remove a router's external gateway.
+
+    Floating IPs are kept, and work again once the router has a gateway.
+    """
 
     async def work(intent: Intent) -> RouterRow:
         return router_row(await intent.gateways.unset(router))

@@ -1,4 +1,4 @@
-"""`plait router interface|route|peer`: where a router is, and where it leads."""
+"""`plait router interface|route|peer`: a router's interfaces, static routes and peerings."""
 
 from typing import TypedDict
 
@@ -49,7 +49,7 @@ class RemovedPeering(TypedDict):
 
 @click.group()
 def interface() -> None:
-    """Subnets that a router is on: it is their gateway, on every host."""
+    """Manage a router's interfaces. The router is the gateway of their subnets, on every host."""
 
 
 @interface.command(
@@ -67,9 +67,9 @@ def interface() -> None:
     help="All subnets of a network; repeatable.",
 )
 @click.option(
-    "--address", metavar="ADDRESS", help="Address of the router there [default: the subnet's gateway]."
+    "--address", metavar="ADDRESS", help="The router's address in the subnet [default: the subnet's gateway]."
 )
-@click.option("--mac", metavar="MAC", help="MAC of the router there [default: one of Plait's].")
+@click.option("--mac", metavar="MAC", help="The router's MAC in the subnet [default: generated].")
 @answers(InterfaceRow | list[InterfaceRow])
 @click.pass_obj
 def add_interface(
@@ -81,7 +81,7 @@ def add_interface(
     address: str | None,
     mac: str | None,
 ) -> None:
-    """Put a router on subnets. A second router on a subnet needs an --address of its own."""
+    """Attach a router to subnets. A second router on a subnet needs an --address of its own."""
     if not subnets and not networks:
         raise click.UsageError("name a subnet, or --network NETWORK for all subnets of a network")
     if (address, mac) != (None, None) and (len(subnets) > 1 or networks):
@@ -104,7 +104,7 @@ def add_interface(
 @answers(list[RemovedInterface])
 @click.pass_obj
 def remove_interface(session: Session, router: str, subnets: tuple[str, ...]) -> None:
-    """Take a router off subnets: by name, id or prefix."""
+    """Detach a router from subnets, given by name, id or prefix."""
 
     async def work(intent: Intent) -> list[RemovedInterface]:
         gone = [await intent.interfaces.remove(router, subnet) for subnet in subnets]
@@ -117,7 +117,7 @@ def remove_interface(session: Session, router: str, subnets: tuple[str, ...]) ->
 
 @click.group()
 def route() -> None:
-    """A router's ways beyond its own subnets."""
+    """Manage a router's static routes."""
 
 
 @route.command(
@@ -135,20 +135,20 @@ def route() -> None:
     "next_hops",
     multiple=True,
     metavar="ADDRESS",
-    help="In a subnet of the router; repeatable: they share the load.",
+    help="A next hop in one of the router's subnets; repeatable. Several next hops share the load (ECMP).",
 )
 @click.option(
     "--via",
     metavar="ROUTER",
     shell_complete=names_of("router"),
-    help="A router that it is joined to: name, PROJECT/NAME or id.",
+    help="A peered router: name, PROJECT/NAME or id.",
 )
 @answers(RouterRoutes)
 @click.pass_obj
 def add_route(
     session: Session, router: str, destination: str, next_hops: tuple[str, ...], via: str | None
 ) -> None:
-    """Lead a prefix to addresses, or on to another router. 0.0.0.0/0 and ::/0 are everything else."""
+    """Add a static route to next hops or to a peered router. 0.0.0.0/0 and ::/0 are default routes."""
     if (via is None) == (not next_hops):
         raise click.UsageError("a route needs either --next-hop or --via")
 
@@ -185,7 +185,7 @@ async def _routes(intent: Intent, router: Router) -> RouterRoutes:
 
 @click.group()
 def peer() -> None:
-    """Routers joined to routers, also of other projects: once both sides ask for it."""
+    """Manage peerings between routers, also across projects. Both sides must request a peering."""
 
 
 @peer.command(name="add", epilog=examples("plait router peer add main shared/edge"))
@@ -195,9 +195,9 @@ def peer() -> None:
 @answers(PeerRow)
 @click.pass_obj
 def add_peer(session: Session, router: str, peer: str) -> None:
-    """Ask for a router to be joined to PEER (name, PROJECT/NAME or id), or agree to it.
+    """Request or accept a peering with the router PEER (name, PROJECT/NAME or id).
 
-    Joined routers reach each other's subnets, and nothing behind them but by a route.
+    Peered routers reach each other's subnets. Anything beyond those needs a static route.
     """
 
     async def work(intent: Intent) -> PeerRow:
@@ -214,7 +214,7 @@ def add_peer(session: Session, router: str, peer: str) -> None:
 @answers(list[RemovedPeering])
 @click.pass_obj
 def remove_peer(session: Session, router: str, peer: str) -> None:
-    """Ask no more: if they were joined, they are no longer."""
+    """End a peering, or withdraw the request for one."""
 
     async def work(intent: Intent) -> RemovedPeering:
         other = await intent.peerings.remove(router, peer)
@@ -229,7 +229,7 @@ def remove_peer(session: Session, router: str, peer: str) -> None:
 @click.argument("router", shell_complete=names_of("router"))
 @list_options(PEERS)
 def list_peers(listed: Listing, router: str) -> None:
-    """List the routers that it is joined to, waits for, or is asked by."""
+    """List a router's peerings, and the pending requests in both directions."""
 
     async def work(intent: Intent) -> list[PeerRow]:
         return [peer_row(each, intent.project) for each in await intent.peerings.list(router)]

@@ -1,4 +1,4 @@
-"""`plait router`: all but where they lead, which is `router_ways.py`."""
+"""`plait router`, except interfaces, routes and peerings, which are in `router_ways.py`."""
 
 from collections.abc import Sequence
 
@@ -48,7 +48,10 @@ SECTIONS = (
 
 @click.group()
 def router() -> None:
-    """Routers, computed on every host. ROUTER is a name or an id."""
+    """Manage distributed routers, which run on every host.
+
+    ROUTER is a name or an id.
+    """
 
 
 router.add_command(interface)
@@ -62,13 +65,16 @@ router.add_command(unset_gateway)
 @shared_options
 @click.argument("name")
 @click.option(
-    "--vni", type=int, metavar="VNI", help="The router's number in tunnels [default: the next free one]."
+    "--vni",
+    type=int,
+    metavar="VNI",
+    help="The router's VNI, which identifies it in tunnels [default: the next free one].",
 )
 @title_option
 @answers(RouterRow)
 @click.pass_obj
 def create(session: Session, name: str, vni: int | None, title: str | None) -> None:
-    """Make a router; it is on no subnet yet."""
+    """Create a router. Attach it to subnets with 'plait router interface add'."""
 
     async def work(intent: Intent) -> RouterRow:
         return router_row(await intent.routers.create(name, vni=vni, title=title or ""))
@@ -100,7 +106,7 @@ def list_(listed: Listing) -> None:
 @answers(RouterDetails)
 @click.pass_obj
 def show(session: Session, router: str) -> None:
-    """Show one router: where it is, where its routes lead, whom it is joined to."""
+    """Show one router with its interfaces, routes and peerings."""
 
     async def work(intent: Intent) -> RouterDetails:
         state = await intent.routers.state(router)
@@ -150,7 +156,7 @@ async def _lists(intent: Intent, ref: str) -> Row:
     metavar="TARGET",
     help="Announce its endpoints with this BGP route target; repeatable, '' for none.",
 )
-@click.option("--enabled/--disabled", default=None, help="Route packets, or none.")
+@click.option("--enabled/--disabled", default=None, help="Turn routing on or off.")
 @click.option(
     "--multicast/--no-multicast", default=None, help="Route multicast between its networks, or not."
 )
@@ -170,7 +176,7 @@ def set_(
 ) -> None:
     """Change a router."""
     if not imports and not exports and all(each is None for each in (name, enabled, multicast, title)):
-        raise click.UsageError("nothing is to change: give --name or another option")
+        raise click.UsageError("nothing to change: give --name or another option")
 
     async def work(intent: Intent) -> RouterRow:
         changed = await intent.routers.set(
@@ -190,11 +196,11 @@ def set_(
 @router.command(epilog=examples("plait router delete main --force"))
 @shared_options
 @click.argument("routers", metavar="ROUTER...", nargs=-1, required=True, shell_complete=names_of("router"))
-@click.option("--force", is_flag=True, help="With its interfaces, routes and peerings.")
+@click.option("--force", is_flag=True, help="Also delete its interfaces, routes and peerings.")
 @answers(list[RouterRow])
 @click.pass_obj
 def delete(session: Session, routers: tuple[str, ...], force: bool) -> None:
-    """Delete routers, if they join nothing."""
+    """Delete routers that have no interfaces and no peerings."""
 
     async def work(intent: Intent) -> list[RouterRow]:
         found = [await intent.routers.get(each) for each in dict.fromkeys(routers)]

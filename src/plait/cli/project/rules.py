@@ -1,4 +1,4 @@
-"""`plait rule`: the traffic that ports of a group may receive and send."""
+"""`plait rule`: the traffic that ports of a security group may receive and send."""
 
 from functools import partial
 
@@ -23,12 +23,15 @@ from plait.model.policy import Action, Direction, Protocol
 LIST = ListOf(RuleRow, RULE_COLUMNS, filters={"address": ("cidr",)}, key=("group", "id"))
 _WIDE_RULES = ("direction", "is_allowed")
 """The options that make a rule for all packets deliberate, like `--egress` or `--deny`."""
-_wait_options = partial(wait_options, until="packets obey on all hosts with a port in the group")
+_wait_options = partial(wait_options, until="the change is in force on all hosts with a port in the group")
 
 
 @click.group()
 def rule() -> None:
-    """Rules of groups. The matching rule with the highest priority decides; at equal priority deny wins."""
+    """Manage the firewall rules of security groups.
+
+    The matching rule with the highest priority decides. At equal priority, deny wins.
+    """
 
 
 @rule.command(
@@ -42,11 +45,11 @@ def rule() -> None:
 @click.argument("group", shell_complete=names_of("group"))
 @click.option("--name", metavar="NAME", help="Name within the group [default: the id].")
 @click.option(
-    "--ingress", "direction", flag_value="ingress", default=True, help="Match packets that come in [default]."
+    "--ingress", "direction", flag_value="ingress", default=True, help="Match incoming packets [default]."
 )
-@click.option("--egress", "direction", flag_value="egress", help="Match packets that go out.")
+@click.option("--egress", "direction", flag_value="egress", help="Match outgoing packets.")
 @click.option(
-    "--allow/--deny", "is_allowed", default=True, help="Let matching packets pass, or not [default: allow]."
+    "--allow/--deny", "is_allowed", default=True, help="Allow or deny matching packets [default: allow]."
 )
 @click.option(
     "--priority",
@@ -73,22 +76,24 @@ def rule() -> None:
 @click.option(
     "--icmp-type",
     metavar="TYPE",
-    help="Type of ICMP: a name like echo-request, of both IP versions, or with --family a number.",
+    help="The ICMP type: a name like echo-request, which covers both IP versions, or a number with --family.",
 )
 @click.option("--icmp-code", type=int, metavar="CODE", help="Code of that ICMP type.")
-@click.option("--cidr", metavar="PREFIX", help="Prefix that contains the other side's address.")
+@click.option(
+    "--cidr", metavar="PREFIX", help="The remote prefix: the source of ingress, or the destination of egress."
+)
 @click.option(
     "--group",
     "remote",
     metavar="GROUP",
     shell_complete=names_of("group"),
-    help="Group that contains the other side.",
+    help="The remote security group.",
 )
 @click.option(
     "--addresses",
     metavar="NAME",
     shell_complete=names_of("address-group"),
-    help="Address group that contains the other side's address.",
+    help="The remote address group.",
 )
 @click.option("--log", is_flag=True, help="Log the first packets of connections, and all denied packets.")
 @_wait_options
@@ -114,14 +119,15 @@ def add(
     wait: bool,
     timeout_s: float,
 ) -> None:
-    """Add a rule to a group; without --cidr, --group and --addresses the other side is everybody.
+    """Add a firewall rule to a security group.
 
-    Several ports or protocols make one rule each, named NAME, NAME:2 and so on.
+    Without --cidr, --group or --addresses, the rule matches any remote address. Several ports or protocols
+    create one rule each, named NAME, NAME:2 and so on.
     """
     if not any((protocol, ports, icmp_type, cidr, remote, addresses, *map(_is_given, _WIDE_RULES))):
         raise click.UsageError(
-            "this rule would let everybody in at every port: name a protocol or the other side, or write "
-            "protocol 'any'"
+            "this rule would allow all traffic from anywhere: name a protocol or the remote side, "
+            "or write protocol 'any'"
         )
     shared = RuleSettings(
         action=Action.ALLOW if is_allowed else Action.DENY,
@@ -202,9 +208,9 @@ def remove(session: Session, group: str, rules: tuple[str, ...], *, wait: bool, 
 @click.argument("group", required=False, shell_complete=names_of("group"))
 @list_options(LIST)
 def list_(listed: Listing, group: str | None, counters: bool) -> None:
-    """List the rules of a group, or of all, in the order in which they decide."""
+    """List the rules of one security group or of all, in the order in which they are evaluated."""
     if group is not None and listed.all_projects:
-        raise click.UsageError(f"GROUP is of one project: write --filter group={group} instead")
+        raise click.UsageError(f"GROUP belongs to one project: write --filter group={group} instead")
 
     async def work(intent: Intent) -> list[RuleRow]:
         groups = [each.id for each in await intent.groups.list()] if group is None else [group]

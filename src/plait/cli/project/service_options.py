@@ -16,7 +16,7 @@ _TIMES = {"interval": "interval_ms", "timeout": "timeout_ms"}
 
 
 def health_options(command: Command) -> Command:
-    """`--health` and what belongs to it: to be taken together by `health`."""
+    """Add `--health` and its related options, which `health` combines."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
@@ -51,7 +51,7 @@ _OPTIONS = (
         "--health-port",
         type=int,
         metavar="PORT",
-        help="Port at which they are checked [default: the one that PORT leads to].",
+        help="The port at which backends are checked [default: the backend port of --port].",
     ),
     click.option(
         "--interval", type=SECONDS, metavar="SECONDS", help="Time from one check to the next [default: 2]."

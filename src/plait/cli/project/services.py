@@ -1,4 +1,4 @@
-"""`plait service`: all but the endpoints behind it, which is `backends.py`."""
+"""`plait service`: load-balanced services. Their backends are in `backends.py`."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -39,7 +39,10 @@ PORT = "NUMBER[:TARGET][/PROTOCOL][=NAME]"
 
 @click.group()
 def service() -> None:
-    """One address in front of many endpoints. SERVICE is a name or an id."""
+    """Manage services: load balancers with a virtual IP in front of many endpoints.
+
+    SERVICE is a name or an id.
+    """
 
 
 @service.command(epilog=examples("plait service create shop --network web --port 80:8080/tcp --health tcp"))
@@ -51,17 +54,21 @@ def service() -> None:
     "subnets",
     multiple=True,
     metavar="SUBNET",
-    help="Subnet that an address comes from; repeatable [default: one of each IP version].",
+    help="The subnet from which the virtual IP is allocated; repeatable [default: one of each IP version].",
 )
 @click.option(
-    "--address", "addresses", multiple=True, metavar="ADDRESS", help="Address of the service; repeatable."
+    "--address",
+    "addresses",
+    multiple=True,
+    metavar="ADDRESS",
+    help="A virtual IP of the service; repeatable.",
 )
 @click.option(
     "--port",
     "ports",
     multiple=True,
     metavar=PORT,
-    help="A port, and the backends' that it leads to, like 80:8080/tcp=http; repeatable.",
+    help="A service port and the backend port to which it forwards, like 80:8080/tcp=http; repeatable.",
 )
 @click.option(
     "--affinity",
@@ -86,7 +93,7 @@ def create(
     aliases: tuple[str, ...],
     **health: Any,
 ) -> None:
-    """Make a service; it has no backends yet."""
+    """Create a load-balanced service. Add its backends with 'plait backend add'."""
     change = health_change(**health)
     spec = ServiceSpec(
         name=name,
@@ -112,7 +119,7 @@ def create(
 )
 @list_options(LIST)
 def list_(listed: Listing, network: str | None) -> None:
-    """List the project's services."""
+    """List the project's load-balanced services."""
 
     async def work(store: Reader, project: str | None) -> list[ServiceRow]:
         networks = {each.id: each.name for each in await listing.networks(store, project)}
@@ -130,7 +137,7 @@ def list_(listed: Listing, network: str | None) -> None:
 @answers(ServiceDetails)
 @click.pass_obj
 def show(session: Session, service: str) -> None:
-    """Show one service with its backends, and how these are."""
+    """Show one service with its backends and their health."""
 
     async def work(intent: Intent) -> ServiceDetails:
         state = await intent.services.state(service)
@@ -162,7 +169,7 @@ async def _lists(intent: Intent, ref: str) -> ServiceRow:
     help="Keep all connections of a client at one backend, or choose one for each connection.",
 )
 @click.option("--alias", "aliases", multiple=True, metavar="NAME", help="An additional DNS name; repeatable.")
-@click.option("--no-alias", is_flag=True, help="No names besides its own.")
+@click.option("--no-alias", is_flag=True, help="Remove all DNS aliases.")
 @health_options
 @answers(ServiceRow)
 @click.pass_obj
@@ -200,11 +207,11 @@ def set_(
 @service.command(epilog=examples("plait service delete shop"))
 @shared_options
 @click.argument("services", metavar="SERVICE...", nargs=-1, required=True, shell_complete=names_of("service"))
-@click.option("--force", is_flag=True, help="With the ports that it is published by.")
+@click.option("--force", is_flag=True, help="Also delete its published ports.")
 @answers(list[ServiceRow])
 @click.pass_obj
 def delete(session: Session, services: tuple[str, ...], force: bool) -> None:
-    """Delete services, if they are not published. The endpoints behind them stay."""
+    """Delete services that are not published. The ports of their backends are kept."""
 
     async def work(intent: Intent) -> list[ServiceRow]:
         found = [await intent.services.get(each) for each in dict.fromkeys(services)]

@@ -27,7 +27,7 @@ def setting_options(command: Command) -> Command:
 def no_setting_options(command: Command) -> Command:
     """`--no-dns` and the like, for commands that change a subnet."""
     for name in reversed((*LISTS, "domain", "resolver")):
-        option = click.option(f"--no-{name}", is_flag=True, help=_NO.get(name, f"Tell of no {name}."))
+        option = click.option(f"--no-{name}", is_flag=True, help=_NO.get(name, f"Send no {name}."))
         command = option(command)
     return command
 

@@ -32,13 +32,18 @@ LIST = ListOf(
 )
 
 pool_option = click.option(
-    "--pool", metavar="FIRST-LAST", help="Choose addresses from these only [default: from all]."
+    "--pool",
+    metavar="FIRST-LAST",
+    help="An allocation pool: allocate addresses only from this range [default: the whole subnet].",
 )
 
 
 @click.group()
 def subnet() -> None:
-    """Prefixes of networks, where ports' addresses come from. SUBNET is a name or an id."""
+    """Manage subnets: the IP prefixes from which ports get their addresses.
+
+    SUBNET is a name or an id.
+    """
 
 
 @subnet.command(
@@ -47,9 +52,13 @@ def subnet() -> None:
 @shared_options
 @click.argument("prefix")
 @click.option(
-    "--network", metavar="NETWORK", required=True, shell_complete=names_of("network"), help="Name or id."
+    "--network",
+    metavar="NETWORK",
+    required=True,
+    shell_complete=names_of("network"),
+    help="The subnet's network: name or id.",
 )
-@click.option("--name", metavar="NAME", help="Name for people [default: the id].")
+@click.option("--name", metavar="NAME", help="A name for the subnet [default: the id].")
 @click.option(
     "--gateway", metavar="ADDRESS", help="Gateway address; no port gets it [default: the first address]."
 )
@@ -58,7 +67,8 @@ def subnet() -> None:
 @click.option(
     "--physical",
     metavar="PHYSICAL",
-    help="Of a network with several segments: where it is alone; routers outside lead there.",
+    help="In a network with several segments: limit the subnet to this one. External routers must route "
+    "to it.",
 )
 @title_option
 @setting_options
@@ -77,7 +87,7 @@ def create(
     title: str | None,
     **options: Any,
 ) -> None:
-    """Make a subnet, such as 10.0.0.0/24 or fd00::/64."""
+    """Create a subnet, such as 10.0.0.0/24 or fd00::/64."""
     if gateway is not None and no_gateway:
         raise click.UsageError("--gateway and --no-gateway exclude each other")
 
@@ -145,7 +155,7 @@ async def _lists(intent: Intent, ref: str) -> SubnetRow:
 @click.option("--gateway", metavar="ADDRESS", help="New gateway address; no port may have it.")
 @click.option("--no-gateway", is_flag=True, help="Reserve no address for a gateway.")
 @pool_option
-@click.option("--no-pool", is_flag=True, help="Choose addresses from the whole subnet.")
+@click.option("--no-pool", is_flag=True, help="Allocate addresses from the whole subnet.")
 @title_option
 @setting_options
 @no_setting_options
@@ -192,7 +202,7 @@ def set_(
 @answers(list[SubnetRow])
 @click.pass_obj
 def delete(session: Session, subnets: tuple[str, ...]) -> None:
-    """Delete subnets that no port has an address of."""
+    """Delete subnets in which no port has an address."""
 
     async def work(intent: Intent) -> list[SubnetRow]:
         found = [await intent.subnets.get(each) for each in dict.fromkeys(subnets)]

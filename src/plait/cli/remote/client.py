@@ -79,7 +79,7 @@ def send(call: Call) -> Iterator[Output | Exit]:
     headers = {"Content-Type": "application/json", **_authorization()}
     with closing(_connect(url)) as connection:
         try:
-            # A server that refuses a large request closes early; its answer says why.
+            # A server that refuses a large request closes early; its response has the reason.
             with suppress(BrokenPipeError):
                 connection.request(
                     "POST", ("" if url.scheme == "unix" else url.path.rstrip("/")) + PATH, body, headers
@@ -116,7 +116,8 @@ def _url() -> SplitResult:
         if url.hostname and url.port != 0 and url.scheme in ("", "http", "https"):
             return url
     raise click.ClickException(
-        f"PLAIT_SERVER={text!r} is no server: write https://HOST:{DEFAULT_PORT}, or the path of its socket"
+        f"PLAIT_SERVER={text!r} is not a server address: write https://HOST:{DEFAULT_PORT}, or the "
+        "path of its socket"
     )
 
 
@@ -157,7 +158,7 @@ def _tls() -> ssl.SSLContext:
             return ssl.create_default_context(cafile=file)
     except OSError:
         raise click.ClickException(
-            f"PLAIT_CA={authority} is no readable certificate: name a PEM file"
+            f"PLAIT_CA={authority} is not a readable certificate: name a PEM file"
         ) from None
 
 

@@ -1,4 +1,4 @@
-"""A command line on its way to the server, and its output on the way back, as lines of JSON."""
+"""The request that carries a command line to the server, and the lines of JSON that return its output."""
 
 from collections.abc import Sequence
 from typing import Annotated

@@ -23,7 +23,7 @@ class MemberRow(TypedDict):
 
 
 class FunctionRow(TypedDict):
-    """One kind of work on packets. `state`: what happens to the packets of its chain."""
+    """A network function, such as a firewall. `state`: what happens to the packets of its chain."""
 
     name: str
     id: str
@@ -51,7 +51,7 @@ ChainRow = TypedDict(
         "state": str,
     },
 )
-ChainRow.__doc__ = "The packets that pass functions. `state` is the worst of its functions' states."
+ChainRow.__doc__ = "A service chain. `state` is the worst of its functions' states."
 
 
 def function_row(function: Function, members: Sequence[MemberState], names: Mapping[str, str]) -> FunctionRow:

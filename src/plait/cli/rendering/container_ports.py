@@ -1,4 +1,4 @@
-"""The warning that a container loses the groups that commands gave its port."""
+"""The warning that a container loses the security groups that commands gave its port."""
 
 from collections.abc import Iterable
 

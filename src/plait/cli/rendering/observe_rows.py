@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from plait.diagnose.observe.naming import Names
 
 _TEXTS = {
-    Reason.OTHER_PROJECT: "the groups of another project",
+    Reason.OTHER_PROJECT: "the security groups of another project",
     Reason.NOT_ADMITTED: "it has a VLAN tag, or its port is disabled or not ready",
     Reason.PORT_SECURITY: "port security",
     Reason.NO_IPV6_ADDRESS: "the port has no IPv6 address",
@@ -24,11 +24,11 @@ _TEXTS = {
     Reason.TTL_EXPIRED: "its TTL has run out",
     Reason.TOO_BIG: "it is larger than the MTU",
     Reason.NO_BACKEND: "the service has no backend",
-    Reason.CHAIN: "its service chain does not lead on",
+    Reason.CHAIN: "its service chain can't forward it",
     Reason.PORT_CLOSED: "the router or service serves nothing at this port",
-    Reason.NO_WAY_OUT: "no way to the outside",
-    Reason.NO_TUNNEL: "no tunnel leads on from this host",
-    Reason.LOOP: "its way leads back to its sender",
+    Reason.NO_WAY_OUT: "no egress to an external network",
+    Reason.NO_TUNNEL: "this host has no tunnel to the destination",
+    Reason.LOOP: "it would loop back to its sender",
     Reason.OTHER: "another reason",
     Reason.RECEIVED: "received",
     Reason.TUNNELLED: "sent by tunnel",
@@ -40,7 +40,7 @@ _TEXTS = {
 
 
 class EndRow(TypedDict):
-    """`name` is null for an address outside, or of another project."""
+    """`name` is null for an external address, or one of another project."""
 
     name: str | None
     address: str
@@ -118,7 +118,7 @@ class LiveStepRow(FlowRow):
 
 
 class LiveRow(TypedDict):
-    """The way of a real packet, and of its answer."""
+    """The path of a real packet, and of its answer."""
 
     outcome: str
     there: list[LiveStepRow]
@@ -202,7 +202,7 @@ def _text(cause: Cause, group: str | None) -> str:
         case Reason.DEFAULT:
             return f"{cause.direction} default of {owner}"
         case Reason.NO_GROUP:
-            return f"the {end} is in no group"
+            return f"the {end} is in no security group"
         case Reason.RATE_LIMIT:
             return f"the rate limit of the {end}"
     return _TEXTS[cause.reason]

@@ -11,7 +11,7 @@ from plait.model.observation import Reason, Verdict
 def flow_line(row: FlowRow) -> str:
     """Like `13:07:09.120  h2  drop   tcp web-1:40312 -> db-1:22  ingress default of group 'db'`."""
     time = datetime.fromisoformat(row["time"]).astimezone().time().isoformat("milliseconds")
-    # The address is the news where port security refuses it.
+    # If port security drops a packet, its source address is the cause.
     forged = f", sent as {row['source']['address']}" if row["reason"] == Reason.PORT_SECURITY else ""
     many = f" ({row['packets']} packets)" if row["packets"] > 1 else ""
     ends = " -> ".join(_end(each, each["name"]) for each in (row["source"], row["destination"]))
@@ -33,7 +33,7 @@ def drops_line(row: DropsRow) -> str:
 
 
 def live_lines(row: LiveRow) -> Iterator[str]:
-    """Yield the silent hosts, then both ways."""
+    """Yield the silent hosts, then both directions."""
     yield from (f"  note: {line}" for line in silent_lines(row["silent"]))
     for label, steps in (("packet", row["there"]), ("answer", row["back"])):
         if steps:

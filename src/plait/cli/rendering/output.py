@@ -12,7 +12,7 @@ FORMS = ("table", "wide", "json", "yaml", "name")
 
 
 class Columns(NamedTuple):
-    """The fields that a table shows. Titles stand beside names, where there are any."""
+    """The fields that a table shows. Titles are shown beside names, where there are any."""
 
     always: Sequence[str]
     if_any: Sequence[str] = ()
@@ -52,7 +52,7 @@ class Printer:
             self.lines(lines)
 
     def data(self, value: Any, *, of: str = "name") -> None:
-        """Print a document. `-o name` prints the fields `of` (with spaces between) of each thing."""
+        """Print a document. `-o name` prints the fields `of` (with spaces between) of each object."""
         if self.form == "name":
             self.lines(_names(value, of))
         elif self.form == "yaml":
@@ -88,14 +88,14 @@ class Printer:
             click.echo(content, nl=False)
 
     def show(self, row: Row) -> None:
-        """Print one thing: a line for each field."""
+        """Print one object: a line for each field."""
         if self.is_data:
             self.data(row)
         else:
             click.echo("\n".join(fields(row)))
 
     def name(self, row: Row, *, of: str = "name") -> None:
-        """Print the name of a thing that was created or changed; for programs all its fields.
+        """Print the name of an object that was created or changed; for programs all its fields.
 
         `of` is the field that names it to other commands, where its name is only an id.
         """
@@ -103,11 +103,11 @@ class Printer:
         self.answer(row, [row[of]], of=of)
 
     def deleted(self, kind: str, rows: Sequence[Row], *, of: str = "name") -> None:
-        """Print which things were deleted."""
+        """Print which objects were deleted."""
         self.answer(rows, (f"{kind} {row[of]} deleted" for row in rows), of=of)
 
     def listing(self, rows: Sequence[Row], columns: Columns, *, of: str = "name") -> None:
-        """Print many things: a row for each; for programs all their fields."""
+        """Print many objects: a row for each; for programs all their fields."""
         if self.is_data:
             self.data(rows, of=of)
         else:

@@ -1,4 +1,4 @@
-"""Floating addresses and published ports as rows. Names stand beside ids."""
+"""Floating IPs and published ports as rows, with both names and ids."""
 
 from collections.abc import Iterable, Sequence
 from typing import TypedDict
@@ -14,7 +14,7 @@ from plait.store import keys
 
 
 class FloatingRow(TypedDict):
-    """An outside address. `inside` is the port's address that it stands for."""
+    """A floating IP. `inside` is the port's address to which it is mapped."""
 
     address: str
     name: str
@@ -30,7 +30,7 @@ class FloatingRow(TypedDict):
 
 
 async def floating_rows(intent: Intent, floating: Sequence[FloatingAddress]) -> list[FloatingRow]:
-    """Floating addresses, with what they stand for."""
+    """Return floating IPs with their ports."""
     networks = await names.network_names(
         intent.store, {each.network for each in floating}, project=intent.project
     )
@@ -54,7 +54,7 @@ async def floating_rows(intent: Intent, floating: Sequence[FloatingAddress]) -> 
 
 
 class PublishedRow(TypedDict):
-    """A published port, like 8080/tcp: at a `host`, at "all", or at a floating `address`.
+    """A published port, like 8080/tcp: at a `host`, at "all", or at the floating IP `address`.
 
     `listen`: the only addresses of the host that have it, on the host uplink; `address` shows them, too.
     """
@@ -79,7 +79,7 @@ class PublishedRow(TypedDict):
 
 
 async def published_rows(intent: Intent, publications: Sequence[Publication]) -> list[PublishedRow]:
-    """Published ports, with where they lead."""
+    """Return published ports with their targets."""
     networks = await names.network_names(
         intent.store, {each.network for each in publications}, project=intent.project
     )

@@ -63,7 +63,10 @@ def remarks(report: Report) -> Iterator[str]:
     if report["disturbance"] is not None:
         yield f"between two commits {report['disturbance']}"
     for host in report["unconfirmed"]:
-        yield f"host {host} did not confirm new groups in time, so packets may be lost: see 'plait status'"
+        yield (
+            f"host {host} did not confirm new security groups in time, so packets may be lost: see "
+            "'plait status'"
+        )
 
 
 def warnings(report: Report) -> Iterator[str]:

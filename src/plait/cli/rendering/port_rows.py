@@ -20,7 +20,7 @@ STATES = (*PortState, SILENT, UNKNOWN)
 
 
 class PortRow(TypedDict):
-    """A place where an endpoint is plugged in. `reason` explains a state that is not up."""
+    """An endpoint's attachment to a network. `reason` explains a state that is not up."""
 
     name: str
     title: str | None
@@ -134,7 +134,7 @@ def port_row(
 def _reason(port: Port, status: PortStatus | None, groups: Mapping[str, str], silent: Silent) -> str | None:
     """Return why no traffic passes, or why the state is unknown."""
     if port.host in silent:
-        return f"the agent of host {port.host!r} says nothing{since_text(silent[port.host])}: start it"
+        return f"the agent of host {port.host!r} has not reported{since_text(silent[port.host])}: start it"
     if CLOSED in (groups.get(id) for id in port.groups):
         return "closed, because its container's labels can't be followed: 'plait status' says why"
     return (status.reason or None) if status is not None else None

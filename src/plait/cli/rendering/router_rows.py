@@ -1,4 +1,4 @@
-"""Routers as rows, with what they lead to."""
+"""Routers as rows, with their interfaces, routes, peers and gateways."""
 
 from collections.abc import Mapping
 from typing import TypedDict
@@ -11,7 +11,7 @@ from plait.model.routers import Router, RouterInterface, StaticRoute
 
 
 class RouteRow(TypedDict):
-    """A static route, to next hops or to a joined router.
+    """A static route, to next hops or to a peered router.
 
     `destination` and `router` are older names of `prefix` and `via`.
     """
@@ -38,7 +38,7 @@ class GatewayRow(TypedDict):
 
 
 class InterfaceRow(TypedDict):
-    """A router's place on a subnet."""
+    """A router's interface in a subnet."""
 
     address: str
     subnet: str
@@ -48,7 +48,7 @@ class InterfaceRow(TypedDict):
 
 
 class PeerRow(TypedDict):
-    """Another router: joined, waiting for its consent, or asking for ours."""
+    """A peering with another router: established, or requested by one of the two sides."""
 
     name: str
     id: str
@@ -85,7 +85,7 @@ class RouterDetails(RouterRow):
 
 
 def router_row(router: Router, networks: Mapping[str, str] | None = None) -> RouterRow:
-    """A router with its routes and its way out; `networks` are names of external networks by id."""
+    """A router with its routes and its external gateway; `networks` are names of external networks by id."""
     return {
         "name": router.name,
         "title": router.title or None,
@@ -112,7 +112,7 @@ def in_short(row: ListedRouter) -> Row:
 
 
 def gateway_row(gateway: RouterGateway, networks: Mapping[str, str]) -> GatewayRow:
-    """A router's way out; `networks` are names by id."""
+    """A router's external gateway; `networks` are names by id."""
     return {
         "network": networks.get(gateway.network, gateway.network),
         "network_id": gateway.network,
@@ -139,7 +139,7 @@ def route_row(route: StaticRoute, routers: Mapping[str, str]) -> RouteRow:
 
 
 def interface_row(interface: RouterInterface, networks: Mapping[str, str]) -> InterfaceRow:
-    """A router's place on a subnet; `networks` are names by id."""
+    """A router's interface in a subnet; `networks` are names by id."""
     return {
         "address": interface.address,
         "subnet": interface.prefix,
@@ -150,5 +150,5 @@ def interface_row(interface: RouterInterface, networks: Mapping[str, str]) -> In
 
 
 def peer_row(peer: Peer, project: str) -> PeerRow:
-    """A router that another is joined to, or is to be, as `project` calls it."""
+    """A peered or requested router, under the name that `project` uses for it."""
     return {"name": called(peer.router, project=project), "id": peer.router.id, "state": str(peer.state)}

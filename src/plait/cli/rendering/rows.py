@@ -1,4 +1,4 @@
-"""Entities as rows: the fields that commands show, in JSON and in tables. Names stand beside ids."""
+"""Entities as rows: the fields that commands show, in JSON and in tables. Rows have both names and ids."""
 
 from collections.abc import Mapping
 from typing import Any, TypedDict
@@ -14,14 +14,14 @@ Row = dict[str, Any]
 
 
 class NamedRow(TypedDict):
-    """A thing by its name and id."""
+    """An object by its name and id."""
 
     name: str
     id: str
 
 
 class QosRow(TypedDict, total=False):
-    """Rates in kbit/s and bursts in kbit, those that there are."""
+    """Rates in kbit/s and bursts in kbit; only those that are set."""
 
     ingress_kbit_s: int
     ingress_burst_kbit: int
@@ -136,7 +136,7 @@ def subnet_row(subnet: Subnet, networks: Mapping[str, str]) -> SubnetRow:
 
 
 class GroupRow(TypedDict):
-    """A group of ports. `ingress` and `egress` are its defaults."""
+    """A security group. `ingress` and `egress` are its defaults."""
 
     name: str
     title: str | None
@@ -149,7 +149,7 @@ class GroupRow(TypedDict):
 
 
 def group_row(group: Group) -> GroupRow:
-    """A group and what it does where no rule decides."""
+    """A security group with its default actions."""
     return {
         "name": group.name,
         "title": group.title or None,

@@ -16,7 +16,7 @@ RULE_COLUMNS = Columns(
 
 
 class RuleRow(TypedDict):
-    """A rule of a group. `packets` and `bytes` are one host's counters, if they were asked for."""
+    """A rule of a security group. `packets` and `bytes` are one host's counters, if they were asked for."""
 
     name: str
     id: str

@@ -1,4 +1,4 @@
-"""Services and backends as rows for commands. Names stand beside ids."""
+"""Services and backends as rows for commands, with both names and ids."""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, TypedDict
@@ -24,7 +24,7 @@ class HealthRow(TypedDict):
 
 
 class BackendRow(TypedDict):
-    """An endpoint of a service. `said_by` is the host that checked its health."""
+    """A backend of a service. `said_by` is the host that checked its health."""
 
     port: str
     port_id: str
@@ -37,7 +37,7 @@ class BackendRow(TypedDict):
 
 
 class ServiceRow(TypedDict):
-    """One address in front of many endpoints."""
+    """A load-balanced service."""
 
     name: str
     id: str
@@ -76,7 +76,7 @@ def service_row(service: Service, networks: Mapping[str, str]) -> ServiceRow:
 
 
 def backend_row(state: "BackendState") -> BackendRow:
-    """A backend and how it is."""
+    """A backend with its health."""
     backend = state.backend
     return {
         "port": state.name,
@@ -91,14 +91,14 @@ def backend_row(state: "BackendState") -> BackendRow:
 
 
 def port_text(port: ServicePort) -> str:
-    """As `--port` takes it."""
+    """Return a service port in the syntax of `--port`."""
     target = "" if port.target == port.number else f":{port.target}"
     name = f"={port.name}" if port.name else ""
     return f"{port.number}{target}/{port.protocol}{name}"
 
 
 def health_text(health: HealthRow | None) -> str | None:
-    """In a word or two, for tables."""
+    """Describe a health check, for tables."""
     if health is None:
         return None
     path = f":{health['path']}" if health["path"] is not None else ""

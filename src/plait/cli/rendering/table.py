@@ -24,7 +24,7 @@ _COLOURS = {
 def table(
     rows: Sequence[Row], columns: Sequence[str], *, width: int | None = None, spare: Sequence[str] = ()
 ) -> list[str]:
-    """Return the lines of a table with a head.
+    """Return the lines of a table with headings.
 
     A table wider than `width` loses its empty columns, then the `spare` ones in their order, then the ends of
     its longest cells.
@@ -42,7 +42,7 @@ def table(
 
 
 def fields(row: Row) -> list[str]:
-    """Return a line for each field of one thing."""
+    """Return a line for each field of one object."""
     width = max(map(len, row))
     return [f"{name:<{width}}{_GAP}{_coloured(cell(value))}".rstrip() for name, value in row.items()]
 

@@ -1,5 +1,7 @@
-"""The answer of `plait trace` for people: does it arrive, why not, and what helps? Then the way, as operators
-name its parts, and with -v all packets and tables."""
+"""The answer of `plait trace` for people: the verdict, its reason and remedy, and the packet's path.
+
+With -v, all packets and tables follow.
+"""
 
 from collections.abc import Iterator
 from ipaddress import IPv4Address
@@ -25,13 +27,13 @@ SHOWN_WHOLE = 3
 
 
 def verdict_lines(verdict: "Verdict", agrees: bool | None) -> Iterator[str | Headline]:
-    """The first line answers, all others explain it."""
+    """Yield the verdict in the first line, and its explanation in the others."""
     word, colour = _word(verdict)
     yield Headline(word, colour, _ends(verdict))
     if verdict.reason:
         yield f"  because {_without_tables(verdict)}"
     if verdict.way_out:
-        yield f"  way out: {verdict.way_out}"
+        yield f"  remedy: {verdict.way_out}"
     ways = [list(_way(verdict, passage)) for passage in _shown(verdict)]
     shown = {text for way in ways for _, text in way}
     for note in verdict.notes:
@@ -46,14 +48,14 @@ def verdict_lines(verdict: "Verdict", agrees: bool | None) -> Iterator[str | Hea
 
 
 def live_verdict_lines(computed: "Verdict", live: "LiveTrace") -> Iterator[str | Headline]:
-    """The fate of a real packet. The computed trace adds the way out, or that it expects another fate."""
+    """Yield the verdict for a real packet. The computed trace adds the remedy, or its different verdict."""
     yield Headline(live.outcome.value, "green" if live.is_well else "red", _ends(computed))
     if live.outcome == "not sent":
         yield f"  because {'its host does not answer' if live.silent else _without_tables(computed)}"
     elif (reason := live_reason(live_row(live))) is not None:
         yield f"  because {reason}"
     if computed.way_out and not live.is_well:
-        yield f"  way out: {computed.way_out}"
+        yield f"  remedy: {computed.way_out}"
     if live.is_well != computed.is_well and live.outcome not in ("refused", "unanswered"):
         yield f"  note: by the store alone it would be {_word(computed)[0]}"
     yield from live_lines(live_row(live))
@@ -83,18 +85,18 @@ def _without_tables(verdict: "Verdict") -> str:
     return reason
 
 
-# -- the way
+# -- the path
 
 
 def _shown(verdict: "Verdict") -> "Iterator[Passage]":
-    """Yield the packet, which follows the question for the MAC; its answer, too, if that is lost."""
+    """Yield the packet, which follows the ARP or ND request; and its reply, if that is lost."""
     yield from verdict.passages[:2][-1:]
     if verdict.is_delivered and not verdict.is_well:
         yield from verdict.passages[2:][-1:]
 
 
 def _way(verdict: "Verdict", passage: "Passage") -> Iterator[tuple[str, str]]:
-    """Yield what the packet passes, from end to end."""
+    """Yield each hop of the packet, from end to end."""
     from plait.diagnose.path import address_of
 
     path, asker = passage.path, passage.packet.fields.get("arp_spa")
@@ -139,7 +141,8 @@ def _function(verdict: "Verdict", port: str) -> str:
 def _routed(remark: "Remark") -> str:
     from plait.diagnose.explanation import EVERYTHING
 
-    return f"{remark.router}, {'to its way out' if remark.route == EVERYTHING else f'route {remark.route}'}"
+    route = "to its external gateway" if remark.route == EVERYTHING else f"route {remark.route}"
+    return f"{remark.router}, {route}"
 
 
 def _end(verdict: "Verdict", path: "Path") -> Iterator[tuple[str, str]]:

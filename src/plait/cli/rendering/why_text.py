@@ -1,5 +1,8 @@
-"""Answers of `plait why` as text and as JSON: each direction of a connection with its way and the rules that
-decided, the backends of a service, and connections from outside."""
+"""Answers of `plait why` as text and as JSON.
+
+They show each direction of a connection with its path and the deciding rules, the backends of a service, and
+connections from outside.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
@@ -13,7 +16,7 @@ if TYPE_CHECKING:
     from plait.model.verdict import Judgement
 
 SHOWN_WHOLE = 3
-"""Backends whose ways are shown; all of them are in the JSON."""
+"""The number of backends whose paths are shown; all of them are in the JSON."""
 
 
 def passage_lines(stored: "Stored", passage: "Passage") -> Iterator[str]:
@@ -26,7 +29,7 @@ def passage_lines(stored: "Stored", passage: "Passage") -> Iterator[str]:
 
 
 def arrival_lines(stored: "Stored", arrival: "Arrival") -> Iterator[str]:
-    """The rule that admits it at its end."""
+    """Describe the rule that decides at the receiving port."""
     yield f"  into {arrival.port.name}{arrival.port.title_aside}: {_judgement(stored, arrival.judgement)}"
     yield from _passed_over(stored, arrival.judgement)
 
@@ -41,7 +44,9 @@ def _judgement(stored: "Stored", judgement: "Judgement") -> str:
         return f"{word} by default of group {group}"
     if not judgement.port.security:
         return f"{word}: port security is off, so it is not filtered"
-    return f"{word} by default of its groups" if judgement.port.groups else f"{word}: it is in no group"
+    return (
+        f"{word} by default of its groups" if judgement.port.groups else f"{word}: it is in no security group"
+    )
 
 
 def _passed_over(stored: "Stored", judgement: "Judgement") -> Iterator[str]:
@@ -58,7 +63,7 @@ def _way(passage: "Passage") -> str:
     if way.router is None and passage.leaving is not None:
         return _leaving(passage.leaving)
     if way.router is None:
-        return "straight, in the same network"
+        return "directly, in the same network"
     router = f"router {way.router.name!r}{way.router.title_aside}"
     if way.is_answered:
         return f"{router} itself"
@@ -139,14 +144,14 @@ def _leaving_json(leaving: "Leaving") -> dict[str, Any]:
 
 
 def served_lines(stored: "Stored", served: "Served") -> Iterator[str]:
-    """Yield the backends that a connection may reach, and the ways to the first few: failing ones first."""
+    """Yield the backends that a connection may reach, and the paths to the first few, failing ones first."""
     service, port = served.state.service, served.port
     if port is None:
         yield f"service {service.name}"
         return
     chosen = [each for each in served.choices if each.attempt is not None]
     at = f"{port.number}/{port.protocol}"
-    yield f"service {service.name}, {at}: led to one of {len(chosen)} of {len(served.choices)} backends"
+    yield f"service {service.name}, {at}: balanced to one of {len(chosen)} of {len(served.choices)} backends"
     width = max((len(each.state.name) for each in served.choices), default=0)
     for choice in served.choices:
         yield f"  {choice.state.name:<{width}}  {_place(choice, port.target)}  {_fate(choice)}"
@@ -155,7 +160,7 @@ def served_lines(stored: "Stored", served: "Served") -> Iterator[str]:
         yield from _ways(stored, choice)
     if len(shown) > SHOWN_WHOLE:
         yield ""
-        yield f"and so on: -o json shows the ways to all {len(shown)} of them"
+        yield f"and so on: -o json shows the paths to all {len(shown)} of them"
 
 
 def _ways(stored: "Stored", choice: "Choice") -> Iterator[str]:
@@ -184,13 +189,17 @@ def _fate(choice: "Choice") -> str:
     if choice.attempt is not None:
         return f"does not pass: {choice.reason}" if choice.reason else "passes"
     if not state.is_alive:
-        by = "" if state.checked_by is None else f", says host {state.checked_by!r}"
+        by = "" if state.checked_by is None else f", checked by host {state.checked_by!r}"
         return f"gets nothing: dead ({state.reason}{by})"
-    return "gets nothing new: draining" if state.backend.is_draining else "gets nothing: of another family"
+    return (
+        "gets nothing new: draining"
+        if state.backend.is_draining
+        else "gets nothing: it has another IP version"
+    )
 
 
 def entering_lines(stored: "Stored", entering: "Entering") -> Iterator[str]:
-    """Yield the way in, the owner of the address, and the rule that admits the connection."""
+    """Yield the ingress path, the owner of the address, and the rule that admits the connection."""
     by = f" by host {entering.host!r}" if entering.host else ""
     if entering.network:
         yield f"in from network {entering.network!r}{by}, from {entering.client}"
@@ -222,7 +231,7 @@ def _at(address: str, number: int) -> str:
 
 
 def served_json(stored: "Stored", served: "Served") -> dict[str, Any]:
-    """A service with what becomes of the connection at each of its backends."""
+    """Return a service with the connection's verdict at each of its backends."""
     port = served.port
     return {
         "name": served.state.service.name,
