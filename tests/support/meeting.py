@@ -1,6 +1,6 @@
 """Tests whether many containers reach each other: one process sends a datagram from each to every other.
 
-The source address proves who sent it, and that this direction works. The way back is a pair of its own.
+The source address proves who sent it, and that this direction works. Each direction is a pair of its own.
 """
 
 import selectors
@@ -39,7 +39,7 @@ def unmet(places: Mapping[str, Path]) -> list[tuple[str, str]]:
                         with suppress(TimeoutError):  # A wrong checksum is found by reading only.
                             _, (source, *_) = sockets[key.data].recvfrom(1)
                             missing[source].discard(key.data)
-                # All namespaces of a kernel share its room for 1,024 neighbours (arp(7), gc_thresh3).
+                # All namespaces of a kernel share its table of 1,024 neighbours (arp(7), gc_thresh3).
                 run(("nsenter", f"--net={places[sender]}", "ip", "neigh", "flush", "all"))
     for each in sockets.values():
         each.close()

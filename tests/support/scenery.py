@@ -1,6 +1,6 @@
 """A cluster that exists only in the store, with the records that its agents would write.
 
-Tests and benchmarks of the page need more hosts than a lab can run.
+Tests and benchmarks of the web UI need more hosts than a lab can run.
 """
 
 import random
@@ -19,7 +19,7 @@ from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Delete, Put, Store
 
 PROJECTS = {"shop": ("web", "app", "db", "mail"), "analytics": ("jobs", "lake", "cache"), "ci": ("runners",)}
-"""Networks by project. Network N has a group N, and the ports N-1, N-2 and so on."""
+"""Networks by project. Network N has a security group N, and the ports N-1, N-2 and so on."""
 
 
 async def build(store: Store, *, hosts: int, endpoints: int) -> list[Port]:

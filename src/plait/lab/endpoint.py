@@ -145,7 +145,7 @@ class Endpoint:
 
     def _prepare(self, link: str, *, dad: bool = False) -> None:
         settings = self.lab.settings
-        # Without a port, somebody plugs the device itself into a bridge.
+        # Without a port, the caller plugs the device directly into a bridge.
         has_no_fast_path = self.record.port is None or self.host.is_agentless
         without = settings.without_offload if has_no_fast_path else settings.without_offload_unless_fast
         netns.configure(
@@ -211,7 +211,7 @@ class Endpoint:
     def migrate(self, host: str, *, timeout_s: float = 30) -> None:
         """Move the host's end of the link to another host, as for a machine that keeps running.
 
-        `eth0` stays with all groups that it joined, and announces nothing.
+        `eth0` stays in all its multicast groups, and announces nothing.
         """
         if self.record.port is None:
             raise LabError(f"endpoint {self.name!r} has no port to move: relink it and plug it by hand")

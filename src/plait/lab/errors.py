@@ -1,4 +1,4 @@
-"""Errors of a lab, in one line with the way out."""
+"""Errors of a lab. Each message is one line that names the remedy."""
 
 import os
 import shutil
@@ -17,7 +17,7 @@ TOOLS = {
 
 
 class LabError(Exception):
-    """A lab can't do what it was asked for; the message names the way out."""
+    """The lab cannot carry out a request. The message names the remedy."""
 
 
 class CommandError(LabError):

@@ -1,7 +1,7 @@
 """A host of the lab: a namespace with an underlay link, a real Open vSwitch, and the agent.
 
-The underlay address is on bridge `br-ex`, which owns the link: the userspace datapath finds the way out for
-its tunnels there. With encryption it is on the link, which is the kernel's own.
+The underlay address is on bridge `br-ex`, which owns the link: the userspace datapath finds the egress port
+of its tunnels there. With encryption it is on the link, which is the kernel's own.
 """
 
 import asyncio

@@ -1,10 +1,10 @@
-"""The network beyond the hosts' uplinks: it has a gateway, and an address that is one hop further away.
+"""The network beyond the hosts' uplinks: it has a gateway, and an address one hop beyond the gateway.
 
     h1: br-int -- br-out --.
     h2: br-int -- br-out ---+-- bridge `outside`, 203.0.113.1 2001:db8:ffff::1 -- `far`: 198.51.100.10
                                                                                          2001:db8:1::10
 
-An external network on the physical network `out` has its subnets there. The gateway knows no way to prefixes
+An external network on the physical network `out` has its subnets there. The gateway has no route to prefixes
 behind routers of Plait, unless a test adds one: what comes back has an address of the external subnets.
 """
 

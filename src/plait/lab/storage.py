@@ -1,7 +1,7 @@
 """The store of a lab: a SQLite file that all processes share, or a real server beside the hosts.
 
 The server listens in the fabric, where the agents reach it over the underlay as in a cluster. A relay
-connects the rest of the machine; the lab's own frontend has a shorter way to etcd, a unix socket.
+connects the rest of the machine; the lab's own frontend reaches etcd directly, by a unix socket.
 """
 
 import signal
@@ -39,10 +39,10 @@ class Storage:
     def start(self) -> None:
         """Start the servers that don't run, with their earlier data, and wait until they serve."""
         if self._settings.store == _ETCD:
-            away = [each for each in self.members if each.process is None]
-            for member in away:
+            stopped = [each for each in self.members if each.process is None]
+            for member in stopped:
                 member.launch()
-            for member in away:
+            for member in stopped:
                 member.wait_serves()
         elif self._settings.store in RECIPES:
             self.serve(self._settings.store, ETCD_PORT)
@@ -70,7 +70,7 @@ class Storage:
         )
 
     def open(self) -> Store:
-        """Open the store as a frontend on a host does: the way to it is no slower than a host's network."""
+        """Open the store as a frontend on a host does, by a connection that is no slower than a host's."""
         if self._settings.store != _ETCD:
             return open_store(self._settings.store_url)
         from plait.store.etcd import EtcdStore

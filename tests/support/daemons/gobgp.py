@@ -82,7 +82,7 @@ class HostGobgp:
 def join(hosts: Iterable[LabHost]) -> list[HostGobgp]:
     """Start GoBGP on all `hosts`, each a neighbour of all others; returns when all sessions are up."""
     addresses = {host.address: host for host in hosts}
-    # Without a reflector nobody may keep routes: GoBGP 3.10 crashes (docs/design/reach.md).
+    # Without a reflector no daemon may keep routes: GoBGP 3.10 crashes (docs/design/reach.md).
     daemons = [
         HostGobgp(host, addresses.keys() - {address}, restart_s=0) for address, host in addresses.items()
     ]
@@ -103,7 +103,7 @@ def configuration(
     is_passive: bool = False,
     restart_s: int = 0,
 ) -> dict[str, object]:
-    """Return gobgpd's configuration: one AS, EVPN, and short timers for lost neighbours.
+    """Return gobgpd's configuration: one AS, EVPN, and short timers for dead neighbours.
 
     `reflects`: it passes one neighbour's routes on to the others (RFC 4456). `is_passive`: it opens no
     sessions. `restart_s`: reflectors keep a restarting daemon's routes for this time (docs/design/reach.md).

@@ -1,8 +1,8 @@
 """A network in virtual time, with all faults of real ones; one seed decides them.
 
-loss, duplication       a share of all datagrams
+loss, duplication       a fraction of all datagrams
 delay                   between two bounds, so that packets overtake each other
-partition               groups of hosts that don't hear each other
+partition               groups of hosts that can't reach each other
 streams                 arrive whole or not at all, later than datagrams
 """
 
@@ -18,7 +18,7 @@ from plait.wire.gossip.sealing import OVERHEAD_BYTES
 _SLOTS_PER_S = 1000
 
 DATAGRAM_BYTES = OVERHEAD_BYTES + 42
-"""The overhead of a packet besides its messages: seal, UDP, IPv4, Ethernet."""
+"""The overhead of a packet besides its messages: encryption, UDP, IPv4, Ethernet."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -16,7 +16,7 @@ _SERVES = re.compile(rb"serving (insecure )?client")
 
 @dataclass(frozen=True, slots=True)
 class ServerTls:
-    """PEM files of the server; with `client_ca` it wants a certificate that this authority signed."""
+    """PEM files of the server; with `client_ca`, clients need a certificate that this CA signed."""
 
     cert: Path
     key: Path

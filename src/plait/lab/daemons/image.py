@@ -8,7 +8,7 @@ from plait.frontends.docker.package import busybox
 
 IMAGE = "lab"
 PAGE = b"it works"
-"""The page that `httpd` serves at /."""
+"""The web page that `httpd` serves at /."""
 _COMMANDS = ("sh", "cat", "echo", "hostname", "httpd", "ip", "nc", "nslookup", "ping", "sleep", "wget")
 
 

@@ -87,26 +87,26 @@ def _move(stage: Stage, red: list[Endpoint]) -> None:
 
 
 def _kill(stage: Stage, red: list[Endpoint]) -> None:
-    stage.scene("An agent is killed and starts again, under a running ping: nothing is lost")
+    stage.scene("An agent is killed and starts again, under a running ping: no packet is lost")
     ping = Pinger(red[0].namespace, [red[1].v4], interval_s=0.005).start()
     ping.wait_answered(50)
     stage.lab.host("h1").kill_agent()
     ping.wait_answered(100)
     stage.lab.start_agents(**PATIENCE)
     ping.wait_answered(100)
-    report = ping.stop()
+    report = ping.stop(wait_s=10)
     stage.claim(str(report), holds=report.lost == 0)
 
 
 def _kill_controller(stage: Stage, red: list[Endpoint]) -> None:
-    stage.scene("A controller is killed under a running ping, and others take over: nothing is lost")
+    stage.scene("A controller is killed under a running ping, and others take over: no packet is lost")
     pool = stage.lab.pool
     ping = Pinger(red[0].namespace, [red[1].v4], interval_s=0.005).start()
     ping.wait_answered(50)
     pool.kill(pool.records().claims["h1"])
     pool.wait_settled(*HOSTS)
     ping.wait_answered(100)
-    report = ping.stop()
+    report = ping.stop(wait_s=10)
     stage.claim(str(report), holds=report.lost == 0)
 
 

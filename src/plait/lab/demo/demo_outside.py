@@ -1,4 +1,4 @@
-"""The demo's third act: a way out, addresses and ports outside, a service and its name."""
+"""The demo's third act: egress, floating IPs, published ports, a load-balanced service and its DNS name."""
 
 import json
 import socket
@@ -33,7 +33,7 @@ def play(stage: Stage, web: Endpoint, other: Endpoint, db: Endpoint) -> None:
 
 
 def _lead_out_by_hosts(stage: Stage, web: Endpoint) -> None:
-    stage.scene("Egress: each host has one NIC and one address, and translates to it")
+    stage.scene("Egress: each host has one NIC and one address, which it uses for SNAT")
     stage.plait("host-uplink", "enable")
     stage.plait("router", "set-gateway", "edge", "host")
     _gets_out(stage, web)
@@ -48,21 +48,21 @@ def _gets_out(stage: Stage, web: Endpoint) -> None:
 
 
 def _lead_out(stage: Stage, web: Endpoint, other: Endpoint) -> None:
-    stage.scene("The way out: every host translates for its own containers")
+    stage.scene("Egress: every host does SNAT for its own containers")
     subnets = ("--subnet", outside.SUBNET_V4, "--subnet", outside.SUBNET_V6)
     stage.prepare("network", "create", "internet", "--external", PHYSICAL, *subnets)
     stage.plait("router", "set-gateway", "edge", "internet", "--v6", "nat66")
     _gets_out(stage, web)
     address = stage.plait("floating", "create", "--network", "internet", "--port", other.name).strip()
     stage.claim(
-        f"{other.name} is reached from outside at {address}, which is its own",
+        f"{other.name} is reached from outside at its floating IP {address}",
         holds=soon(lambda: stage.lab.outside.ping(address, count=1).lost == 0),
     )
 
 
 def _publish(stage: Stage) -> None:
     stage.scene("A published port: the same at every host, wherever the container is")
-    # It has been in a group since the second act, so nothing may connect to it.
+    # web-1 has been in a security group since the second act, which denies all ingress.
     stage.prepare("rule", "add", "app", "--name", "http", "--protocol", "tcp", "--port", str(TCP_PORT))
     external = () if stage.lab.settings.provider else ("--network", "internet")
     stage.plait("publish", "web-1", f"8000:{TCP_PORT}/tcp", *external)
@@ -77,7 +77,7 @@ def _publish(stage: Stage) -> None:
 
 
 def _serve(stage: Stage, db: Endpoint) -> None:
-    stage.scene("A service: one name and address for both, and the client's host chooses")
+    stage.scene("A load-balanced service: one name and address; the client's host picks a backend")
     stage.plait("service", "create", SERVICE, "--network", "web", "--port", f"80:{TCP_PORT}/tcp")
     stage.plait("backend", "add", SERVICE, "web-1", "web-2")
     resolver = GATEWAYS["db"][0]

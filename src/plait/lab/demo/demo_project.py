@@ -1,4 +1,4 @@
-"""The demo's second act: the inside of a project. Two networks, a router, groups and their rules."""
+"""The demo's second act: the inside of a project. Two networks, a router and security groups."""
 
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -45,20 +45,20 @@ def _route(stage: Stage) -> list[Endpoint]:
 
 
 def _filter(stage: Stage, web: Endpoint, other: Endpoint, db: Endpoint) -> None:
-    stage.scene(f"Groups: only 'app' may reach the database, and only its port {PORT}")
+    stage.scene(f"Security groups: only 'app' may reach the database, and only its port {PORT}")
     for group, member in (("app", "web-1"), ("database", "db-1")):
         stage.prepare("group", "create", group)
         stage.prepare("group", "member", "add", group, member)
     sql = ("--name", "sql", "--protocol", "tcp", "--port", str(PORT), "--group", "app")
     stage.plait("rule", "add", "database", *sql)
-    stage.claims("web-1 connects; web-2 does not, and nobody pings it", _admitted(web, other, db))
+    stage.claims("web-1 connects; web-2 does not, and pings are dropped", _admitted(web, other, db))
     port = ("--port", str(PORT))
     allowed = "allowed by rule 'sql'" in stage.prepare("why", "web-1", "db-1", *port)
     answer = stage.plait("why", "web-2", "db-1", *port, status=1)
     stage.show(answer.splitlines()[:2])
     denied = "denied by default of group 'database'" in answer
     stage.claims(
-        "`why` names what decides for both, without a packet",
+        "`why` names the deciding rule for both, without sending a packet",
         [
             ("web-1 is allowed by rule 'sql'", allowed),
             ("web-2 is denied by default of group 'database'", denied),
@@ -79,8 +79,8 @@ def _cut(stage: Stage, web: Endpoint, db: Endpoint) -> None:
     stage.plait("rule", "remove", "database", "sql")
     stopped = soon(lambda: not stream.wait_received(1, timeout_s=1))
     stage.claims(
-        "that cuts an established stream, too",
-        [("the stream runs before", has_run), ("it stands still after", stopped)],
+        "removing the rule also cuts an established connection",
+        [("the stream runs before the removal", has_run), ("the stream has stopped afterwards", stopped)],
     )
     stream.stop(timeout_s=0.1)
 

@@ -16,7 +16,7 @@ from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.wire.internet import ETH_EXPERIMENTAL
 
-# Room for a second of full link, so that the kernel drops nothing while Python is busy.
+# The buffer holds one second of a full link, so that the kernel drops nothing while Python is busy.
 _BUFFER_KIB = 65536
 
 
@@ -39,7 +39,7 @@ class Capture:
     ) -> "Capture":
         """Start tcpdump on `link` in every namespace (by host) and wait until all of them listen.
 
-        `fabric` is the namespace and the bridge that all those links lead to.
+        `fabric` is the namespace and the bridge that all those links connect to.
         """
         require("tcpdump")
         running = {}

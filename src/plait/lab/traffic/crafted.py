@@ -130,7 +130,7 @@ def icmpv6(source: tuple[str, str], destination: tuple[str, str], body: bytes, *
 def neighbor_advertisement(
     source: tuple[str, str], destination: tuple[str, str], *, target: str, link: str
 ) -> bytes:
-    """Says that IPv6 address `target` is at MAC `link`, overriding (RFC 4861 section 4.4)."""
+    """Advertise that IPv6 address `target` is at MAC `link`, overriding (RFC 4861 section 4.4)."""
     body = struct.pack("!BBHI", 136, 0, 0, 0x60000000) + ipaddress.IPv6Address(target).packed
     return icmpv6(source, destination, body + b"\x02\x01" + _mac(link))
 
@@ -166,7 +166,7 @@ def dhcpv6_advertise(source: tuple[str, str], destination: tuple[str, str], data
 
 
 def multicast_mac(group: str) -> str:
-    """The MAC address of a group (RFC 1112 section 6.4, RFC 2464 section 7)."""
+    """Return the MAC address of a multicast group (RFC 1112 section 6.4, RFC 2464 section 7)."""
     packed = ipaddress.ip_address(group).packed
     if len(packed) == 16:
         return (b"\x33\x33" + packed[-4:]).hex(":")

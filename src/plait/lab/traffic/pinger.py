@@ -100,7 +100,7 @@ class Pinger:
         return [[at for _, at in row] for is_answered, row in rows if not is_answered]
 
     def stop(self, *, wait_s: float = 1) -> PingReport:
-        """Send no more, wait up to `wait_s` for replies under way, and report."""
+        """Send no more, wait up to `wait_s` for outstanding replies, and report."""
         self._stopping.set()
         self._thread.join()
         self._drain(wait_s)

@@ -33,7 +33,7 @@ class StreamReport:
 class TcpStream:
     """One connection to `address` that sends `chunk_bytes` every `interval_s` until it is stopped.
 
-    The sink listens there, or where `behind` says: an address and a port that `address` stands for.
+    The sink listens there, or at `behind`: the address and port to which `address` is translated.
     """
 
     def __init__(
