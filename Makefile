@@ -1,47 +1,43 @@
 # The commands for developing Plait. `make` alone lists them.
 #
-# The lab (and so the demo, some tests and the benchmarks) makes network namespaces and needs root:
-# for other users these targets call sudo.
+# A lab creates network namespaces, so the demo, the lab tests and the benchmarks need root. For other users these
+# targets call sudo.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test check lint api mirrors shares page deb engines uplink speakers stores databases pythons switches kernel openstack bench soak parting removals outage worlds gossip mesh doctor ask chains connectivity direct controllers upgrade machines manifests monitoring docs lock wheel clean
+.PHONY: help setup demo lint check test test-all coverage matrix machines soak bench docs lock wheel deb clean
+.PHONY: quick-neutron pythons switches stores databases engines speakers kernel openstack
+.PHONY: api manifests gossip worlds removals uplink chains upgrade parting outage
+.PHONY: ask connectivity controllers direct doctor mesh mirrors monitoring page shares
 
 BIN := .venv/bin
-# Tests start Python by the hundred: each start takes a quarter of the time if the compiled code is kept.
+PYTEST := $(BIN)/python -m pytest -rfEsR
+# Tests start Python hundreds of times, and cached bytecode makes each start four times as fast.
 export PYTHONDONTWRITEBYTECODE :=
 AS_ROOT := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 # The folders that ruff checks, without the code that protobuf generated (see pyproject.toml).
 CODE := src tests bench openstack packaging examples
-# Each target installs what it needs, by the names of the sets in scripts/setup. These are for any test in a lab.
+# Each target installs what it needs, by the names of the sets in scripts/setup. Every lab test needs these.
 LAB_TESTS := dev lab tests
-# One process runs all tests that share a lab. There is one process more than processors, because tests wait a lot
-# (PYTEST_ARGS="-n 0 ...": one process for all).
-BESIDE_EACH_OTHER := --numprocesses $(shell expr $$(nproc) + 1) --maxprocesses 5 --dist loadgroup
-# Stores wait for the disk at each write. So tests keep them in memory, where there is room.
+# The tests that need neither root nor a server. The few that use Open vSwitch are skipped without root.
+ROOTLESS := $(addprefix tests/,unit trace histories api releases)
+# One worker runs all tests that share a lab. PYTEST_ARGS="-n 0" runs all tests in one process.
+WORKERS = --numprocesses $(1) --maxprocesses 5 --dist loadgroup
+PER_CORE := $(call WORKERS,$(shell nproc))
+# Lab tests often wait, so they get one worker more.
+LAB_WORKERS := $(call WORKERS,$(shell expr $$(nproc) + 1))
+# Stores wait for the disk at each write, so tests keep them in memory if /dev/shm has 4 GB free.
 IN_MEMORY := $(shell [ "$$(df --output=avail /dev/shm 2>/dev/null | tail -n 1)" -gt 4000000 ] 2>/dev/null && \
 	echo TMPDIR=/dev/shm PLAIT_LAB_DIR=/dev/shm/plait-lab)
 
-help: ## List the targets
-	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z]+):.*## /  make \1\t/' | expand -t 16
+help:
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 18
 
 setup: ## Install all that `make test` needs, 1 GB: system packages and .venv (other targets install less)
 	@scripts/setup
 
-demo: ## Three hosts: what must be reached is, what must not is not; routers, groups and why
+demo: ## Show routers, security groups and `plait why` in a lab of three hosts
 	@scripts/setup lab
 	@$(AS_ROOT) $(BIN)/plait lab demo $(DEMO)
-
-# Some tests count packets, and a busy machine loses some: tests that fail beside others (status 1) run once more,
-# alone. A failed check of the underlay is final (tests/final.py).
-test: setup lint ## Lint, then every test; prints the slowest
-	$(AS_ROOT) env $(IN_MEMORY) $(BIN)/python -m pytest -rs --cache-clear --durations=15 -p tests.final \
-		$(BESIDE_EACH_OTHER) $(PYTEST_ARGS) || { \
-		[ $$? = 1 ] && echo "What failed is run again, alone:" && \
-		$(AS_ROOT) env $(IN_MEMORY) $(BIN)/python -m pytest -rs --last-failed --last-failed-no-failures none; }
-	SUITES=unit scripts/openstack
-
-check: setup ## Run some tests at once, without lint, root and workers (TESTS="tests/unit/protocols -k dhcp")
-	$(BIN)/python -m pytest -n 0 $(or $(TESTS),tests/unit)
 
 lint: ## ruff, mypy --strict, import layers
 	@scripts/setup dev
@@ -51,136 +47,39 @@ lint: ## ruff, mypy --strict, import layers
 	cd openstack && ../$(BIN)/mypy
 	$(BIN)/lint-imports
 
-mirrors: ## All tests of mirrors in labs; `make test` has the main ones
-	@scripts/setup $(LAB_TESTS)
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_ALL_MIRRORS=yes $(BIN)/python -m pytest -n 0 tests/lab/fast_path/test_mirrors.py \
-		tests/lab/pairs/test_mirrored.py $(PYTEST_ARGS)
+check: $(if $(TESTS),setup,lint) ## Lint and the quick tests that need no root (TESTS="tests/unit/dns -x": only these)
+	env $(IN_MEMORY) $(PYTEST) $(if $(TESTS),-n 0 --slow $(TESTS),$(PER_CORE) $(ROOTLESS)) $(PYTEST_ARGS)
 
-shares: ## All lab tests of ports' shares of their host; `make test` has the main ones
-	@scripts/setup $(LAB_TESTS)
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_ALL_SHARES=yes $(BIN)/python -m pytest -n 0 tests/lab/test_shares.py \
-		tests/lab/test_guards.py $(PYTEST_ARGS)
+# Labs count packets, so they run after the tests that keep all processors busy, not beside them.
+test: setup ## As check, and the store contracts and the main lab tests of each feature; CI runs this
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync lint quick-neutron
+	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --durations=10 $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
+	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --durations=15 $(LAB_WORKERS) $(ROOTLESS:%=--ignore=%) $(PYTEST_ARGS)
 
-page: ## All tests of the page in Chromium; `make test` has the main ones
-	@scripts/setup $(LAB_TESTS) browser
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_WHOLE_PAGE=yes $(BIN)/python -m pytest -n 0 tests/page $(PYTEST_ARGS)
+quick-neutron:
+	SUITES=quick scripts/openstack
 
-api: ## Send the API what its OpenAPI allows, and what it does not, by schemathesis (FUZZ="-n 200": more)
+test-all: setup $(if $(K),,lint) ## All tests, with the slow ones and all seeds, for hours (K=mirror: by name)
+	@scripts/setup faketime:faketime promtool:prometheus git:git
+	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --slow --durations=15 $(LAB_WORKERS) $(if $(K),-k "$(K)") $(PYTEST_ARGS)
+	$(if $(K),,SUITES=unit scripts/openstack)
+
+coverage: ## Measure which lines the tests of check run; fails below the floor in pyproject.toml
 	@scripts/setup dev
-	env $(IN_MEMORY) $(BIN)/python -m tests.api.fuzz $(or $(FUZZ),-n 25)
+	env $(IN_MEMORY) $(PYTEST) --cov $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
 
-engines: ## Docker's and podman's tests with newer ones than this system's, fetched (SUITES=sid: one)
-	@scripts/setup $(LAB_TESTS) docker podman
-	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/engines $(PYTEST_ARGS)
-
-uplink: ## All tests of the host uplink: beside ufw and firewalld, and with more Compose projects (SEEDS=30)
-	@scripts/setup
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_COMPOSE_SEEDS=$(or $(SEEDS),10) \
-		FIREWALLS_ROOT="$$($(AS_ROOT) env WHOLE=yes scripts/unpack bookworm firewalld ufw dbus-daemon)" \
-		$(BIN)/python -m pytest -n 0 tests/lab/host_uplink $(PYTEST_ARGS)
-
-speakers: ## The reach plane evpn's tests with newer GoBGPs, 4 among them, which are fetched (SUITES=sid: one)
-	@scripts/setup $(LAB_TESTS) bgp
-	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/speakers $(PYTEST_ARGS)
-
-stores: ## The etcd store's tests with other etcds than this system's, which are fetched (SUITES=sid: one)
-	@scripts/setup $(LAB_TESTS)
-	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/stores $(PYTEST_ARGS)
-
-databases: ## etcd, Redis, Valkey, PostgreSQL, OVSDB, ZooKeeper and NATS as stores: contract, faults, labs (DATABASES=nats: one)
-	@scripts/setup $(LAB_TESTS)
-	@$(AS_ROOT) env $(IN_MEMORY) DATABASES="$(DATABASES)" scripts/databases $(PYTEST_ARGS)
-
-pythons: ## Install and test Plait with Python 3.11 to 3.14, which are fetched if need be (PYTHONS=3.14: one)
-	@scripts/setup $(LAB_TESTS)
-	@env PYTHONS="$(PYTHONS)" scripts/pythons $(PYTEST_ARGS)
-
-switches: ## Tests with newer Open vSwitches, which are fetched (SUITES=sid PYTEST_ARGS="tests/lab -x": some)
-	@scripts/setup $(LAB_TESTS)
-	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/switches $(PYTEST_ARGS)
-
-kernel: ## Tests on Open vSwitch's kernel datapath, in a kernel of their own (TESTS="tests/lab/policy -x": some)
-	@scripts/setup $(LAB_TESTS) bgp docker podman qemu kernel
-	@$(AS_ROOT) scripts/kernel $(TESTS)
-
-openstack: ## plait-neutron's tests with a real Neutron, which is fetched (SUITES=server PYTEST_ARGS="-x": some)
-	@scripts/setup $(LAB_TESTS)
-	@$(AS_ROOT) env $(IN_MEMORY) $(if $(SUITES),SUITES="$(SUITES)") scripts/openstack $(PYTEST_ARGS)
-
-bench: setup ## Measure, for minutes (BENCH="port-up --runs 3": one); the figures are in bench/figures.md
-	@$(AS_ROOT) bench/run $(BENCH)
-
-soak: ## Five hosts meet faults under traffic: who is silent for how long, and is all sound? (SOAK="--faults 200")
-	@scripts/setup $(LAB_TESTS) bgp docker
-	@$(AS_ROOT) $(BIN)/python -m tests.soak $(SOAK)
-
-parting: ## Cut five hosts in two for a minute, with each reach plane: who knows what? (PARTING="--reach evpn")
-	@scripts/setup $(LAB_TESTS) bgp
-	@$(AS_ROOT) $(BIN)/python -m tests.soak.parting $(PARTING)
-
-removals: ## Remove a rule 1,000 times under a running stream: no packet passes afterwards
-	@scripts/setup $(LAB_TESTS)
-	@$(AS_ROOT) env PLAIT_REMOVALS=125 $(BIN)/python -m pytest -n 0 tests/lab/fast_path/test_removals.py
-
-outage: ## Three hosts lose all managers for an hour: traffic flows, endpoints come and go (MINUTES=5)
-	@scripts/setup $(LAB_TESTS) bgp
-	@$(AS_ROOT) $(BIN)/python -m tests.soak.outage --minutes $(or $(MINUTES),60)
-
-worlds: ## Other random worlds than in `make test`: do oracle, why, flows and packets agree? (WORLDS=5000 LAB_WORLDS=100 FIRST=1000)
-	@scripts/setup $(LAB_TESTS)
-	@$(AS_ROOT) env PLAIT_WORLDS=$(or $(WORLDS),5000) PLAIT_REAL_WORLDS=$(or $(WORLDS),5000) \
-		PLAIT_FIRST_SEED=$(or $(FIRST),1000) $(BIN)/python -m pytest tests/trace/test_worlds.py $(PYTEST_ARGS)
-	@$(AS_ROOT) env $(IN_MEMORY) PLAIT_LAB_WORLDS=$(or $(LAB_WORLDS),100) PLAIT_FIRST_SEED=$(or $(FIRST),1000) \
-		$(BIN)/python -m pytest -n 0 tests/lab/outside/test_random_worlds.py \
-		tests/lab/host_uplink/test_random_worlds.py $(PYTEST_ARGS)
-
-gossip: ## Other histories of hosts that gossip than in `make test` (HISTORIES="1000 1999")
-	@scripts/setup plait
-	$(BIN)/python -m tests.support.gossip $(or $(HISTORIES),1000 1999)
-
-doctor: ## Make every prepared mistake in a lab: does `plait doctor` find it, and name its remedy?
-	@scripts/setup $(LAB_TESTS) faketime:faketime
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_LONG_DOCTOR=1 $(BIN)/python -m pytest tests/lab/doctor $(PYTEST_ARGS)
-
-mesh: ## All tests of encryption, with those of minutes: keys that change while agents and the store fail
-	@scripts/setup $(LAB_TESTS)
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_LONG_MESH=1 $(BIN)/python -m pytest tests/lab/mesh $(PYTEST_ARGS)
-
-chains: ## All tests of service chains, with Suricata and the OpenFlow controller Faucet, which are fetched
-	@scripts/setup $(LAB_TESTS)
-	@$(AS_ROOT) env $(IN_MEMORY) scripts/chains $(PYTEST_ARGS)
-
-connectivity: ## All lab tests of `plait connectivity-test` and `plait bundle`: broken clusters, killed commands
-	@scripts/setup $(LAB_TESTS)
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_LONG_CONNECTIVITY=1 $(BIN)/python -m pytest -n 0 tests/lab/connectivity $(PYTEST_ARGS)
-
-direct: ## All lab tests of the transport direct, with restarts, encryption, firewalls and NAT
-	@scripts/setup $(LAB_TESTS)
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_LONG_DIRECT=1 $(BIN)/python -m pytest tests/lab/direct $(PYTEST_ARGS)
-
-controllers: ## All tests of hosts without an agent, with the longer ones: failures, Docker, the demo
-	@scripts/setup $(LAB_TESTS) docker
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_LONG_POOL=1 $(BIN)/python -m pytest tests/lab/pool $(PYTEST_ARGS)
-
-upgrade: ## Upgrade three hosts from the released version and go back, under traffic (FROM=a commit)
-	@scripts/setup $(LAB_TESTS) bgp git:git
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_UPGRADE_FROM=$(or $(FROM),8e3197f6) $(BIN)/python -m pytest -rsP tests/lab/upgrade \
-		$(PYTEST_ARGS)
-
-ask: ## All tests of networks whose endpoints are asked for, with restarts and a lost store
-	@scripts/setup $(LAB_TESTS)
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_LONG_ASK=1 $(BIN)/python -m pytest tests/lab/ask $(PYTEST_ARGS)
+matrix: pythons switches stores databases engines speakers kernel openstack
+matrix: ## Test with other versions of dependencies, all databases, the kernel datapath and Neutron
 
 machines: deb ## Follow the tutorials on fresh Debian machines with systemd, and have managers fail (KEEP=yes)
 	$(AS_ROOT) env KEEP=$(KEEP) scripts/machines
 
-manifests: ## Apply, export and damage a hundred random files
-	@scripts/setup dev
-	PLAIT_MANIFESTS=100 $(BIN)/pytest -n auto tests/unit/manifest
+soak: ## Inject faults into five hosts under traffic, then audit them (SOAK="--faults 200")
+	@scripts/setup $(LAB_TESTS) bgp docker
+	@$(AS_ROOT) $(BIN)/python -m tests.soak $(SOAK)
 
-monitoring: ## Prometheus scrapes a lab with faults: do the alerts fire, has each panel of the dashboard data?
-	@scripts/setup $(LAB_TESTS) promtool:prometheus
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_PROMETHEUS=yes $(BIN)/python -m pytest -n 0 tests/lab/test_prometheus.py
+bench: setup ## Measure, for minutes (BENCH="port-up --runs 3": one); the figures are in bench/figures.md
+	@$(AS_ROOT) bench/run $(BENCH)
 
 docs: ## Regenerate the pages that come out of the code: commands, options, API resources, metrics, flow tables
 	@scripts/setup plait
@@ -205,5 +104,123 @@ deb: ## Build dist/plait_*.deb for Debian 12 and 13 and Ubuntu 24.04 and 26.04: 
 	@scripts/deb
 
 clean: ## Remove what was made here (.venv too); labs are removed by `plait lab down --all`
-	$(AS_ROOT) rm -rf .venv .venv-openstack dist build .mypy_cache .pytest_cache .ruff_cache openstack/.mypy_cache openstack/.pytest_cache .import_linter_cache .hypothesis
+	$(AS_ROOT) rm -rf .venv .venv-openstack dist build .mypy_cache .pytest_cache .ruff_cache openstack/.mypy_cache openstack/.pytest_cache .import_linter_cache .hypothesis .coverage
 	$(AS_ROOT) find src tests bench openstack -name __pycache__ -type d -exec rm -rf {} +
+
+# -- The parts of `make matrix`. Each fetches what it needs.
+
+# Python 3.11 to 3.14 (PYTHONS=3.14: one).
+pythons:
+	@scripts/setup $(LAB_TESTS)
+	@env PYTHONS="$(PYTHONS)" scripts/pythons $(PYTEST_ARGS)
+
+# Newer versions of Open vSwitch (SUITES=sid PYTEST_ARGS="tests/lab -x": some).
+switches:
+	@scripts/setup $(LAB_TESTS)
+	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/switches $(PYTEST_ARGS)
+
+# Other versions of etcd (SUITES=sid: one).
+stores:
+	@scripts/setup $(LAB_TESTS)
+	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/stores $(PYTEST_ARGS)
+
+# etcd, Redis, Valkey, PostgreSQL, OVSDB, ZooKeeper and NATS as stores (DATABASES=nats: one).
+databases:
+	@scripts/setup $(LAB_TESTS)
+	@$(AS_ROOT) env $(IN_MEMORY) DATABASES="$(DATABASES)" scripts/databases $(PYTEST_ARGS)
+
+# Newer versions of Docker and podman (SUITES=sid: one).
+engines:
+	@scripts/setup $(LAB_TESTS) docker podman
+	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/engines $(PYTEST_ARGS)
+
+# Newer versions of GoBGP (SUITES=sid: one).
+speakers:
+	@scripts/setup $(LAB_TESTS) bgp
+	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/speakers $(PYTEST_ARGS)
+
+# Open vSwitch's kernel datapath, in User Mode Linux (TESTS="tests/lab/policy -x": some).
+kernel:
+	@scripts/setup $(LAB_TESTS) bgp docker podman qemu kernel
+	@$(AS_ROOT) scripts/kernel $(TESTS)
+
+# plait-neutron with a real Neutron (SUITES=server PYTEST_ARGS="-x": some).
+openstack:
+	@scripts/setup $(LAB_TESTS)
+	@$(AS_ROOT) env $(IN_MEMORY) $(if $(SUITES),SUITES="$(SUITES)") scripts/openstack $(PYTEST_ARGS)
+
+# -- Longer runs than those of `make test-all`: more seeds, more time, or other programs.
+
+# Fuzz the REST API with schemathesis (FUZZ="-n 200": more requests).
+api:
+	@scripts/setup dev
+	env $(IN_MEMORY) $(BIN)/python -m tests.api.fuzz $(or $(FUZZ),-n 25)
+
+# Apply, export and damage a hundred random manifests.
+manifests:
+	@scripts/setup dev
+	PLAIT_MANIFESTS=100 $(PYTEST) --slow -n auto tests/unit/manifest
+
+# Play more gossip histories (HISTORIES="1000 1999").
+gossip:
+	@scripts/setup plait
+	$(BIN)/python -m tests.support.gossip $(or $(HISTORIES),1000 1999)
+
+# Compare the oracle, `plait why`, flows and packets in more random worlds (WORLDS=5000 LAB_WORLDS=100 FIRST=1000).
+worlds:
+	@scripts/setup $(LAB_TESTS)
+	@$(AS_ROOT) env PLAIT_WORLDS=$(or $(WORLDS),5000) PLAIT_REAL_WORLDS=$(or $(WORLDS),5000) \
+		PLAIT_FIRST_SEED=$(or $(FIRST),1000) $(PYTEST) --slow tests/trace/test_worlds.py $(PYTEST_ARGS)
+	@$(AS_ROOT) env $(IN_MEMORY) PLAIT_LAB_WORLDS=$(or $(LAB_WORLDS),100) PLAIT_FIRST_SEED=$(or $(FIRST),1000) \
+		$(PYTEST) --slow -n 0 tests/lab/outside/test_random_worlds.py \
+		tests/lab/host_uplink/test_random_worlds.py $(PYTEST_ARGS)
+
+# Remove a rule 1,000 times under a running stream: no packet may pass afterwards.
+removals:
+	@scripts/setup $(LAB_TESTS)
+	@$(AS_ROOT) env PLAIT_REMOVALS=125 $(PYTEST) --slow -n 0 tests/lab/fast_path/test_removals.py
+
+# Test the host uplink beside ufw and firewalld, and with more Compose projects (SEEDS=30).
+uplink:
+	@scripts/setup
+	$(AS_ROOT) env $(IN_MEMORY) PLAIT_COMPOSE_SEEDS=$(or $(SEEDS),10) \
+		FIREWALLS_ROOT="$$($(AS_ROOT) env WHOLE=yes scripts/unpack bookworm firewalld ufw dbus-daemon)" \
+		$(PYTEST) --slow -n 0 tests/lab/host_uplink $(PYTEST_ARGS)
+
+# Test service chains with Suricata and the OpenFlow controller Faucet.
+chains:
+	@scripts/setup $(LAB_TESTS)
+	@$(AS_ROOT) env $(IN_MEMORY) scripts/chains $(PYTEST_ARGS)
+
+# Upgrade three hosts from a release and roll back, under traffic (FROM=a commit).
+upgrade:
+	@scripts/setup $(LAB_TESTS) bgp git:git
+	$(AS_ROOT) env $(IN_MEMORY) $(if $(FROM),PLAIT_UPGRADE_FROM=$(FROM)) $(PYTEST) --slow -rfEsP tests/lab/upgrade \
+		$(PYTEST_ARGS)
+
+# Partition five hosts for a minute, with each reach plane (PARTING="--reach evpn").
+parting:
+	@scripts/setup $(LAB_TESTS) bgp
+	@$(AS_ROOT) $(BIN)/python -m tests.soak.parting $(PARTING)
+
+# Run three hosts without managers for an hour, under traffic (MINUTES=5).
+outage:
+	@scripts/setup $(LAB_TESTS) bgp
+	@$(AS_ROOT) $(BIN)/python -m tests.soak.outage --minutes $(or $(MINUTES),60)
+
+# -- The parts of `make test-all` for single features.
+
+ask direct doctor mesh connectivity: FEATURE = tests/lab/$@
+controllers: FEATURE = tests/lab/pool
+mirrors: FEATURE = tests/lab/fast_path/test_mirrors.py tests/lab/pairs/test_mirrored.py
+monitoring: FEATURE = tests/lab/test_prometheus.py
+page: FEATURE = tests/page
+shares: FEATURE = tests/lab/test_shares.py tests/lab/test_guards.py
+controllers: NEEDS = docker
+doctor: NEEDS = faketime:faketime
+monitoring: NEEDS = promtool:prometheus
+page: NEEDS = browser
+
+ask connectivity controllers direct doctor mesh mirrors monitoring page shares:
+	@scripts/setup $(LAB_TESTS) $(NEEDS)
+	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --slow -n 0 $(FEATURE) $(PYTEST_ARGS)

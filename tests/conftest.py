@@ -12,45 +12,42 @@ from pathlib import Path
 
 import hypothesis
 import pytest
+from tests.support.tiers import sized
 
 from plait.lab.switch import SCHEMA
 from plait.net.vswitch.types import USERSPACE
 
-# A busy machine takes longer for an example than for the same one before. A change is tried by the same
-# examples wherever it is; `make check TESTS="tests/unit --hypothesis-profile=search"` draws others each time.
+# Examples have no deadline, because a busy machine can take longer for any of them. Every run draws the same
+# examples; `make check TESTS="tests/unit --hypothesis-profile=search"` draws others each time.
 hypothesis.settings.register_profile("search", deadline=None)
-hypothesis.settings.register_profile("plait", deadline=None, derandomize=True)
+hypothesis.settings.register_profile("plait", deadline=None, derandomize=True, max_examples=sized(100))
 hypothesis.settings.load_profile("plait")
 
 START_TIMEOUT_S = 20.0
 LEAST = 19
-"""The priority of what only computes (nice(1))."""
+"""The lowest priority of nice(1)."""
 COMPUTING = {Path(__file__).parent / name for name in ("histories", "trace", "test_kernel_datapath.py")}
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--slow", action="store_true", help="also run the tests that are marked `slow`")
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Have one process compute for long while others have labs, which mostly wait.
 
     The largest group is handed out first.
     """
-    if not config.getoption("slow"):
-        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("slow")])
-        items[:] = [item for item in items if not item.get_closest_marker("slow")]
     for item in items:
-        if not COMPUTING.isdisjoint((item.path, item.path.parent)):
+        if _only_computes(item):
             item.add_marker(pytest.mark.xdist_group("computing"))
+
+
+def _only_computes(item: pytest.Item) -> bool:
+    return not COMPUTING.isdisjoint((item.path, item.path.parent))
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
-    """Beside a lab, where packets are counted, other tests take what it leaves of the processors."""
+    """Give tests that only compute the lowest priority, because labs beside them count packets."""
     if os.geteuid() == 0 and "PYTEST_XDIST_WORKER" in os.environ:
-        is_lab = item.get_closest_marker("lab") is not None
-        os.setpriority(os.PRIO_PROCESS, 0, 0 if is_lab else LEAST)
+        os.setpriority(os.PRIO_PROCESS, 0, LEAST if _only_computes(item) else 0)
     return (yield)
 
 

@@ -8,6 +8,8 @@ import pytest
 
 from plait.net.netlink import has_kernel_datapath
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[1]
 TESTS = ("tests/lab/test_essentials.py", "tests/lab/test_kernel_datapath.py")
 CANT = 77

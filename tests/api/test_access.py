@@ -73,6 +73,7 @@ def test_commands_of_a_token_are_limited_and_end_when_their_clients_leave(served
     wait_until(lambda: client("GET", "networks").ok, "commands end")
 
 
+@pytest.mark.slow
 def test_a_rate_slows_only_its_own_token_or_address(tmp_path):
     with serving(tmp_path, "--rate=1") as served:
         hasty, calm, stranger = served.client("member"), served.client("member"), served.stranger("guess")
@@ -109,6 +110,7 @@ def test_nothing_changes_while_the_audit_log_can_not_be_opened(served):
     assert len(served.audited(client)) == 1
 
 
+@pytest.mark.slow
 def test_the_server_outlives_an_outage_of_etcd_and_stops_with_streams_open(tmp_path):
     etcd = EtcdServer(tmp_path / "etcd")
     with ExitStack() as stack:

@@ -2,12 +2,15 @@
 
 import time
 
+import pytest
 from tests.cluster.conftest import Cluster
 
 from plait.agent.options.config import load
 from plait.cluster import certificates
 from plait.cluster.files import Files
 from plait.doctor.examination import Report, examine, repair
+
+pytestmark = pytest.mark.slow
 
 
 async def examined(files: Files, by=examine) -> Report:

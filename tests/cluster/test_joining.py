@@ -76,6 +76,7 @@ async def test_a_living_host_that_is_shut_out_hears_no_more_of_the_store(cluster
         await Hosts(cluster.store).shut_out("h1")
 
 
+@pytest.mark.slow
 async def test_a_name_belongs_to_the_host_that_came_first(cluster, tmp_path):
     once, other = await cluster.token(uses=1), await cluster.token()
     await joining.join(Files(tmp_path / "h1"), once, "h1")
@@ -85,6 +86,7 @@ async def test_a_name_belongs_to_the_host_that_came_first(cluster, tmp_path):
     await joining.join(Files(tmp_path / "h1"), once, "h1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("terms", "host", "why"),
     [
@@ -100,6 +102,7 @@ async def test_a_refused_host_has_nothing_left(cluster, tmp_path, terms, host, w
     assert not files.folder.exists()
 
 
+@pytest.mark.slow
 async def test_a_host_without_room_for_etcd_joins_only_as_an_ordinary_member(cluster, tmp_path, monkeypatch):
     monkeypatch.setattr(etcd, "LEAST_FREE_BYTES", 1 << 60)
     files = Files(tmp_path / "h1")
@@ -131,6 +134,7 @@ async def test_a_wrong_secret_is_refused_and_a_wrong_authority_gets_none(cluster
         await joining.join(Files(tmp_path / "h1"), other, "h1")
 
 
+@pytest.mark.slow
 async def test_a_clock_that_is_a_day_off_is_named(cluster, tmp_path, monkeypatch):
     token = await cluster.token()
     monkeypatch.setattr(conversation, "time", SimpleNamespace(time=lambda: time.time() + 86400))

@@ -57,6 +57,7 @@ async def test_a_certificate_is_renewed_after_two_thirds_of_its_time(member, res
     await joining.ask_any(member, AskToRenew(), Admitted)
 
 
+@pytest.mark.slow
 async def test_etcd_keeps_its_key_and_runs_on_when_its_certificate_is_renewed(cluster, restarted):
     files = cluster.files
     server, administrator = files.server.read(), files.administrator.read()
@@ -72,6 +73,7 @@ async def test_etcd_keeps_its_key_and_runs_on_when_its_certificate_is_renewed(cl
     assert server.certificate != shown.encode() == files.server.read().certificate
 
 
+@pytest.mark.slow
 async def test_an_open_store_reads_a_renewed_certificate_when_etcd_refuses_the_former_one(cluster, member):
     valid = member.host.read()
     member.host.write(
@@ -84,6 +86,7 @@ async def test_an_open_store_reads_a_renewed_certificate_when_etcd_refuses_the_f
     assert keys.admitted("h1") in (await store.snapshot(keys.ADMITTED)).items
 
 
+@pytest.mark.slow
 async def test_a_manager_of_an_earlier_version_restarts_etcd_once_to_limit_its_peers(cluster, restarted):
     cluster.files.etcd_settings.write_text("ETCD_NAME=m1\n")
     for _ in range(2):
@@ -141,6 +144,7 @@ async def test_garbage_costs_the_manager_nothing(cluster):
     assert await conversation.authority(await cluster.token())
 
 
+@pytest.mark.slow
 async def test_a_new_manager_is_compared_with_the_oldest_etcd(cluster, monkeypatch):
     versions = iter(["3.5.16", "3.4.23", "3.10.0"])
 
@@ -151,6 +155,7 @@ async def test_a_new_manager_is_compared_with_the_oldest_etcd(cluster, monkeypat
     assert await managing._oldest_version(cluster.files, [cluster.server.endpoint] * 3) == "3.4.23"
 
 
+@pytest.mark.slow
 async def test_a_renewal_adds_the_source_of_a_new_route_to_the_certificate(cluster, restarted, monkeypatch):
     monkeypatch.setattr(addresses, "source_towards", {"127.0.0.1": "192.0.2.7"}.get)
     await renewing.renew(cluster.files, time.time())

@@ -56,6 +56,7 @@ async def test_all_members_change_to_a_new_authority_and_forget_the_old_one(clus
         await joining.join(Files(tmp_path / "h3"), former_token, "h3")
 
 
+@pytest.mark.slow
 async def test_a_replacement_that_was_interrupted_after_the_new_authority_began_goes_on(cluster, restarted):
     old, new = cluster.authority, certificates.new_authority(time.time())
     for key in (cluster.files.authority.key, cluster.files.next_authority):
@@ -67,6 +68,7 @@ async def test_a_replacement_that_was_interrupted_after_the_new_authority_began_
     assert not cluster.files.next_authority.exists()
 
 
+@pytest.mark.slow
 async def test_a_replacement_waits_while_the_only_etcd_restarts(cluster, restarted):
     await cluster.store.commit([], [Put(keys.host("m1"), b"")])
     said: asyncio.Queue[str] = asyncio.Queue()

@@ -80,6 +80,7 @@ async def test_rights_follow_promotion_and_demotion(cluster, restarted):
         await joining.ask_any(files, AskForAuthority(token.secret), Authority)
 
 
+@pytest.mark.slow
 async def test_a_member_moves_and_deletes_ports_of_a_dead_host_and_nothing_is_left(cluster):
     one, two = [cluster.opened(await cluster.member(host)) for host in ("h1", "h2")]
     intent = Intent(one)
@@ -153,6 +154,7 @@ async def test_an_earlier_cluster_gets_the_roles_while_a_host_writes(cluster, re
     assert await writable(store, *records_of("m1")) == []
 
 
+@pytest.mark.slow
 async def test_a_host_of_an_earlier_version_is_told_to_upgrade_before_it_joins(cluster):
     request = certificates.request(certificates.new_key()).decode()
     question = AskToJoin(secret=(await cluster.token()).secret, host="h1", request=request)

@@ -194,6 +194,7 @@ async def test_a_host_hears_and_pays_nothing_for_networks_that_it_has_no_part_in
     assert cluster.cost("b") == paid + 1
 
 
+@pytest.mark.slow
 async def test_early_and_late_joiners_receive_thousands_of_endpoints(cluster, listen) -> None:
     await cluster.begin("a")
     early = listen(cluster.plane("b"), "n")

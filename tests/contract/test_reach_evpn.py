@@ -133,6 +133,7 @@ async def test_routes_survive_a_restart_of_the_daemon_and_are_announced_to_it_ag
     assert len(listener.received) == received + 1
 
 
+@pytest.mark.slow
 async def test_routes_of_a_lost_daemon_stay_until_their_host_withdraws_them(pair: Pair, listen) -> None:
     owner, other = pair.plane("a"), pair.plane("b")
     listener = listen(other, "n")
@@ -171,6 +172,7 @@ async def test_a_host_that_returns_before_its_daemon_has_its_endpoints_at_once(p
     await listener.until_known(endpoint("p", "a"))
 
 
+@pytest.mark.slow
 async def test_an_agent_that_starts_without_a_neighbour_of_its_daemon_does_not_take_that_for_all(
     pair: Pair, listen
 ) -> None:

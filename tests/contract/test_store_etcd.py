@@ -105,6 +105,7 @@ async def test_etcd_counts_in_proportion_to_the_keys_of_a_long_prefix(server, op
     assert sum(counted for _, counted in answers) <= 24 * len(keys)
 
 
+@pytest.mark.slow
 async def test_hundreds_of_watches_begin_although_their_server_dies_meanwhile(server, opened):
     watching = opened(EtcdStore([server.endpoint], patience_s=60))
     writing = opened(EtcdStore([server.endpoint], timeout_s=60))
@@ -203,6 +204,7 @@ async def test_a_watch_that_was_cut_off_resumes_and_says_if_history_was_forgotte
     await relay.cut()
 
 
+@pytest.mark.slow
 async def test_a_watch_notices_that_its_connection_has_died_without_a_word(server, opened):
     relay = Relay(server)
     await relay.mend()
@@ -305,6 +307,7 @@ async def test_a_server_that_accepts_and_says_nothing_is_unavailable_after_the_t
     silent.close()
 
 
+@pytest.mark.slow
 async def test_a_watch_gives_up_when_the_server_stays_away_and_can_be_begun_again(server, opened):
     store = opened(EtcdStore([server.endpoint], timeout_s=0.3, patience_s=0.5))
     revision = await put(store, "a")
@@ -387,6 +390,7 @@ async def test_a_deletion_at_the_very_revision_of_a_compaction_is_not_lost(serve
             await anext(watch)
 
 
+@pytest.mark.slow
 async def test_a_watch_notices_that_the_server_came_back_from_a_backup(server, opened):
     watching, writing = opened(open_store(server.url)), opened(open_store(server.url))
     await put(writing, "a1")
@@ -429,6 +433,7 @@ def members(tmp_path: Path) -> Iterator[list[EtcdServer]]:
             member.stop()
 
 
+@pytest.mark.slow
 async def test_a_cluster_goes_on_when_a_member_dies(members, opened):
     stores = [opened(EtcdStore([member.endpoint for member in members])) for _ in range(3)]
     watches = [store.watch("a", Revision(1)) for store in stores]
@@ -445,6 +450,7 @@ async def test_a_cluster_goes_on_when_a_member_dies(members, opened):
         await watch.aclose()
 
 
+@pytest.mark.slow
 async def test_a_member_that_lags_is_not_taken_for_a_restored_backup(members, opened):
     late, *others = members
     # The paused member needs a moment to catch up with these writes, and a watch begins at once.

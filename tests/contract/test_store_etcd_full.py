@@ -55,6 +55,7 @@ def make_room(server: EtcdServer) -> None:
     subprocess.run(["bash", "-ec", commands], env=environment, check=True, capture_output=True)
 
 
+@pytest.mark.slow
 async def test_a_store_that_is_written_to_for_ever_does_not_fill_up(start, opened):
     server = start()
     agents = [opened(EtcdStore([server.endpoint], history_s=1)) for _ in range(3)]

@@ -12,7 +12,7 @@ from pathlib import Path
 from types import FrameType
 
 import pytest
-from tests.final import FinalFailure
+from tests.support.tiers import FinalFailure
 from tests.support.traffic.tunnelled import Tally, carried, tally
 
 from plait.flows.pipeline import Table

@@ -109,6 +109,7 @@ def test_an_address_moves_from_host_to_host_with_one_announcement(
         before = holder
 
 
+@pytest.mark.slow
 @VERSIONS
 def test_last_port_to_announce_an_address_has_it_when_two_are_on_one_host(
     network: MakeNetwork, endpoint: MakeEndpoint, address: str, announce: Announce
@@ -198,6 +199,7 @@ def is_imposture(frame: bytes, end: Endpoint, address: str) -> bool:
     return (is_arp or is_nd) and is_from_there and ip_address(address).packed in frame
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [4, 6])
 def test_a_wide_pair_sends_from_every_address_and_takes_none(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, version: int
@@ -223,6 +225,7 @@ def test_a_wide_pair_sends_from_every_address_and_takes_none(
         assert victim.mac in client.exec("ip", "neigh", "show", taken[0])
 
 
+@pytest.mark.slow
 def test_claimed_address_survives_an_agent_restart_and_ends_with_the_port(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -243,6 +246,7 @@ def test_claimed_address_survives_an_agent_restart_and_ends_with_the_port(
 INNER, INNER_V4, INNER_V6 = "02:11:22:33:44:55", "10.0.0.50", "fd00:10::50"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("security", [True, False], ids=["by address pairs", "without port security"])
 def test_a_machine_behind_a_bridge_in_an_endpoint_is_reached_at_its_own_mac(
     network: MakeNetwork, endpoint: MakeEndpoint, container: MakeContainer, security: bool

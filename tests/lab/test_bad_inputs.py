@@ -11,6 +11,8 @@ from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 def _agent(lab: Lab, directory: Path, **options: str) -> subprocess.CompletedProcess[str]:
     """Run an agent of no host of the lab until it ends by itself."""

@@ -14,6 +14,8 @@ from tests.lab.conftest import lab_name
 from plait.lab import netns
 from plait.lab.host import plait_command
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass(frozen=True)
 class Plait:

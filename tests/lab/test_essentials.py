@@ -1,4 +1,4 @@
-"""The essentials for every user, as one short story; `make test` also runs it on the kernel's datapath."""
+"""The essentials for every user, as one short story; it also runs on the kernel's datapath."""
 
 import signal
 from collections.abc import Iterator

@@ -8,7 +8,7 @@ from socket import SOCK_DGRAM
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.test_shares import dropped, long
+from tests.lab.test_shares import dropped
 
 from plait.intent import PortSpec
 from plait.lab.answering import UDP_PORT, Answering, client_socket
@@ -101,7 +101,7 @@ def test_a_flood_ends_before_the_switch_but_answers_pass(lab: Lab) -> None:
     assert state_of(lab) == "on"
 
 
-@long
+@pytest.mark.slow
 def test_frames_of_a_subport_count_against_its_parent(lab: Lab) -> None:
     parent, peer = ends(lab, "parent", "peer")
     spec = PortSpec(network="net", parent=str(parent.record.port), vlan=7)
@@ -115,7 +115,7 @@ def test_frames_of_a_subport_count_against_its_parent(lab: Lab) -> None:
     flood(parent, peer, FOREIGN, tagged)
 
 
-@long
+@pytest.mark.slow
 def test_the_guard_outlasts_a_new_device_and_a_restart_of_the_switch_but_not_its_port(lab: Lab) -> None:
     noisy, peer = ends(lab, "lasting", "its-peer")
     flood(noisy, peer)
@@ -130,7 +130,7 @@ def test_the_guard_outlasts_a_new_device_and_a_restart_of_the_switch_but_not_its
     wait_until(lambda: not programs_at(noisy), "the device has no program")
 
 
-@long
+@pytest.mark.slow
 def test_running_flows_lose_nothing_when_the_agent_restarts(own_lab: Lab) -> None:
     client, server = ends(own_lab, "client", "server")
     host, rounds = client.host, count()
@@ -158,7 +158,7 @@ def test_running_flows_lose_nothing_when_the_agent_restarts(own_lab: Lab) -> Non
         each.close()
 
 
-@long
+@pytest.mark.slow
 def test_ports_of_a_project_share_a_budget(own_lab: Lab) -> None:
     own_lab.host("h1").kill_agent()
     start_agent(own_lab, project_first_packets_per_s=1)
@@ -170,7 +170,7 @@ def test_ports_of_a_project_share_a_budget(own_lab: Lab) -> None:
     flood(noisy, peer, frames=openings((noisy.mac, noisy.v4), (peer.mac, peer.v4))[:5])
 
 
-@long
+@pytest.mark.slow
 def test_a_device_with_the_qdisc_ingress_works_without_budgets_and_is_named(own_lab: Lab) -> None:
     policed, peer = ends(own_lab, "policed", "peer")
     wait_until(lambda: "guard" in programs_at(policed), "the device has the guard")
@@ -184,7 +184,7 @@ def test_a_device_with_the_qdisc_ingress_works_without_budgets_and_is_named(own_
     flood(peer, policed)
 
 
-@long
+@pytest.mark.slow
 def test_a_host_that_can_not_load_programs_works_and_says_so(own_lab: Lab, tmp_path: Path) -> None:
     host = own_lab.host("h1")
     host.kill_agent()

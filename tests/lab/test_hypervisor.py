@@ -89,6 +89,7 @@ def machine(lab: Lab, network: MakeNetwork) -> Iterator[Machine]:
     made.remove()
 
 
+@pytest.mark.slow
 def test_a_tap_is_found_by_its_ports_name_and_stays_through_a_restart_and_a_new_port(
     lab: Lab, machine: Machine, endpoint: MakeEndpoint
 ) -> None:

@@ -50,6 +50,7 @@ def _connect(lab: Lab, transport: str = "vxlan") -> tuple[Endpoint, Endpoint]:
     return ends[0], ends[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transport", ["vxlan", "geneve", "gre"])
 def test_pings_tcp_and_udp_cross_a_tunnel_made_by_hand_and_the_capture_sees_them(
     bare: Lab, transport: str
@@ -76,6 +77,7 @@ def test_pings_tcp_and_udp_cross_a_tunnel_made_by_hand_and_the_capture_sees_them
         assert seen.unwanted > 0
 
 
+@pytest.mark.slow
 def test_nobody_but_the_bridge_answers_for_the_underlay_address(bare: Lab) -> None:
     asker, owner = bare.hosts.values()
     end = bare.plain_endpoint("end", owner.name, mac=MACS[0], addresses=("10.0.0.1/24",))
@@ -92,6 +94,7 @@ def test_nobody_but_the_bridge_answers_for_the_underlay_address(bare: Lab) -> No
     assert not end.reaches(owner.address)
 
 
+@pytest.mark.slow
 def test_hosts_reach_each_other_over_an_ipv6_underlay_too() -> None:
     with Lab.up(f"t{os.getpid()}-v6", hosts=2, v6_underlay=True, underlay_mtu_bytes=9000) as lab:
         one, two = _connect(lab)
@@ -137,6 +140,7 @@ def test_device_names_fit_linux_and_differ(name: str) -> None:
     assert device_name(name) != device_name(name + "x")
 
 
+@pytest.mark.slow
 def test_a_wire_shows_what_was_sent_to_it_and_not_what_it_sent(bare: Lab) -> None:
     one, two = _connect(bare)
     frame = crafted.ethernet(one.mac, two.mac, ETH_EXPERIMENTAL, b"marker".ljust(50))
@@ -179,6 +183,7 @@ with Lab.up(sys.argv[1], hosts=2) as lab:
 """
 
 
+@pytest.mark.slow
 def test_next_lab_removes_only_the_leftovers_of_a_killed_owner() -> None:
     name = f"t{os.getpid()}-killed"
     with (
@@ -200,6 +205,7 @@ def test_next_lab_removes_only_the_leftovers_of_a_killed_owner() -> None:
         assert len(other.journal.processes()) == 2
 
 
+@pytest.mark.slow
 def test_a_lab_killed_at_any_moment_of_its_making_is_removed_by_the_next() -> None:
     name = f"t{os.getpid()}-early"
     for lines in (1, 3, 5, 7):
@@ -243,6 +249,7 @@ def test_a_process_killed_twice_is_no_error(bare: Lab) -> None:
         bare.host("h1").switch.kill_vswitchd()
 
 
+@pytest.mark.slow
 def test_an_etcd_lab_serves_its_hosts_and_the_outside_and_keeps_its_data_when_it_is_killed() -> None:
     with Lab.up(f"t{os.getpid()}-etcd", hosts=1, store="etcd") as lab:
         network = lab.network("blue", "10.0.0.0/24")

@@ -20,6 +20,8 @@ from plait.lab.traffic.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.policy import Direction, Protocol
 
+pytestmark = pytest.mark.slow
+
 NETWORKS = {"web": 1, "app": 2, "db": 3}
 
 

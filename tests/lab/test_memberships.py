@@ -91,6 +91,7 @@ def test_a_program_that_joins_a_group_gets_its_packets_on_every_host_until_it_en
     assert sender.ping(other.v4).lost == 0
 
 
+@pytest.mark.slow
 def test_a_machine_that_migrates_keeps_its_groups_and_its_shared_addresses(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -112,6 +113,7 @@ def test_a_machine_that_migrates_keeps_its_groups_and_its_shared_addresses(
                 wait_until(lambda: leads_to(guest.host, address, guest), f"{host} knows {address}")  # noqa: B023
 
 
+@pytest.mark.slow
 def test_multicast_membership_is_known_after_an_agent_restart(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:

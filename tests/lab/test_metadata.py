@@ -101,6 +101,7 @@ def test_guest_without_router_finds_the_way_by_dhcp(served: Lab, tmp_path: Path)
     assert read(guest, "/latest/meta-data/local-ipv4") == guest.v4
 
 
+@pytest.mark.slow
 def test_guest_that_asks_while_its_agent_restarts_without_a_store_is_answered(served: Lab) -> None:
     served.network("late", "10.0.0.0/24")
     guest = made(served, "late-vm", "late", "h2", Metadata(user_data=b"from the disk"))
@@ -135,6 +136,7 @@ def test_nova_answers_for_the_guests_that_it_knows(served: Lab) -> None:
     assert seen["X-Forwarded-For"] == guest.v4
 
 
+@pytest.mark.slow
 def test_flood_of_one_guest_leaves_others_served(served: Lab) -> None:
     served.network("busy", "10.0.0.0/24")
     rude = made(served, "rude-vm", "busy", "h1", Metadata(user_data=bytes(1 << 16)))

@@ -62,6 +62,7 @@ def test_an_address_that_shares_the_groups_mac_is_not_the_group(
     assert not any(b"another group" in frame for frame in seen)
 
 
+@pytest.mark.slow
 def test_broadcast_and_unknown_addresses_reach_nobody(network: MakeNetwork, endpoint: MakeEndpoint) -> None:
     of = network()
     sender = endpoint(of, "h1")

@@ -23,6 +23,7 @@ def v6_lab() -> Iterator[Lab]:
         yield lab
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transport", list(Transport))
 def test_full_packets_cross_an_ipv6_underlay_with_jumbo_frames(v6_lab: Lab, transport: Transport) -> None:
     v6_lab.network(f"over-{transport}", "10.0.0.0/24", "fd00:10::/64", transport=transport)

@@ -90,6 +90,7 @@ def test_packets_of_every_size_and_fragments_pass_in_both_families(ends: tuple[E
             one.exec("ping", "-c", "1", "-W", "1", "-M", "do", "-s", str(mtu - headers + 1), address)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("family", ["v4", "v6"])
 def test_a_tcp_stream_arrives_whole(ends: tuple[Endpoint, Endpoint], family: str) -> None:
     one, two = ends
@@ -110,6 +111,7 @@ def test_a_port_that_goes_leaves_no_program_on_its_device(fast: Lab) -> None:
     end.remove()
 
 
+@pytest.mark.slow
 def test_an_agent_that_starts_again_writes_nothing_to_the_switch(
     fast: Lab, ends: tuple[Endpoint, Endpoint]
 ) -> None:
@@ -147,6 +149,7 @@ def filtered(fast: Lab, ends: tuple[Endpoint, Endpoint]) -> Iterator[tuple[Endpo
     wait_until(lambda: one.reaches(two.v4), "the ends are free again")
 
 
+@pytest.mark.slow
 def test_another_option_reopens_the_ports_under_their_numbers_and_tracked_streams_go_on(
     fast: Lab, filtered: tuple[Endpoint, Endpoint]
 ) -> None:
@@ -164,6 +167,7 @@ def test_another_option_reopens_the_ports_under_their_numbers_and_tracked_stream
     wait_until(lambda: fast.differences() == {}, "all agents agree with their switches")
 
 
+@pytest.mark.slow
 def test_a_device_that_is_exchanged_is_read_by_af_xdp_again(
     fast: Lab, ends: tuple[Endpoint, Endpoint]
 ) -> None:
@@ -194,6 +198,7 @@ def test_port_keeps_its_interface_type_when_another_program_plugged_it_in(
     fast.frontend.run(lambda intent: intent.ports.delete(port.id))
 
 
+@pytest.mark.slow
 def test_ports_are_read_by_packet_sockets_when_the_switch_lacks_support(
     fast: Lab, ends: tuple[Endpoint, Endpoint]
 ) -> None:
@@ -219,6 +224,7 @@ def test_ports_are_read_by_packet_sockets_when_the_switch_lacks_support(
     wait_until(lambda: kind_of(one) == "afxdp-nonpmd", "the device is read by AF_XDP again")
 
 
+@pytest.mark.slow
 def test_ports_whose_mtu_is_too_large_are_refused_and_those_that_stand_carry_on() -> None:
     with Lab.up(lab_name(), hosts=1, underlay_mtu_bytes=9000) as lab:
         lab.start_agents()
@@ -239,6 +245,7 @@ def test_ports_whose_mtu_is_too_large_are_refused_and_those_that_stand_carry_on(
         one.exec("ping", "-c", "3", "-i", "0.01", "-M", "do", "-s", str(one.plug.mtu_bytes - V4), two.v4)
 
 
+@pytest.mark.slow
 def test_an_underlay_mtu_that_is_too_large_for_its_reader_is_reported() -> None:
     mtu = AFXDP_MTU_BYTES + 1
     with Lab.up(lab_name(), hosts=1, underlay_mtu_bytes=mtu, underlay_io=PortIo.AFXDP) as lab:

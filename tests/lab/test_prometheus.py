@@ -1,8 +1,8 @@
 """A real Prometheus scrapes a lab: alerts are silent while all is well, and fire for faults."""
 
 import json
-import os
 import re
+import shutil
 import subprocess
 from collections.abc import Iterator
 from functools import partial
@@ -20,7 +20,10 @@ from plait.lab.lab import Lab
 from plait.lab.processes import spawn
 from plait.lab.waiting import wait_until
 
-pytestmark = pytest.mark.skipif("PLAIT_PROMETHEUS" not in os.environ, reason="`make monitoring` runs it")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not shutil.which("prometheus"), reason="needs Prometheus: make test-all"),
+]
 
 MONITORING = Path(__file__).parents[2] / "packaging" / "monitoring"
 TOKEN = "0123456789abcdef"

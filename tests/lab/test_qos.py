@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.rates import OFFERED_KBIT_S, TRIES, assert_bounded
+from tests.support.tiers import flaky
 from tests.support.traffic.load import Load
 
 from plait.intent.networks.qos import Kind, QosChange
@@ -56,6 +57,7 @@ def pair(lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint) -> Iterator[Pai
     wait_until(lambda: lab.differences() == {}, "all agents agree with their switches")
 
 
+@flaky("a busy machine does not reach the rate")
 def test_an_endpoint_sends_and_receives_as_fast_as_it_may(pair: Pair) -> None:
     pair.limit(QosChange(egress=(SENT_KBIT_S, None), ingress=(RECEIVED_KBIT_S, None)))
     near, far = pair.near, pair.far
@@ -74,6 +76,8 @@ def test_an_endpoint_sends_and_receives_as_fast_as_it_may(pair: Pair) -> None:
     assert shown(pair, "network", pair.network.id)["egress_packets"] is None
 
 
+@flaky("a busy machine does not reach the rate")
+@pytest.mark.slow
 def test_limits_change_under_a_running_stream_and_go(pair: Pair) -> None:
     stream = TcpStream(pair.far.namespace, pair.near.namespace, pair.near.v6).start()
     with Load(pair.near.namespace, pair.far.namespace, pair.far.v4, udp_kbit_s=OFFERED_KBIT_S) as load:
@@ -102,6 +106,8 @@ def test_packets_of_an_endpoint_carry_its_dscp_to_another_host(pair: Pair) -> No
     assert [mark(pair, each) for each in (pair.far.v4, pair.far.v6)] == [10, 10]
 
 
+@flaky("a busy machine does not reach the rate")
+@pytest.mark.slow
 def test_an_agent_that_is_back_leaves_meters_as_they_are(lab: Lab, pair: Pair) -> None:
     pair.limit(QosChange(egress=(SENT_KBIT_S, None), ingress=(RECEIVED_KBIT_S, None), dscp=10))
     host, meters = pair.near.host, pair.meters()

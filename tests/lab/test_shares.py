@@ -1,6 +1,5 @@
 """A port that takes too much of its host is restrained, and its neighbours are served as before."""
 
-import os
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -30,8 +29,6 @@ from plait.wire.internet import PROTO_IGMP
 
 PERCENT = 0.5 if has_kernel_datapath() else 0.01
 """Some hundred connections in either tracker."""
-
-long = pytest.mark.skipif(not os.environ.get("PLAIT_ALL_SHARES"), reason="run by `make shares`")
 
 
 @pytest.fixture(scope="module")
@@ -166,7 +163,7 @@ def test_a_project_that_fills_its_log_leaves_other_projects_their_lines(lab: Lab
     assert lines(loud) > 0
 
 
-@long
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["service", "out"])
 def test_translated_connections_count_too_also_after_a_restart_of_the_switch(way: str) -> None:
     with Lab.up(lab_name(), hosts=1, outside=True) as lab:
@@ -199,7 +196,7 @@ def service_of(lab: Lab, network: str, backend: Endpoint) -> str:
     return next(each for each in service.ips if ":" not in each)
 
 
-@long
+@pytest.mark.slow
 def test_a_port_that_floods_the_resolver_gets_its_own_meter_and_keeps_it_through_a_restart() -> None:
     with Lab.up(lab_name(), hosts=1) as lab:
         lab.start_agents(port_first_packets_per_s=0)
@@ -221,7 +218,7 @@ def test_a_port_that_floods_the_resolver_gets_its_own_meter_and_keeps_it_through
         assert noisy.host.ask("status")["sent"] == 0
 
 
-@long
+@pytest.mark.slow
 def test_short_connections_past_the_switch_cost_nothing() -> None:
     with Lab.up(lab_name(), hosts=2, fast_path=True) as lab:
         if has_kernel_datapath():

@@ -39,6 +39,7 @@ def test_a_vswitchd_that_was_killed_has_everything_back_without_help(
     wait_until(lambda: lab.differences() == {}, "all agents agree with their switches")
 
 
+@pytest.mark.slow
 def test_an_ovsdb_server_that_was_killed_is_connected_again_without_help(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -71,6 +72,7 @@ def _have_room(host: LabHost, *devices: str) -> bool:
     return all(re.search(rf":{device} .*,rb{ROOM_BYTES},", shown) for device in devices)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(IN_KERNEL, reason="the kernel's datapath keeps cached flows that are still right")
 def test_after_a_change_of_flows_nothing_is_cached_from_before(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
@@ -91,6 +93,7 @@ def test_after_a_change_of_flows_nothing_is_cached_from_before(
     assert met <= report.sent - 100, "the cached flow is the one from before"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "by_hand",
     [
@@ -133,6 +136,7 @@ def _warnings(lab: Lab) -> list[str]:
     return [line for line in lab.host(HOST).agent_log.read_text().splitlines() if '"warning"' in line]
 
 
+@pytest.mark.slow
 def test_a_port_taken_out_of_the_bridge_by_hand_is_put_back(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -147,6 +151,7 @@ def test_a_port_taken_out_of_the_bridge_by_hand_is_put_back(
     wait_until(lambda: lab.differences() == {}, "all agents agree with their switches")
 
 
+@pytest.mark.slow
 def test_an_agent_is_ready_and_names_the_flows_that_the_switch_refuses(
     bare: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:

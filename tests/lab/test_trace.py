@@ -22,6 +22,7 @@ def plait(lab: Lab, host: str, *args: str) -> tuple[int, Any]:
     return done.returncode, json.loads(done.stdout)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transport", list(Transport))
 def test_the_trace_says_what_pings_do_and_the_switch_agrees(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, transport: Transport
@@ -45,6 +46,7 @@ def test_the_trace_says_what_pings_do_and_the_switch_agrees(
     assert (code, answer["delivered"], answer["switch_agrees"]) == (4, False, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size_over", [0, 1])
 def test_the_trace_knows_the_mtu(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, size_over: int
@@ -61,6 +63,7 @@ def _pair(network: MakeNetwork, endpoint: MakeEndpoint) -> tuple[Endpoint, Endpo
     return endpoint(of, "h1"), endpoint(of, "h2")
 
 
+@pytest.mark.slow
 def test_flows_are_shown_with_counters_and_by_the_names_of_their_owners(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:

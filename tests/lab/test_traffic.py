@@ -30,6 +30,7 @@ def test_pings_tcp_and_udp_cross_hosts_by_ipv4_and_ipv6(
                 assert udp_ask(one.namespace, address, b"hello", attempts=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transport", list(Transport))
 def test_the_mtu_is_what_the_underlay_leaves_and_full_packets_pass(
     network: MakeNetwork, endpoint: MakeEndpoint, transport: Transport
@@ -48,6 +49,7 @@ def test_the_mtu_is_what_the_underlay_leaves_and_full_packets_pass(
         assert "too long" in refused.stdout + refused.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transport", list(Transport))
 def test_datagrams_of_3000_bytes_cross_in_fragments(
     network: MakeNetwork, endpoint: MakeEndpoint, transport: Transport
@@ -59,6 +61,7 @@ def test_datagrams_of_3000_bytes_cross_in_fragments(
             assert udp_ask(one.namespace, address, bytes(range(250)) * 12)
 
 
+@pytest.mark.slow
 def test_packets_larger_than_the_network_are_dropped_and_others_go_on(
     network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -131,6 +134,7 @@ def test_an_endpoint_moves_between_hosts_and_is_reached_at_its_new_place(
         assert mover.ping(one.v6, count=10).lost == 0
 
 
+@pytest.mark.slow
 def test_a_container_with_duplicate_address_detection_comes_up(
     network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -142,6 +146,7 @@ def test_a_container_with_duplicate_address_detection_comes_up(
     assert two.ping(one.v6).lost == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", ["h1", "h2"])
 def test_a_successor_at_the_same_addresses_is_reached_by_old_neighbours(
     network: MakeNetwork, endpoint: MakeEndpoint, host: str

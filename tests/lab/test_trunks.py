@@ -92,6 +92,7 @@ def test_a_subport_gets_its_address_by_dhcp(network: MakeNetwork, endpoint: Make
     assert f"lease of {inner.port.ips[0]} obtained" in inner.exec("sh", "-c", asking)
 
 
+@pytest.mark.slow
 def test_subports_are_down_with_their_parent_and_move_with_it(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, nest: Nest
 ) -> None:

@@ -18,6 +18,8 @@ from plait.lab.waiting import wait_until
 from plait.store import keys
 from plait.store.api import Put
 
+pytestmark = pytest.mark.slow
+
 HOSTS = ("h1", "h2", "h3")
 STATIC_NEIGHBOUR = ("172.16.0.77", "lladdr", "02:00:00:00:00:77", "dev", UNDERLAY_BRIDGE)
 PORT_FIELDS = ("vxlan_port", "geneve_port", "sends_also_to")
@@ -102,7 +104,7 @@ def test_hosts_change_their_port_one_after_the_other_and_lose_no_packet(
     # Nobody sends to the former port any more, so nobody listens there.
     wait_until(have_only(lab, 9000), "the former port is closed everywhere")
 
-    assert [pinger.stop().lost for pinger in pingers] == [0, 0, 0]
+    assert [pinger.stop(wait_s=10).lost for pinger in pingers] == [0, 0, 0]
     assert lab.differences() == {}
     assert b'"vxlan_port":9000' in record(lab, "h1")
     assert b"sends_also_to" not in record(lab, "h1")

@@ -150,6 +150,7 @@ async def test_flows_that_somebody_changes_while_the_switch_answers_a_dump_are_p
         await until(lambda: OpenFlowConnection.dump_groups is dump_groups and host.flows() == wanted)
 
 
+@pytest.mark.slow
 async def test_groups_and_flows_that_somebody_deletes_one_after_the_other_are_put_back(host: Host) -> None:
     async with host.running():
         host.switch.add_veths("veth1")
@@ -343,6 +344,7 @@ async def test_a_hypervisor_names_a_port_by_its_name(host: Host) -> None:
         assert host.plugging.problem(second) is None
 
 
+@pytest.mark.slow
 async def test_a_port_that_leaves_takes_the_connections_of_both_of_its_zones_along(host: Host) -> None:
     def connections() -> set[int]:
         dump = host.switch.appctl("dpctl/dump-conntrack")
@@ -368,6 +370,7 @@ async def test_a_port_that_leaves_takes_the_connections_of_both_of_its_zones_alo
         assert connections() == {0x4002}
 
 
+@pytest.mark.slow
 async def test_meters_that_somebody_changes_or_deletes_are_put_back_with_the_flows_that_use_them(
     host: Host,
 ) -> None:
@@ -398,6 +401,7 @@ async def test_meters_that_somebody_changes_or_deletes_are_put_back_with_the_flo
         await until(lambda: meters() == wanted and host.flows() == wanted_flows)
 
 
+@pytest.mark.slow
 async def test_agent_does_not_send_flows_and_meters_that_the_switch_has(host: Host) -> None:
     async with host.running():
         host.switch.add_veths("veth1")
@@ -456,6 +460,7 @@ async def test_plugging_that_fails_is_noticed_though_nothing_changes_at_the_swit
         await until(lambda: host.attachment("p") is not None)
 
 
+@pytest.mark.slow
 async def test_ports_that_come_and_go_by_hundreds_leave_nothing_in_memory(host: Host) -> None:
     async with host.running():
         host.switch.add_veths("veth1")

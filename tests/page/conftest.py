@@ -1,6 +1,5 @@
 """A real Chromium, which fails a test by any script error, breach of its policy, or foreign request."""
 
-import os
 import shutil
 from pathlib import Path
 from urllib.parse import urlencode
@@ -9,8 +8,6 @@ import pytest
 from playwright.sync_api import expect, sync_playwright
 
 PATIENCE_MS = 60_000
-
-thorough = pytest.mark.skipif("PLAIT_WHOLE_PAGE" not in os.environ, reason="'make page' runs it")
 
 
 def pytest_collection_modifyitems(items):

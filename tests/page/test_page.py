@@ -17,8 +17,6 @@ from plait.model.entities import PortState
 from plait.model.policy import Action, Direction
 from plait.store.open import open_store
 
-from .conftest import thorough
-
 MARKUP = "<img src=x onerror=alert(1)> =1+1 &amp;"
 
 
@@ -132,7 +130,7 @@ def test_a_dead_host_is_one_problem_and_a_state_filters_its_endpoints(show, site
     verdict(page).to_have_text("All is well")
 
 
-@thorough
+@pytest.mark.slow
 def test_the_keyboard_searches_moves_selects_and_clears(show):
     page = show()
     found, focus = page.locator(".endpoint[data-dim=false]"), page.locator(":focus")
@@ -154,7 +152,7 @@ def test_the_keyboard_searches_moves_selects_and_clears(show):
     expect(found).to_have_count(300)
 
 
-@thorough
+@pytest.mark.slow
 def test_enter_in_the_search_shows_an_object_of_any_kind(show):
     page = show(view="events", project="shop")
     facts = {
@@ -169,6 +167,7 @@ def test_enter_in_the_search_shows_an_object_of_any_kind(show):
         expect(page.locator("aside dl")).to_contain_text(fact)
 
 
+@pytest.mark.slow
 def test_a_dead_backend_marks_its_service_with_the_problem_of_the_verdict(show, site):
     page = show()
     with site.failing("app-1"):
@@ -209,7 +208,7 @@ def test_rules_stand_in_the_order_in_which_they_decide(show):
     expect(page.locator("aside")).to_contain_text("allow tcp 5432 from group app")
 
 
-@thorough
+@pytest.mark.slow
 def test_rules_show_the_prefixes_of_address_groups_and_the_policies_of_single_ports(show, site):
     page = show(view="rules", q="mail-9")
     site.shop(lambda shop: shop.address_groups.create("relays", ["192.0.2.0/24"]))
@@ -264,7 +263,7 @@ def expect_way(page, drawn):
         ),
     ],
 )
-@thorough
+@pytest.mark.slow
 def test_why_draws_the_way_up_to_the_step_that_stops_it(show, question, drawn):
     expect_way(ask(show, question), drawn)
 
@@ -290,7 +289,7 @@ def test_why_names_the_deciding_rule_and_follows_changes(show, site):
         expect_way(page, "!web-2 allowed edge denied mail-1")
 
 
-@thorough
+@pytest.mark.slow
 def test_a_bad_question_gets_the_refusal_of_the_command(show):
     for question, refusal in {"web-1 nobody": "no port 'nobody'", "web-1 db-1 99999": "99999"}.items():
         expect(ask(show, question).locator(".failure")).to_contain_text(refusal)
@@ -316,7 +315,7 @@ def test_a_token_of_one_project_shows_only_that_until_it_is_deleted(show, site):
     expect(page.locator(".sign-in")).to_contain_text("the session has ended")
 
 
-@thorough
+@pytest.mark.slow
 def test_signing_in_leaves_the_token_nowhere_that_scripts_read(show, site):
     page = show(view="events")
     page.get_by_text("Sign out").click()
@@ -335,7 +334,7 @@ def test_signing_in_leaves_the_token_nowhere_that_scripts_read(show, site):
     )
 
 
-@thorough
+@pytest.mark.slow
 def test_the_theme_follows_the_system_until_it_is_switched(show):
     page, light = show(view="events"), ("background-color", "rgb(255, 255, 255)")
     page.emulate_media(color_scheme="dark")
@@ -345,14 +344,14 @@ def test_the_theme_follows_the_system_until_it_is_switched(show):
     expect(page.locator("header")).to_have_css(*light)
 
 
-@thorough
+@pytest.mark.slow
 def test_states_differ_in_shape(show):
     marks = show(view="events").locator(".states .mark")
     shape = "s => [s.clipPath, s.borderRadius, s.backgroundImage === 'none'].join()"
     assert len(set(marks.evaluate_all(f"marks => marks.map(m => getComputedStyle(m)).map({shape})"))) == 5
 
 
-@thorough
+@pytest.mark.slow
 def test_no_view_is_wider_than_a_phone(show):
     page = ask(show, "web-1 db-1 22")
     size = page.viewport_size
@@ -364,7 +363,7 @@ def test_no_view_is_wider_than_a_phone(show):
     page.set_viewport_size(size)
 
 
-@thorough
+@pytest.mark.slow
 def test_a_hidden_tab_closes_its_stream_and_catches_up_later(show, site):
     page = show(view="events")
     with site.failing("mail-3"):
@@ -375,7 +374,7 @@ def test_a_hidden_tab_closes_its_stream_and_catches_up_later(show, site):
     verdict(page).to_have_text("All is well")
 
 
-@thorough
+@pytest.mark.slow
 def test_an_empty_page_fills_and_outlasts_its_store_and_its_server(visit, tmp_path_factory, request):
     folder = tmp_path_factory.mktemp("page")
     etcd = EtcdServer(folder)
@@ -409,7 +408,7 @@ def test_an_empty_page_fills_and_outlasts_its_store_and_its_server(visit, tmp_pa
         verdict(page).to_have_text("No hosts yet")
 
 
-@thorough
+@pytest.mark.slow
 def test_a_crowd_shares_columns_and_is_counted(visit, tmp_path_factory):
     folder = tmp_path_factory.mktemp("page")
     with closing(Site(f"sqlite://{folder}/store.db", folder)) as site:

@@ -13,9 +13,7 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.policy import Direction, Protocol
 
-from .conftest import thorough
-
-pytestmark = [pytest.mark.lab, thorough]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")

@@ -28,6 +28,7 @@ def routes(*asked: tuple[str, str]) -> list[dict[str, str]]:
 
 
 class TestConflicts(Followed):
+    @pytest.mark.slow
     def test_a_pair_is_left_out_while_another_port_has_its_address(self) -> None:
         sharing = self.machine(pairs=[VIRTUAL, "10.0.0.51"])
         self.agree()
@@ -44,6 +45,7 @@ class TestConflicts(Followed):
         assert self.agree() == []
         assert self.in_plait(sharing).shared_ips == (VIRTUAL, "10.0.0.51")
 
+    @pytest.mark.slow
     def test_a_machine_has_the_gateway_address_until_a_router_takes_it(self) -> None:
         firewall = self.machine(pairs=["10.0.0.1"])
         assert self.agree() == []
@@ -70,6 +72,7 @@ class TestConflicts(Followed):
         assert (now.enabled, now.groups, now.address_pairs) == (False, (group.id,), ())
         assert not self.do(self.plait.routers.get(router)).enabled
 
+    @pytest.mark.slow
     def test_a_lasting_refusal_is_reported_until_it_ends(self) -> None:
         self.agree()
         self.do(self.plait.ports.create(PortSpec(network=self.inside, name="by-hand", addresses=(VIRTUAL,))))
@@ -96,6 +99,7 @@ class TestConflicts(Followed):
         assert self.in_plait(port).ips == (VIRTUAL,)
         assert [each.name for each in self.do(reported_problems(self.store))] == ["servers"]
 
+    @pytest.mark.slow
     def test_ports_get_and_lose_addresses_with_a_subnet_of_slaac(self) -> None:
         port, slaac = self.machine(VIRTUAL), {"ipv6_ra_mode": "slaac", "ipv6_address_mode": "slaac"}
         self.agree()
@@ -106,6 +110,7 @@ class TestConflicts(Followed):
         self.agree()
         assert self.in_plait(port).ips == (VIRTUAL,)
 
+    @pytest.mark.slow
     def test_a_rule_goes_with_its_remote_group(self) -> None:
         own, remote = (self.cloud.create("security_group", name=name)["id"] for name in ("own", "remote"))
         rule = {"security_group_id": own, "direction": "ingress", "remote_group_id": remote}
@@ -116,6 +121,7 @@ class TestConflicts(Followed):
         self.agree()
         assert self.do(self.plait.rules.list(own)) == []
 
+    @pytest.mark.slow
     def test_requests_that_plait_can_not_follow_are_refused(self) -> None:
         router, cloud = self.add_router(), Cloud(self, may_refuse=True)
 
@@ -138,6 +144,7 @@ class TestConflicts(Followed):
             self.l3.add_router_interface(get_admin_context(), router, subnet)
         assert self.agree() == []
 
+    @pytest.mark.slow
     def test_a_route_is_left_out_once_the_router_is_on_its_destination(self) -> None:
         router = self.add_router()
         self.cloud.update("router", router, routes=routes(("10.0.1.0/24", "10.0.0.9")))
@@ -149,6 +156,7 @@ class TestConflicts(Followed):
         assert warning.startswith("the route to 10.0.1.0/24 by 10.0.0.9 is left out")
         assert not self.do(self.plait.routers.get(router)).enabled
 
+    @pytest.mark.slow
     def test_floating_ips_and_forwardings_follow_the_holders_of_a_virtual_address(self) -> None:
         self.add_router()
         at = {"floating_network_id": self.outside}

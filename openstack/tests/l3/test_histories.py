@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
+import pytest
 from neutron_lib.context import get_admin_context
 from neutron_lib.db import api as db_api
 from neutron_lib.exceptions import NeutronException
@@ -24,6 +25,7 @@ LONG = int(os.environ.get("PLAIT_LONG_NEUTRON", "0"))
 MACS = [f"fa:16:3e:00:00:0{number}" for number in range(3)]
 
 
+@pytest.mark.slow
 class TestHistories(Followed):
     def history(self, seed: int) -> None:
         users = Users(self, random.Random(seed))

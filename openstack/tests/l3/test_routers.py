@@ -53,6 +53,7 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
         self.router = cloud.create("router", name="edge", external_gateway_info=way_out)["id"]
         self._interface("add")
 
+    @pytest.mark.slow
     def test_addresses_and_macs_are_those_that_the_api_shows(self) -> None:
         async def work(settler: Settler) -> None:
             audit = Audit(settler)
@@ -84,6 +85,7 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_each_router_is_distributed_and_highly_available(self) -> None:
         both = {"distributed": True, "ha": True}
         with db_api.CONTEXT_WRITER.using(self.context) as session:
@@ -99,6 +101,7 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
             ):
                 assert f"leave out '{attribute}'" in answer["NeutronError"]["message"]
 
+    @pytest.mark.slow
     def test_gateway_hosts_are_those_with_an_uplink_whose_agents_are_enabled(self) -> None:
         async def work(settler: Settler) -> None:
             async def way_out() -> RouterGateway:
@@ -119,6 +122,7 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_routers_that_lead_out_are_settled_when_an_agent_is_disabled_or_enabled(self) -> None:
         assert sync.worker.duties["follow_uplinks"] is follow_uplinks
         told = Told()
@@ -173,6 +177,7 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_a_range_is_forwarded_number_by_number(self) -> None:
         at = {"binding:host_id": "host1"}
         machine = self.cloud.create("port", network_id=self.inside, device_owner="compute:nova", **at)
@@ -211,6 +216,7 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_a_floating_address_has_its_own_limits_or_those_of_its_network(self) -> None:
         policies = {rate: self.cloud.create("policy", name=f"{rate} kbit/s")["id"] for rate in (1000, 2000)}
         for rate, policy in policies.items():
@@ -232,6 +238,7 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_port_forwardings_that_plait_can_not_do_are_refused(self) -> None:
         with pytest.raises(Impossible, match="choose tcp or udp"):
             self._forward("some", "port", protocol="sctp", external_port=1, internal_port=1)
@@ -241,6 +248,7 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
         plugin = directory.get_plugin(plugins.PORTFORWARDING)
         plugin.create_floatingip_port_forwarding(self.context, floating, {"port_forwarding": request})
 
+    @pytest.mark.slow
     def test_a_router_is_on_no_subnet_in_one_segment_alone(self) -> None:
         place = {"provider:network_type": "vlan", "provider:physical_network": "physnet2"}
         network = self.cloud.create("network", name="racks", **place)["id"]

@@ -34,6 +34,7 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
         super().setUp()
         self.cloud = Cloud(self)
 
+    @pytest.mark.slow
     def test_a_machine_on_a_vlan(self) -> None:
         vlan = {"provider:network_type": "vlan", "provider:physical_network": "physnet1"}
         network = self.cloud.create("network", name="Office 3", **vlan, **{"provider:segmentation_id": 7})
@@ -86,6 +87,7 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_a_security_group_is_logged_as_its_logs_say(self) -> None:
         group = self.cloud.create("security_group", name="web", stateful=False)["id"]
 
@@ -106,6 +108,7 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_availability_zones_are_those_of_hosts(self) -> None:
         live = LiveHost(name="host9", vtep="192.0.2.9")
         there = agent_of(HostState(host=Host(name="host9", labels={"zone": "east"}), live=live))
@@ -119,6 +122,7 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
         refused = Cloud(self, may_refuse=True).create("network", name="net", availability_zone_hints=["west"])
         assert "west" in refused["NeutronError"]["message"]
 
+    @pytest.mark.slow
     def test_a_port_is_logged_by_a_group_that_allows_everything(self) -> None:
         network = self.cloud.create("network", name="net")["id"]
         web = self.cloud.create("security_group", name="web", stateful=False)["id"]
@@ -153,6 +157,7 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_a_port_in_16_groups_has_no_log_of_its_own(self) -> None:
         network = self.cloud.create("network", name="net")["id"]
         cfg.CONF.set_override("quota_security_group", -1, "QUOTAS")
@@ -175,6 +180,7 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
         plugin = directory.get_plugin(plugins.LOG_API)
         return str(plugin.create_log(self.context, {"log": {"enabled": True, **log}})["id"])
 
+    @pytest.mark.slow
     def test_a_machine_behind_a_linux_bridge_is_plugged_in_directly_on_its_next_host(self) -> None:
         network = self.cloud.create("network", name="net")["id"]
         port = self.cloud.create("port", network_id=network, **{"binding:host_id": "host1"})["id"]
@@ -196,12 +202,14 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_a_port_is_not_bound_where_its_physical_network_does_not_lead(self) -> None:
         flat = {"provider:network_type": "flat", "provider:physical_network": "physnet3"}
         network = self.cloud.create("network", name="far", **flat)["id"]
         port = self.cloud.create("port", network_id=network, **{"binding:host_id": "host1"})
         assert port["binding:vif_type"] == "binding_failed"
 
+    @pytest.mark.slow
     def test_a_network_of_two_racks(self) -> None:
         """Its second segment comes later, a port gets its address with its host, and a tag changes."""
         reached = {"host1": ("physnet1",), "host2": ("physnet2",), "host3": ("physnet1", "physnet2")}
@@ -244,6 +252,7 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_a_vlan_gets_another_tag(self) -> None:
         vlan = {"provider:network_type": "vlan", "provider:physical_network": "physnet1"}
         network = self.cloud.create("network", name="office", **vlan, **{"provider:segmentation_id": 7})["id"]
@@ -264,6 +273,7 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_impossible_networks_are_refused_with_a_way_out(self) -> None:
         vlan = {"provider:network_type": "vlan", "provider:physical_network": "physnet1"}
         network = self.cloud.create("network", name="office", **vlan)["id"]

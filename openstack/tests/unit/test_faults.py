@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+import pytest
 from neutron.tests.unit.plugins.ml2 import test_plugin as ml2
 
 from plait.intent import Intent
@@ -30,6 +31,7 @@ class Faulty(NetworkKind):
         await super().create(plait, specs)
 
 
+@pytest.mark.slow
 class TestFaults(WithPlait, ml2.Ml2PluginV2TestCase):
     """One server, and a kind that fails."""
 

@@ -7,6 +7,7 @@ from concurrent.futures import Executor, Future
 from contextlib import suppress
 from typing import Any, ClassVar
 
+import pytest
 from neutron.tests.unit.plugins.ml2 import test_plugin as ml2
 from neutron_lib.context import get_admin_context
 from neutron_lib.exceptions import NeutronException
@@ -61,6 +62,7 @@ class Interleaved(MemoryStore):
         return outcome
 
 
+@pytest.mark.slow
 class TestHistories(WithPlait, ml2.Ml2PluginV2TestCase):
     """One cloud, and two servers of which a random one is told of each change."""
 

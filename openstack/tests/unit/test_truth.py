@@ -2,6 +2,7 @@
 
 from typing import ClassVar
 
+import pytest
 from neutron.plugins.ml2 import models
 from neutron.tests.unit.plugins.ml2 import test_plugin as ml2
 from neutron_lib.db import api as db_api
@@ -63,6 +64,7 @@ class TestTruth(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_a_policy_limits_ports_and_networks_and_its_changes_are_found(self) -> None:
         policy = self.cloud.create("policy", name="slow")["id"]
         self._rule(policy, "bandwidth_limit", max_kbps=1000, direction="egress")
@@ -85,6 +87,7 @@ class TestTruth(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_subports_are_where_their_parent_is(self) -> None:
         parent, child = self.ports[0], self.cloud.create("port", network_id=self.network)["id"]
         place = {"port_id": child, "segmentation_type": "vlan", "segmentation_id": 7}
@@ -105,6 +108,7 @@ class TestTruth(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    @pytest.mark.slow
     def test_machines_of_a_driver_that_is_gone_stay_in_the_integration_bridge(self) -> None:
         port, other, unplugged = self.ports
         with db_api.CONTEXT_WRITER.using(self.context) as session:

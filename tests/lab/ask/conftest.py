@@ -1,6 +1,5 @@
 """Two networks whose endpoints are asked for, joined by a router: web (number 1) and db (number 2)."""
 
-import os
 from collections.abc import Iterator
 
 import pytest
@@ -13,8 +12,6 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network, ReachMode
 from plait.model.policy import Action
-
-long = pytest.mark.skipif(not os.environ.get("PLAIT_LONG_ASK"), reason="takes a minute: make ask")
 
 
 class Asked(Routed):

@@ -3,7 +3,8 @@
 from contextlib import ExitStack
 from itertools import permutations
 
-from tests.lab.ask.conftest import knows, long, lost
+import pytest
+from tests.lab.ask.conftest import knows, lost
 from tests.lab.chains.conftest import Place
 from tests.lab.pool.conftest import DRIVEN, at_rest, mixed, undisturbed
 
@@ -12,7 +13,7 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import ReachMode
 
-pytestmark = long
+pytestmark = pytest.mark.slow
 
 
 def test_a_first_datagram_passes_a_chain_on_a_host_that_knows_neither_end(lab: Lab) -> None:

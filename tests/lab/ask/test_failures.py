@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.ask.conftest import Asked, knows, long, lost
+from tests.lab.ask.conftest import Asked, knows, lost
 from tests.lab.conftest import lab_name
 from tests.lab.services.conftest import PORTS
 from tests.support.flowwatch import FlowWatch
@@ -14,7 +14,7 @@ from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until
 
-pytestmark = long
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def test_a_restart_changes_no_flow_and_loses_no_packet(asked: Asked, keeps_last_
         (host.directory / "state" / "view").unlink()
     host.start_agent()
     asked.lab.wait_ready("h1")
-    assert (pings.stop().lost, watch.stop(), host.ask("status")["sent"]) == (0, [], 0)
+    assert (pings.stop(wait_s=10).lost, watch.stop(), host.ask("status")["sent"]) == (0, [], 0)
     assert lost(sender, stranger.v4) == 0
     asked.run(lambda intent: intent.services.delete("s", cascade=True))
 
@@ -73,4 +73,4 @@ def test_idle_endpoints_are_forgotten_but_not_while_the_store_is_away(asked: Ask
     assert not sender.reaches(late.v4)
     lab.storage.start()
     wait_until(lambda: sender.reaches(late.v4), "h1 asks the store again")
-    assert pings.stop().lost == 0
+    assert pings.stop(wait_s=10).lost == 0

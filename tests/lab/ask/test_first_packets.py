@@ -4,7 +4,7 @@ import re
 from functools import partial
 
 import pytest
-from tests.lab.ask.conftest import Asked, knows, long, lost
+from tests.lab.ask.conftest import Asked, knows, lost
 from tests.lab.routing.conftest import VERSIONS, address, wait_reaches
 from tests.lab.services.conftest import PORTS
 from tests.lab.services.conftest import address as address_of_service
@@ -96,6 +96,7 @@ def _is_from(sender: Endpoint, version: int, frame: bytes) -> bool:
     return origin_of(frame).address == address(sender, version)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", VERSIONS)
 def test_the_first_datagram_to_a_service_reaches_its_only_living_backend(asked: Asked, version: int) -> None:
     client, backend = asked.endpoint(asked.web, "h1"), asked.endpoint(asked.db, "h2")
@@ -117,6 +118,7 @@ def test_the_first_datagram_to_a_service_reaches_its_only_living_backend(asked: 
     asked.run(lambda intent: intent.services.delete(service.id, cascade=True))
 
 
+@pytest.mark.slow
 def test_names_and_addresses_of_unknown_endpoints_are_resolved(asked: Asked) -> None:
     client = asked.endpoint(asked.web, "h1")
     one, two, three = (asked.endpoint(each, "h2") for each in (asked.web, asked.web, asked.db))
@@ -133,6 +135,7 @@ def test_names_and_addresses_of_unknown_endpoints_are_resolved(asked: Asked) -> 
     assert "NXDOMAIN" in client.exec("dig", "@10.1.0.1", "nobody.plait.internal")
 
 
+@pytest.mark.slow
 def test_an_endpoint_that_was_asked_for_is_followed_when_it_moves_and_trace_agrees(asked: Asked) -> None:
     sender, moving = asked.endpoint(asked.web, "h1"), asked.endpoint(asked.web, "h2")
     asked.filter(sender)
@@ -145,7 +148,7 @@ def test_an_endpoint_that_was_asked_for_is_followed_when_it_moves_and_trace_agre
     wait_reaches(sender, moving.v4, moving.v6)
 
 
-@long
+@pytest.mark.slow
 def test_a_flood_for_nobody_passes_a_meter_and_then_stays_in_the_switch(asked: Asked) -> None:
     sender, other = asked.endpoint(asked.web, "h1"), asked.endpoint(asked.web, "h2")
     host, nobody = sender.host, "02:00:00:00:00:99"
@@ -172,7 +175,7 @@ def test_a_flood_for_nobody_passes_a_meter_and_then_stays_in_the_switch(asked: A
     )
 
 
-@long
+@pytest.mark.slow
 def test_a_machine_behind_a_bridge_and_subscribers_are_found_without_claims(asked: Asked) -> None:
     sender, bridge = asked.endpoint(asked.web, "h1"), asked.endpoint(asked.web, "h2", security=False)
     bridge.exec("ip", "link", "add", "behind", "link", "eth0", "up", "type", "macvlan")
@@ -186,7 +189,7 @@ def test_a_machine_behind_a_bridge_and_subscribers_are_found_without_claims(aske
     wait_until(lambda: knows(sender, subscriber), "h1 knows the subscriber")
 
 
-@long
+@pytest.mark.slow
 def test_a_network_changes_its_reach_both_ways_under_traffic(asked: Asked) -> None:
     asked.set_reach(asked.web, ReachMode.ALL)
     sender, peer, stranger = (asked.endpoint(asked.web, host) for host in ("h1", "h2", "h2"))
@@ -196,4 +199,4 @@ def test_a_network_changes_its_reach_both_ways_under_traffic(asked: Asked) -> No
         asked.set_reach(asked.web, mode)
         wait_until(lambda mode=mode: knows(sender, stranger) == (mode is ReachMode.ALL), f"h1 follows {mode}")
         assert pings.wait_answered(20)
-    assert pings.stop().lost == 0
+    assert pings.stop(wait_s=10).lost == 0

@@ -56,6 +56,7 @@ def test_one_question_is_enough_where_the_endpoint_comes_later(
         assert wait_answers(wire, *LATE) == dict.fromkeys(LATE, late.mac)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("address", LATE)
 def test_the_first_packet_reaches_a_service_that_comes_later(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, address: str
@@ -77,6 +78,7 @@ def test_the_first_packet_reaches_a_service_that_comes_later(
     assert replies == [backend.name]
 
 
+@pytest.mark.slow
 def test_scanner_does_not_keep_others_from_late_answers(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:

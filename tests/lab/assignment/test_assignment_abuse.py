@@ -18,6 +18,8 @@ from plait.model.entities import AddressPair, PortState
 from plait.wire.datagram import Datagram, encode_datagram
 from plait.wire.dhcp import Kind, encode_message
 
+pytestmark = pytest.mark.slow
+
 FRAMES = 2000
 SEED = 20_131_115
 VIP, VIP6 = "10.0.0.200", "fd00:10::200"

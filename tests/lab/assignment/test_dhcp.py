@@ -89,6 +89,7 @@ def test_dhclient_gets_the_same(network: MakeNetwork, endpoint: MakeEndpoint, tm
     assert lease["new_dhcp_lease_time"] == "86400"
 
 
+@pytest.mark.slow
 def test_dhcpcd_gets_the_same(network: MakeNetwork, endpoint: MakeEndpoint, tmp_path: Path) -> None:
     client = endpoint(network(), "h1")
     bare(client)
@@ -109,6 +110,7 @@ def test_udhcpc_renews_and_releases(network: MakeNetwork, endpoint: MakeEndpoint
         running.until_logged("released")
 
 
+@pytest.mark.slow
 def test_dhclient_renews_at_its_gateway_also_where_no_router_is(
     network: MakeNetwork, endpoint: MakeEndpoint, tmp_path: Path
 ) -> None:
@@ -138,6 +140,7 @@ def test_a_client_that_remembers_another_address_is_refused_and_gets_its_own(
         assert "DHCPNAK from 10.0.0.1" in running.log
 
 
+@pytest.mark.slow
 def test_an_address_that_was_changed_is_refused_at_the_next_renewal(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, tmp_path: Path
 ) -> None:
@@ -187,6 +190,7 @@ def test_two_networks_with_the_same_subnet_get_their_own_answers(
         assert (lease["ip"], lease["domain"]) == (client.v4, domain)
 
 
+@pytest.mark.slow
 def test_a_subnet_without_dhcp_answers_nobody(lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint) -> None:
     of, control = network(), network()
     tell(lab, of, version=4, dhcp=False)
@@ -195,6 +199,7 @@ def test_a_subnet_without_dhcp_answers_nobody(lab: Lab, network: MakeNetwork, en
     assert asked(silent, Kind.DISCOVER, patience_s=1) is None
 
 
+@pytest.mark.slow
 def test_dhcp_answers_a_port_whose_policy_denies_everything(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -235,6 +240,7 @@ def test_a_port_without_security_is_answered_only_what_is_its_own(
     assert asked(router, Kind.DISCOVER, mac=strange, by=strange, patience_s=0.5) is None
 
 
+@pytest.mark.slow
 def test_questions_and_answers_reach_nobody_else(network: MakeNetwork, endpoint: MakeEndpoint) -> None:
     of = network()
     client, neighbour, far = endpoint(of, "h1"), endpoint(of, "h1"), endpoint(of, "h2")

@@ -32,6 +32,7 @@ def test_dhclient_gets_its_port_s_address_and_reaches_others_with_it(
         wait_until(lambda: client.ping(other.v6).lost == 0, "the other one answers")
 
 
+@pytest.mark.slow
 def test_clients_receive_all_configured_options(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, tmp_path: Path
 ) -> None:
@@ -60,6 +61,7 @@ def test_clients_receive_all_configured_options(
     assert lease["new_max_life"] == "7200"
 
 
+@pytest.mark.slow
 def test_dhclient_renews_rebinds_and_releases(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, tmp_path: Path
 ) -> None:
@@ -81,6 +83,7 @@ def test_dhclient_renews_rebinds_and_releases(
         wait_until(lambda: client.host.ask("status")["packets_answered"] > answered, "it is answered")
 
 
+@pytest.mark.slow
 def test_dhcpcd_does_what_the_advertisement_says(
     network: MakeNetwork, endpoint: MakeEndpoint, tmp_path: Path
 ) -> None:
@@ -91,6 +94,7 @@ def test_dhcpcd_does_what_the_advertisement_says(
     assert client.v6 in (lease.get("new_dhcp6_ia_na1_ia_addr1"), lease.get("new_dhcp6_ia_na2_ia_addr1"))
 
 
+@pytest.mark.slow
 def test_dhcpcd_gets_its_address_with_two_messages_where_it_asks_for_that(
     network: MakeNetwork, endpoint: MakeEndpoint, tmp_path: Path
 ) -> None:
@@ -115,6 +119,7 @@ def autonomous(lab: Lab, of: Network, mode: Ipv6Mode) -> None:
     tell(lab, of, version=6, ipv6_mode=mode, dns=("fd00:10::53",), search=("example.com",))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", [Ipv6Mode.SLAAC, Ipv6Mode.STATELESS])
 def test_a_kernel_makes_the_port_s_address_itself(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, mode: Ipv6Mode, tmp_path: Path
@@ -190,6 +195,7 @@ def test_clients_receive_changed_ipv6_options_at_once(
             assert "router lifetime 0s" in text
 
 
+@pytest.mark.slow
 def test_an_agent_that_comes_back_says_everything_again(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -201,6 +207,7 @@ def test_an_agent_that_comes_back_says_everything_again(
     lab.wait_ready("h1")
 
 
+@pytest.mark.slow
 def test_a_kernel_s_detection_of_duplicates_finds_nobody(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -213,6 +220,7 @@ def test_a_kernel_s_detection_of_duplicates_finds_nobody(
     assert "dadfailed" not in client.exec("ip", "-6", "addr")
 
 
+@pytest.mark.slow
 def test_guests_that_make_other_addresses_than_of_their_mac_are_reached_at_them(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, tmp_path: Path
 ) -> None:
@@ -243,6 +251,7 @@ def test_guests_that_make_other_addresses_than_of_their_mac_are_reached_at_them(
     wait_until(lambda: not _learned(lab, other) & set(made), "what the machine gives up is forgotten")
 
 
+@pytest.mark.slow
 def test_networkmanager_as_debian_configures_it_has_ipv4_and_ipv6(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, tmp_path: Path
 ) -> None:

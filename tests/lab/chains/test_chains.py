@@ -4,6 +4,7 @@ import re
 import signal
 from functools import partial
 
+import pytest
 from tests.lab.chains.conftest import STREAM_PORT, Appliance, Place, is_served
 from tests.support.flowwatch import FlowWatch
 
@@ -65,6 +66,7 @@ def test_a_stream_stays_in_its_function_and_outlives_a_restart_of_the_agent(plac
     wait_until(lambda: passed_bytes() >= report.sent_bytes, "the whole stream has passed the application")
 
 
+@pytest.mark.slow
 def test_members_share_the_load_and_the_living_ones_take_over(place: Place) -> None:
     walls = [place.appliance(host).firewall() for host in ("h1", "h3")]
     function = place.function(*(each.ports for each in walls), mode=Mode.ROUTER, probe_ms=PROBE_MS)
@@ -105,6 +107,7 @@ def test_a_dead_function_drops_or_is_bypassed(place: Place) -> None:
     place.wait_served()
 
 
+@pytest.mark.slow
 def test_an_application_decides_by_the_flows_of_its_own_bridge(place: Place) -> None:
     client, host = place.clients[0], place.server.host
     function = place.function(place.bare_ports(host.name), controller=NOBODY)

@@ -1,6 +1,5 @@
 """Chains together with services, subports, a restart of the switch, and the death of a member's host."""
 
-import os
 import signal
 from functools import partial
 
@@ -18,7 +17,7 @@ from plait.model.chains import Mode
 from plait.model.policy import Protocol
 from plait.model.services import ServicePort
 
-pytestmark = pytest.mark.skipif(not os.environ.get("PLAIT_ALL_CHAINS"), reason="takes long: make chains")
+pytestmark = pytest.mark.slow
 
 
 def test_a_connection_to_a_service_takes_the_chain_of_its_backend(place: Place) -> None:

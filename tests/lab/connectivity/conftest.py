@@ -1,7 +1,6 @@
-"""Connectivity tests in labs. `make test` runs one; `make connectivity` runs all."""
+"""Connectivity tests in labs."""
 
 import json
-import os
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -10,7 +9,6 @@ from functools import partial
 from io import StringIO
 from typing import Any
 
-import pytest
 from tests.lab.names.test_resolver import resolver_of
 from tests.lab.outside.ways import Inside, exit_of, external
 
@@ -23,8 +21,6 @@ from plait.model.codec import decode
 from plait.model.connectivity import Request, Stage
 from plait.net.process_id import ProcessId
 from plait.store import keys
-
-long = pytest.mark.skipif(not os.environ.get("PLAIT_LONG_CONNECTIVITY"), reason="run by `make connectivity`")
 
 
 def plait(lab: Lab, *args: str) -> tuple[int, str]:

@@ -14,7 +14,6 @@ from tests.lab.connectivity.conftest import (
     conducted,
     held_by,
     lead_outside,
-    long,
     plait,
     wait_removed,
     wait_stage,
@@ -26,7 +25,7 @@ from plait.lab.lab import Lab
 from plait.model.connectivity import CLIENT, Stage, project_of
 from plait.net.namespaces import run
 
-pytestmark = long
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

@@ -6,13 +6,12 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from tests.lab.connectivity.conftest import long
 from tests.lab.doctor.conftest import healthy
 
 from plait.cli.diagnose import bundle
 from plait.cli.main import run
 
-pytestmark = long
+pytestmark = pytest.mark.slow
 
 
 def test_a_bundle_has_the_flows_of_its_host_and_the_findings_of_its_doctor(

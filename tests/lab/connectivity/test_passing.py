@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.connectivity.conftest import checks, conducted, lead_outside, long, plait
+from tests.lab.connectivity.conftest import checks, conducted, lead_outside, plait
 from tests.lab.outside.ways import exit_of, external
 
 from plait.lab.lab import Lab
@@ -30,7 +30,7 @@ def test_all_checks_pass_in_both_families_and_nothing_is_left() -> None:
     assert sum(each["check"] == "in" for each in answer["checks"]) == 6
 
 
-@long
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "options"),
     [
@@ -48,7 +48,7 @@ def test_other_clusters_pass_with_each_transport(settings: dict[str, Any], optio
             assert (answer["findings"], len(checks(answer, "passed"))) == ([], 36), transport
 
 
-@long
+@pytest.mark.slow
 def test_ways_out_are_tested_as_the_cluster_has_them() -> None:
     with Lab.up(lab_name(), hosts=2, outside=True) as lab:
         lab.start_agents(dns=False)

@@ -12,7 +12,6 @@ from tests.lab.connectivity.conftest import (
     held_by,
     lead_outside,
     links,
-    long,
     paused,
     records,
     wait_removed,
@@ -25,7 +24,7 @@ from plait.lab.waiting import wait_until
 from plait.model.connectivity import Stage
 from plait.net.process_id import ProcessId
 
-pytestmark = long
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

@@ -1,6 +1,5 @@
 """Labs with the transport `direct`, and what their underlay carries."""
 
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -14,8 +13,6 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.wire.internet import PROTO_TCP, PROTO_UDP
-
-long = pytest.mark.skipif(not os.environ.get("PLAIT_LONG_DIRECT"), reason="takes long: make direct")
 
 
 @dataclass

@@ -7,7 +7,7 @@ from ipaddress import ip_address, ip_network
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.direct.conftest import long, wait_direct, watching
+from tests.lab.direct.conftest import wait_direct, watching
 from tests.lab.observe.conftest import plait
 from tests.lab.routing.conftest import Routed, wait_loses, wait_reaches
 from tests.support import direct
@@ -79,6 +79,7 @@ def test_two_tenants_with_the_same_addresses_cross_without_tunnels(lab: Lab, rou
     assert lab.differences() == {}
 
 
+@pytest.mark.slow
 def test_routers_services_and_groups_work_without_tunnels(lab: Lab, routed: Routed) -> None:
     router = routed.router()
     web, db = (routed.network(number, router, transport=DIRECT) for number in (1, 2))
@@ -101,7 +102,7 @@ def test_routers_services_and_groups_work_without_tunnels(lab: Lab, routed: Rout
     routed.run(lambda intent: intent.services.delete(service.id, cascade=True))
 
 
-@long
+@pytest.mark.slow
 def test_packets_as_large_as_the_underlay_allows_pass_and_fragments_take_the_tunnel(
     lab: Lab, routed: Routed
 ) -> None:
@@ -124,7 +125,7 @@ def test_packets_as_large_as_the_underlay_allows_pass_and_fragments_take_the_tun
     assert seen.tunnelled
 
 
-@long
+@pytest.mark.slow
 def test_a_stream_outlasts_changes_of_transport_and_a_restart_sends_no_flow(lab: Lab, routed: Routed) -> None:
     network = routed.network(1)
     client, server = routed.endpoint(network, "h1"), routed.endpoint(network, "h3")
@@ -146,7 +147,7 @@ def test_a_stream_outlasts_changes_of_transport_and_a_restart_sends_no_flow(lab:
     assert stream.stop().whole
 
 
-@long
+@pytest.mark.slow
 def test_an_endpoint_is_reached_after_it_moved_and_after_its_switch_restarted(
     lab: Lab, routed: Routed
 ) -> None:
@@ -165,7 +166,7 @@ def test_an_endpoint_is_reached_after_it_moved_and_after_its_switch_restarted(
     assert seen.tunnelled == []
 
 
-@long
+@pytest.mark.slow
 def test_hosts_whose_ranges_overlap_say_so_and_use_tunnels(lab: Lab, routed: Routed) -> None:
     network = routed.network(1, transport=DIRECT)
     client, server = routed.endpoint(network, "h1"), routed.endpoint(network, "h2")
@@ -186,7 +187,7 @@ def test_hosts_whose_ranges_overlap_say_so_and_use_tunnels(lab: Lab, routed: Rou
         restart(lab, "h2")
 
 
-@long
+@pytest.mark.slow
 def test_trace_follows_a_computed_and_a_real_packet(lab: Lab, routed: Routed) -> None:
     network = routed.network(1, transport=DIRECT)
     client, server = routed.endpoint(network, "h1"), routed.endpoint(network, "h3")
@@ -202,7 +203,7 @@ def test_trace_follows_a_computed_and_a_real_packet(lab: Lab, routed: Routed) ->
     assert "translated" not in live[1]
 
 
-@long
+@pytest.mark.slow
 def test_hosts_without_an_agent_send_without_tunnels_and_a_takeover_sends_no_flow() -> None:
     with Lab.up(lab_name(), hosts=2, fast_path=False) as lab:
         direct.route(lab)
@@ -225,7 +226,7 @@ def test_hosts_without_an_agent_send_without_tunnels_and_a_takeover_sends_no_flo
         assert (watch.stop(), seen.tunnelled) == ([], [])
 
 
-@long
+@pytest.mark.slow
 def test_an_encrypted_cluster_sends_nothing_past_its_mesh() -> None:
     """The network was made before any host encrypted, and the hosts still have their ranges."""
     secret = b"not for the underlay"

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.direct.conftest import long, wait_direct, watching
+from tests.lab.direct.conftest import wait_direct, watching
 from tests.lab.observe.conftest import plait
 from tests.lab.routing.conftest import Routed, wait_loses
 from tests.support import direct
@@ -18,6 +18,8 @@ from plait.lab.traffic.streams import TcpStream
 from plait.model.entities import TransportChoice
 from plait.model.policy import Protocol
 from plait.model.services import ServicePort
+
+pytestmark = pytest.mark.slow
 
 DIRECT = TransportChoice.DIRECT
 
@@ -67,7 +69,6 @@ def test_two_tenants_with_the_same_addresses_and_ports_cross_the_nat(lab: Lab, r
     assert lab.differences() == {}
 
 
-@long
 def test_routers_services_and_groups_work_through_the_nat(lab: Lab, routed: Routed) -> None:
     router = routed.router()
     web, db = (routed.network(number, router, transport=DIRECT) for number in (1, 2))
@@ -95,7 +96,6 @@ def test_routers_services_and_groups_work_through_the_nat(lab: Lab, routed: Rout
     routed.run(lambda intent: intent.services.delete(service.id, cascade=True))
 
 
-@long
 def test_a_stream_flows_on_while_both_agents_restart_and_they_send_no_flow(lab: Lab, routed: Routed) -> None:
     network = routed.network(1, transport=DIRECT)
     client, server = routed.endpoint(network, "h3"), routed.endpoint(network, "h1")
@@ -115,7 +115,6 @@ def test_a_stream_flows_on_while_both_agents_restart_and_they_send_no_flow(lab: 
     assert ([each.stop() for each in watches], seen.tunnelled) == ([[], []], [])
 
 
-@long
 @pytest.mark.parametrize("forwards", [True, False])
 def test_a_connection_into_the_nat_takes_the_tunnel_unless_ports_are_forwarded(
     lab: Lab, routed: Routed, forwards: bool

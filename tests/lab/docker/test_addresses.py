@@ -12,6 +12,8 @@ from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 DUAL = ("--ipv6", "--subnet", "10.7.0.0/24", "--subnet", "fd00:7::/64")
 
 

@@ -46,6 +46,7 @@ def test_containers_find_and_reach_each_other_across_hosts(
     assert names == {"one", "two"}
 
 
+@pytest.mark.slow
 def test_containers_started_at_once_all_reach_each_other(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -57,6 +58,7 @@ def test_containers_started_at_once_all_reach_each_other(
     assert unmet({addresses[name]: at for name, at in namespaces.items()}) == []
 
 
+@pytest.mark.slow
 def test_addresses_and_macs_are_as_asked_for(engines: Engines, network: MakeNetwork) -> None:
     both = network("--ipv6", "--subnet", "10.7.0.0/24", "--subnet", "fd00:7::/64")
     asked = ("--ip", "10.7.0.77", "--ip6", "fd00:7::77", "--mac-address", "02:00:00:00:00:77")
@@ -68,6 +70,7 @@ def test_addresses_and_macs_are_as_asked_for(engines: Engines, network: MakeNetw
         assert "1 packets received" in engines["h2"].docker("exec", "other", "ping", "-c", "1", target)
 
 
+@pytest.mark.slow
 def test_docker_refuses_impossible_options_with_the_reason(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -103,6 +106,7 @@ def test_docker_refuses_impossible_options_with_the_reason(
     assert "stands for no network of Plait's: 'docker network rm' it" in refused(h1, *run, IMAGE)
 
 
+@pytest.mark.slow
 def test_docker_gets_a_prefix_that_the_host_does_not_reach_or_the_reason(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -135,6 +139,7 @@ def routes(host: LabHost, *prefixes: str) -> Iterator[None]:
             host.run("ip", "route", "del", prefix, "dev", "lo", "scope", "link", "metric", "5000")
 
 
+@pytest.mark.slow
 def test_a_running_container_joins_and_leaves_networks(engines: Engines, network: MakeNetwork) -> None:
     one, other = network(), network("--internal")
     h1, h2 = engines["h1"], engines["h2"]
@@ -170,6 +175,7 @@ def test_published_ports_see_the_client_s_address(
     )
 
 
+@pytest.mark.slow
 def test_hundreds_of_published_ports_keep_no_container_from_starting(
     lab: Lab, engines: Engines, network: MakeNetwork, internet: Network
 ) -> None:
@@ -230,6 +236,7 @@ def test_a_container_is_closed_until_its_groups_can_filter_it(
     lab.frontend.run(lambda intent: intent.groups.delete("pinged"))
 
 
+@pytest.mark.slow
 def test_a_task_is_closed_until_the_labels_of_its_service_are_known(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -273,6 +280,7 @@ def test_a_misspelt_filter_closes_a_container_and_is_refused_as_an_option(
             h1.docker("run", "--rm", "--network", asked, IMAGE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leads_out_first", [True, False], ids=["by the first name", "by the last name"])
 def test_ports_are_published_by_the_network_that_leads_out_whatever_it_is_called(
     lab: Lab, engines: Engines, network: MakeNetwork, internet: Network, leads_out_first: bool

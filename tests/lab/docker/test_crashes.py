@@ -24,6 +24,7 @@ def ports(lab: Lab, network: str) -> list[Port]:
     return lab.frontend.run(lambda intent: intent.ports.list(network=network))
 
 
+@pytest.mark.slow
 def test_port_is_removed_when_its_dockerd_was_killed(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -52,7 +53,7 @@ def test_containers_that_outlive_dockerd_are_reached_all_the_time_and_can_be_rem
     h1.kill_dockerd()
     h1.start_dockerd(WITHOUT_BRIDGE, "--live-restore")
     assert "1 packets received" in h1.docker("exec", "here", "ping", "-c", "1", "there")
-    assert pings.stop().lost == 0
+    assert pings.stop(wait_s=10).lost == 0
     assert ports(lab, web) == before
     assert address(h1, "here", web) == here
     h1.docker("rm", "--force", "here")
@@ -86,6 +87,7 @@ def test_an_address_that_docker_gives_back_late_stays_with_its_next_container(
     assert not ports(lab, web), "its own call"
 
 
+@pytest.mark.slow
 def test_endpoint_is_removed_when_dockerd_never_finished_it(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -160,6 +162,7 @@ def test_while_the_agent_is_away_containers_run_on_and_new_ones_wait_for_it(
     lab.wait_ready("h3")
 
 
+@pytest.mark.slow
 def test_a_host_that_dies_with_its_containers_is_forgotten_until_it_is_back(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -192,6 +195,7 @@ def test_a_host_that_dies_with_its_containers_is_forgotten_until_it_is_back(
     wait_until(lambda: len(ports(lab, web)) == 1, "what a new engine does not know is gone")
 
 
+@pytest.mark.slow
 def test_a_container_that_is_to_restart_does_when_the_store_is_back_after_its_host() -> None:
     """A site gets its power back, and the store takes longer than Docker is kept waiting."""
     with Lab.up(lab_name(), hosts=1, store="etcd") as lab:

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork
 from tests.lab.docker.containers import SERVE, address, says, start
 from tests.unit.manifest.stores import apply, export
@@ -10,6 +11,8 @@ from plait.lab.daemons.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
+
+pytestmark = pytest.mark.slow
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "compose"
 

@@ -3,6 +3,7 @@
 from contextlib import aclosing
 from functools import partial
 
+import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork
 from tests.lab.docker.containers import SERVE, page, problems, says, start, taking
 from tests.lab.outside.ways import exit_of
@@ -60,6 +61,7 @@ def test_a_new_release_replaces_the_ports_of_the_former_one_on_all_hosts(
     wait_until(lambda: page(lab.outside.far, outside), "the port has followed its label to the other service")
 
 
+@pytest.mark.slow
 def test_each_network_has_its_own_service_of_a_name(lab: Lab, engines: Engines, network: MakeNetwork) -> None:
     one, other, h1 = network(hosts=("h1",)), network(hosts=("h1",)), engines["h1"]
     start(h1, one, "first", "--label=plait.service=web:80:8080", command=(*SERVE, "8080"))
@@ -71,6 +73,7 @@ def test_each_network_has_its_own_service_of_a_name(lab: Lab, engines: Engines, 
     assert problems(lab, "h1") == "ok"
 
 
+@pytest.mark.slow
 def test_status_names_every_label_that_is_not_in_force_and_a_lost_network(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -92,6 +95,7 @@ def test_status_names_every_label_that_is_not_in_force_and_a_lost_network(
     wait_until(lambda: problems(lab, "h1") == "ok", "the problems end with their containers")
 
 
+@pytest.mark.slow
 def test_labels_of_a_guest_apply_to_the_container_whose_network_it_shares(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -147,6 +151,7 @@ async def _history(name: str, after: Revision, intent: Intent) -> list[Port]:
     return versions
 
 
+@pytest.mark.slow
 def test_a_container_is_found_on_other_hosts_by_its_host_name_and_its_short_id(
     engines: Engines, network: MakeNetwork
 ) -> None:
@@ -158,6 +163,7 @@ def test_a_container_is_found_on_other_hosts_by_its_host_name_and_its_short_id(
         wait_until(lambda look_up=look_up: address in says(h2, *look_up), f"{name} is found")
 
 
+@pytest.mark.slow
 def test_status_says_that_labels_are_not_followed_while_docker_does_not_answer(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:

@@ -48,6 +48,7 @@ def test_a_container_finds_other_hosts_names_and_those_of_its_own_server(
         assert answers(first) == {OWN_ANSWER}
 
 
+@pytest.mark.slow
 def test_a_container_that_asks_only_its_own_server_finds_other_hosts_names_too(
     engines: Engines, network: MakeNetwork
 ) -> None:
@@ -66,6 +67,7 @@ def test_a_container_that_asks_only_its_own_server_finds_other_hosts_names_too(
         }
 
 
+@pytest.mark.slow
 def test_status_names_a_container_that_finds_no_names_of_other_hosts(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -94,6 +96,7 @@ def test_status_names_a_container_that_finds_no_names_of_other_hosts(
     wait_until(lambda: problems(lab, "h1") == "ok", "no other host has a name")
 
 
+@pytest.mark.slow
 def test_names_of_other_hosts_are_found_on_a_physical_network(engines: Engines, internet: Network) -> None:
     h1, h2 = engines["h1"], engines["h2"]
     for engine in (h1, h2):
@@ -116,6 +119,7 @@ def test_names_of_other_hosts_are_found_in_a_network_of_ipv6_alone(
     wait_until(lambda: found(h1, "near", "far", "AAAA") == {far}, "the name is found")
 
 
+@pytest.mark.slow
 def test_the_full_name_of_an_alias_has_the_addresses_of_all_hosts(
     engines: Engines, network: MakeNetwork
 ) -> None:

@@ -1,9 +1,5 @@
-"""A container gets connections while Docker calls it healthy, so a rolling update loses no request.
+"""A container gets connections while Docker calls it healthy, so a rolling update loses no request."""
 
-PLAIT_ALL_UPDATES=yes makes 20 updates instead of 2, and updates a swarm's service, too.
-"""
-
-import os
 import threading
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -14,6 +10,7 @@ import pytest
 from tests.lab.docker.conftest import PLUGIN, Engines, MakeNetwork
 from tests.lab.docker.containers import fetch, page, start, taking
 from tests.lab.outside.ways import exit_of
+from tests.support.tiers import sized
 
 from plait.lab.daemons.engine import Engine
 from plait.lab.daemons.image import IMAGE
@@ -22,8 +19,7 @@ from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 from plait.store import keys
 
-ALL = os.environ.get("PLAIT_ALL_UPDATES") == "yes"
-UPDATES = 20 if ALL else 2
+UPDATES = sized(20, quick=2)
 SERVER = "sleep 1; httpd -f -h / -p 80 & trap 'sleep 1; kill $!; sleep 1; exit' TERM; wait"
 """Listens from 1 s after its start until 1 s after SIGTERM, and ends another second later."""
 ABRUPT = "sleep 1; httpd -f -h / -p 80 & trap 'kill $!; sleep 2; exit' TERM; wait"
@@ -62,7 +58,9 @@ def address_of(lab: Lab, service: str) -> str:
 
 
 @pytest.mark.parametrize(
-    "server", [ABRUPT, SERVER] if ALL else [SERVER], ids={ABRUPT: "abrupt", SERVER: "late"}.get
+    "server",
+    [pytest.param(ABRUPT, marks=pytest.mark.slow), SERVER],
+    ids={ABRUPT: "abrupt", SERVER: "late"}.get,
 )
 def test_rolling_updates_lose_no_request(
     lab: Lab, engines: Engines, network: MakeNetwork, internet: Network, server: str
@@ -94,6 +92,7 @@ def test_rolling_updates_lose_no_request(
     assert set(counts) == {"service answered", "published answered"}, counts
 
 
+@pytest.mark.slow
 def test_a_container_is_drained_while_it_is_paused_or_unhealthy_but_not_by_a_reload(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -120,7 +119,7 @@ def test_a_container_is_drained_while_it_is_paused_or_unhealthy_but_not_by_a_rel
     only("plain")
 
 
-@pytest.mark.skipif(not ALL, reason="takes a minute: PLAIT_ALL_UPDATES=yes runs it, as 'make engines' does")
+@pytest.mark.slow
 def test_a_swarm_loses_no_request_while_it_starts_new_tasks_first(
     lab: Lab, engines: Engines, manager: Engine, internet: Network
 ) -> None:

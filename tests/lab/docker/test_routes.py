@@ -15,6 +15,8 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def inner(lab: Lab, engines: Engines) -> Iterator[str]:

@@ -1,5 +1,6 @@
 """Services of a Docker swarm in a network of Plait's, by the plugin that `plait docker plugin` makes."""
 
+import pytest
 from tests.lab.docker.conftest import PLUGIN, Engines
 from tests.lab.docker.containers import SERVE, page, says
 from tests.lab.outside.ways import exit_of
@@ -11,6 +12,8 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network, Port
 from plait.store import keys
+
+pytestmark = pytest.mark.slow
 
 
 def _ports(lab: Lab) -> list[Port]:

@@ -6,15 +6,12 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-import pytest
 from tests.lab.conftest import lab_name
 
 from plait.doctor.examination import Report
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-
-long = pytest.mark.skipif(not os.environ.get("PLAIT_LONG_DOCTOR"), reason="takes minutes: make doctor")
 
 
 def run_doctor(lab: Lab, *arguments: str, on: str = "h1") -> subprocess.CompletedProcess[str]:

@@ -1,4 +1,4 @@
-"""The main way through `plait doctor`, on one lab; `make doctor` has all prepared mistakes."""
+"""The main way through `plait doctor`, on one lab; test_mistakes.py has all prepared mistakes."""
 
 from tests.lab.doctor import mistakes
 from tests.lab.doctor.conftest import doctor, healthy, run_doctor

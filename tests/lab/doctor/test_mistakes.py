@@ -1,14 +1,14 @@
 """The doctor finds each prepared mistake and names its remedy, and finds nothing in healthy labs."""
 
 import pytest
-from tests.lab.doctor.conftest import assert_well, doctor, healthy, long
+from tests.lab.doctor.conftest import assert_well, doctor, healthy
 from tests.lab.doctor.mistakes import MISTAKES, drop_between_hosts
 from tests.lab.pool.conftest import mixed
 
 from plait.lab.waiting import wait_until
 from plait.net.netlink import has_kernel_datapath
 
-pytestmark = long
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("name", MISTAKES)

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 from tests.lab.doctor import mistakes as m
-from tests.lab.doctor.conftest import healthy, long
+from tests.lab.doctor.conftest import healthy
 
 from plait.agent.health import published
 from plait.diagnose.problems import line_of
@@ -27,6 +27,8 @@ from plait.model.policy import Protocol
 from plait.model.services import Check, HealthCheck, ServicePort
 from plait.store import keys
 from plait.store.api import Put, StoreError
+
+pytestmark = pytest.mark.slow
 
 Step = tuple[Callable[[Lab], object], str]
 """A mistake, and the parts of the line that has to name it, with " … " between them."""
@@ -219,7 +221,6 @@ LABS: dict[str, tuple[dict, list[Step]]] = {
 }
 
 
-@long
 @pytest.mark.parametrize("name", LABS)
 def test_status_names_each_mistake(name: str) -> None:
     options, steps = LABS[name]

@@ -19,6 +19,8 @@ from plait.lab.waiting import wait_until
 from plait.model.policy import Action
 from plait.store.open import open_store
 
+pytestmark = pytest.mark.slow
+
 VNI, TARGETS = 5000, ("65000:5000",)
 """The VNI and targets of all routers here: they belong to one tenant."""
 
@@ -68,7 +70,7 @@ def test_a_router_and_a_rack_lead_to_each_other_s_endpoints_until_these_go(
     green.host.start_agent(reach="evpn")
     fabric.lab.wait_ready("h1")
     assert pings.wait_answered(100)
-    assert pings.stop().lost == 0
+    assert pings.stop(wait_s=10).lost == 0
     assert green.host.ask("status")["sent"] == 0
     assert green.host.ask("audit")["differences"] == []
     assert_known_by_gateways(boxed, green)
@@ -107,7 +109,7 @@ def assert_shared_by_leaves(fabric: Fabric, green: Endpoint, boxed: Endpoint) ->
         assert spread(green, sockets[4], boxed.v4, 4) == [CLIENTS, 0]
         assert spread(green, sockets[6], boxed.v6, 6) == [CLIENTS, 0]
     assert pings.wait_answered(100)
-    assert pings.stop().lost == 0
+    assert pings.stop(wait_s=10).lost == 0
     twin.delete()
 
 

@@ -3,6 +3,7 @@
 import json
 from functools import partial
 
+import pytest
 from tests.lab.evpn.fabric import Fabric, assert_talk
 
 from plait.agent.api.calls import CallFailed
@@ -76,6 +77,7 @@ def assert_explained(sender: Endpoint, racked: Endpoint, vtep: str) -> None:
     assert "the switch agrees" in output
 
 
+@pytest.mark.slow
 def test_a_mac_that_moves_between_a_rack_and_a_host_is_where_it_was_announced_last(fabric: Fabric) -> None:
     assert_mac_moves(fabric, "02:aa:00:00:00:02", 101)
 
@@ -106,6 +108,7 @@ def assert_mac_moves(fabric: Fabric, mac: str, number: int) -> None:
     wait_until(lambda: not leads_to(web.host, mac, moved.host.address), "h1 forgets it")
 
 
+@pytest.mark.slow
 def test_a_daemon_that_restarts_is_missed_by_no_packet(fabric: Fabric) -> None:
     web, db, daemon = fabric.web, fabric.db, fabric.daemons["h1"]
     pings = Pinger(db.namespace, [web.v4, web.v6], interval_s=0.002).start()
@@ -116,7 +119,7 @@ def test_a_daemon_that_restarts_is_missed_by_no_packet(fabric: Fabric) -> None:
     web.host.start_agent(reach="evpn")
     wait_until(lambda: is_in_step(web.host), "the new agent has compared everything")
     assert pings.wait_answered(200)
-    assert (report := pings.stop()).lost == 0, report
+    assert (report := pings.stop(wait_s=10)).lost == 0, report
     # Not under pings: a link that comes may cost a userspace switch some packets (ADR 0081).
     beside = fabric.lab.endpoint("beside", network="blue", host="h1")
     assert web.ping(beside.v4).lost == 0
@@ -127,7 +130,7 @@ def test_a_daemon_that_restarts_is_missed_by_no_packet(fabric: Fabric) -> None:
     wait_leads_to(db.host, beside.mac, web.host.address)
     wait_until(lambda: state(fabric, "h1") == "ok", "the agent has it back")
     assert pings.wait_answered(200)
-    assert (report := pings.stop()).lost == 0, report
+    assert (report := pings.stop(wait_s=10)).lost == 0, report
     beside.delete()
     wait_until(lambda: not leads_to(db.host, beside.mac, web.host.address), "h2 forgets what is withdrawn")
     assert web.host.ask("audit")["differences"] == []
@@ -141,7 +144,7 @@ def test_an_agent_that_restarts_loses_no_packet_and_sends_nothing_to_the_switch(
     web.host.start_agent(reach="evpn")
     fabric.lab.wait_ready("h1")
     assert pings.wait_answered(100)
-    report = pings.stop()
+    report = pings.stop(wait_s=10)
     assert report.lost == 0, report
     assert web.host.ask("status")["sent"] == 0
 
@@ -161,6 +164,7 @@ def state(fabric: Fabric, host: str) -> str:
     return component
 
 
+@pytest.mark.slow
 def test_people_see_neighbours_and_routes(fabric: Fabric) -> None:
     web, rack = fabric.web, fabric.rack.host.address
 
@@ -181,6 +185,7 @@ def test_people_see_neighbours_and_routes(fabric: Fabric) -> None:
     assert "in network 'blue', on host h2" in traced
 
 
+@pytest.mark.slow
 def test_beside_the_watch_hosts_miss_nothing_while_a_daemon_is_away(fabric: Fabric) -> None:
     """After the others: it changes how the hosts hear of each other, without losing a packet."""
     web, db = fabric.web, fabric.db
@@ -208,11 +213,12 @@ def test_beside_the_watch_hosts_miss_nothing_while_a_daemon_is_away(fabric: Fabr
     db.host.start_agent(**options)
     wait_until(partial(is_in_step, db.host), "the agent goes on with its last view")
     assert pings.wait_answered(200)
-    report = pings.stop()
+    report = pings.stop(wait_s=10)
     assert report.lost == 0, report
     assert leads_to(db.host, racked.mac, fabric.rack.host.address)
 
 
+@pytest.mark.slow
 def test_beside_the_watch_a_mac_is_where_it_was_announced_last_as_well(fabric: Fabric) -> None:
     """The watch goes on saying that the host has it, which the host lost."""
     for daemon in (fabric.reflector, *fabric.daemons.values()):

@@ -49,6 +49,7 @@ def test_an_agent_that_ends_and_starts_again_loses_no_packet_and_sends_no_flow_m
     assert host.switch.ofctl("dump-groups", "br-int") == groups
 
 
+@pytest.mark.slow
 def test_an_agent_whose_networks_are_gone_when_it_is_back_becomes_ready_and_forgets_them(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -64,6 +65,7 @@ def test_an_agent_whose_networks_are_gone_when_it_is_back_becomes_ready_and_forg
     wait_until(lambda: lab.differences() == {}, "all agents agree with their switches")
 
 
+@pytest.mark.slow
 def test_ports_that_came_and_went_while_the_agent_was_away_are_put_right_when_it_is_back(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:

@@ -5,10 +5,14 @@ import re
 import subprocess
 import sys
 
+import pytest
+
 from plait.intent import audit
 from plait.lab import netns
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 PORTS = 500
 CLIENTS = 2

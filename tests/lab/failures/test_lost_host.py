@@ -19,6 +19,8 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.wire.tunnel_probe import MAC
 
+pytestmark = pytest.mark.slow
+
 OPTIONS = {"lease_ttl_s": 300, "host_silence_s": 0.5}
 PATIENCE_S = 60
 

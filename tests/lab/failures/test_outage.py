@@ -1,9 +1,12 @@
 """All managers are lost for a moment; `make outage` does it for an hour."""
 
+import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.failures.outage import come, go, managers_lost, restart_agent, three_hosts, wait_forgotten
 
 from plait.lab.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 
 def test_endpoints_come_and_go_by_gossip_while_all_managers_are_lost() -> None:

@@ -1,10 +1,13 @@
 """Hosts that are cut off from others and from the store. For a minute, with each plane: `make parting`."""
 
+import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.failures.parting import ALONE, five_hosts, go_on, have_parted, join, misled, part
 
 from plait.lab.host import LabHost
 from plait.lab.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 
 def test_hosts_that_were_cut_off_know_all_that_has_changed_and_the_others_know_them_again() -> None:

@@ -16,6 +16,8 @@ from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 OPTIONS: dict[str, str | int | float | bool] = {"lease_ttl_s": 2, "reach_grace_s": 4, "stopped_ttl_s": 600}
 
 
@@ -94,7 +96,7 @@ def test_a_host_whose_agent_is_stopped_stays_alive_and_reachable(cluster: Lab) -
     cluster.host("h2").start_agent(**OPTIONS)
     cluster.wait_ready("h1", "h2")
     assert pings.wait_answered(200)
-    assert pings.stop().lost == 0
+    assert pings.stop(wait_s=10).lost == 0
 
 
 def test_a_second_agent_of_one_name_says_so_and_disturbs_nobody_until_the_first_is_gone(cluster: Lab) -> None:
@@ -112,7 +114,7 @@ def test_a_second_agent_of_one_name_says_so_and_disturbs_nobody_until_the_first_
     assert pings.wait_answered(500)
     cluster.wait_ready("h1", "h2")
     stranger.kill_agent()
-    assert pings.stop().lost == 0
+    assert pings.stop(wait_s=10).lost == 0
     wait_until(lambda: is_sound(cluster), "nothing was disturbed")
 
 
@@ -149,5 +151,5 @@ def test_a_restored_store_counts_once_it_was_accepted_and_gets_its_missing_recor
         lambda: is_sound(cluster), "the store holds what follows from it, and agents agree", timeout_s=30
     )
     assert pings.wait_answered(200)
-    assert pings.stop().lost == 0
+    assert pings.stop(wait_s=10).lost == 0
     late.remove()

@@ -89,6 +89,7 @@ def held(lab: Lab) -> dict[str, str]:
     return {host["host"]: " ".join(host["problems"]) for host in hosts if host["state"] == "held"}
 
 
+@pytest.mark.slow
 def test_bindings_that_another_tool_removed_are_written_again(cluster: Lab, pings: Pinger) -> None:
     host = cluster.host("h1")
     before = etcdctl(cluster, "get", "--prefix", keys.bound_prefix("h1"))
@@ -124,6 +125,7 @@ def test_an_emptied_store_is_not_followed_and_its_newest_backup_is(
     cluster.wait_ready("h1", "h2")
 
 
+@pytest.mark.slow
 def test_a_host_that_holds_refuses_a_port_and_keeps_the_others(
     cluster: Lab, device: str, tmp_path: Path
 ) -> None:
@@ -151,6 +153,7 @@ def older(cluster: Lab, tmp_path: Path) -> Iterator[Path]:
     three.delete()
 
 
+@pytest.mark.slow
 def test_an_older_backup_is_followed_once_it_was_accepted(cluster: Lab, older: Path, pings: Pinger) -> None:
     one, three = cluster.find_endpoint("one"), cluster.find_endpoint("three")
     restore(cluster, older)
@@ -165,6 +168,7 @@ def test_an_older_backup_is_followed_once_it_was_accepted(cluster: Lab, older: P
     wait_until(lambda: not one.reaches(three.v4), "the port that the store lacks is unplugged")
 
 
+@pytest.mark.slow
 def test_a_slip_in_the_store_s_url_changes_nothing_and_makes_no_store(
     cluster: Lab, pings: Pinger, tmp_path: Path
 ) -> None:

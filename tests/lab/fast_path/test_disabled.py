@@ -58,8 +58,8 @@ def talking(one: Endpoint, other: Endpoint, family: int) -> Iterator[Talk]:
         yield Talk(ends, sockets, family)
 
 
-@pytest.mark.parametrize("other_host", ["h1", "h2"])
-@pytest.mark.parametrize("what", ["port", "network"])
+@pytest.mark.parametrize("other_host", [pytest.param("h1", marks=pytest.mark.slow), "h2"])
+@pytest.mark.parametrize("what", ["port", pytest.param("network", marks=pytest.mark.slow)])
 def test_no_packet_passes_while_a_port_or_its_network_is_disabled(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, family: int, other_host: str, what: str
 ) -> None:

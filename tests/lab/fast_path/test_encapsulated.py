@@ -1,5 +1,6 @@
 """Packets that the kernel refuses to put into a tunnel, because they are marked as encapsulated."""
 
+import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.host_uplink.servers import Seen, ask, serving
 from tests.lab.policy.conftest import MakeGroup, MakeRule
@@ -8,6 +9,8 @@ from tests.lab.policy.probes import address_of
 from plait.lab import netns
 from plait.lab.traffic.streams import TcpStream
 from plait.model.policy import Direction
+
+pytestmark = pytest.mark.slow
 
 CONNECTIONS = 6
 """From the second on, a connection may open past the switch."""

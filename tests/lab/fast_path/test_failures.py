@@ -70,6 +70,7 @@ def traffic(
         yield Traffic(client, server, allowing, datagrams)
 
 
+@pytest.mark.slow
 def test_a_starting_agent_keeps_the_cutter_as_large_as_an_uplink_needed_it(lab: Lab) -> None:
     host = lab.host("h1")
     host.kill_agent()
@@ -94,6 +95,7 @@ def test_no_packet_is_lost_when_agents_are_killed_and_started(lab: Lab, traffic:
     assert traffic.ends_with_its_rule()
 
 
+@pytest.mark.slow
 def test_a_filtered_connection_outlives_a_switch_that_loses_its_settings(lab: Lab, traffic: Traffic) -> None:
     sending, here = stream(traffic.client, traffic.server, 4), lab.host("h1")
     goes_past_the_switch(lab, "h1", traffic.server.v4, sending)
@@ -106,6 +108,7 @@ def test_a_filtered_connection_outlives_a_switch_that_loses_its_settings(lab: La
     assert sending.stop().whole
 
 
+@pytest.mark.slow
 def test_ways_expire_when_agent_and_switch_are_killed(lab: Lab, traffic: Traffic) -> None:
     here = lab.host("h2")
     here.kill_agent()
@@ -120,6 +123,7 @@ def test_ways_expire_when_agent_and_switch_are_killed(lab: Lab, traffic: Traffic
     traffic.datagrams.wait_fast()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["h1", "h2"], ids=["receiver", "sender"])
 def test_the_fast_path_comes_back_when_the_link_of_a_host_is_replaced(
     lab: Lab, traffic: Traffic, name: str
@@ -138,6 +142,7 @@ def test_the_fast_path_comes_back_when_the_link_of_a_host_is_replaced(
     assert traffic.ends_with_its_rule()
 
 
+@pytest.mark.slow
 def test_former_programs_stop_when_the_next_version_cannot_load_its_own(
     lab: Lab, traffic: Traffic, tmp_path: Path
 ) -> None:
@@ -169,6 +174,7 @@ def fill_maps(device: str) -> None:
         each.close()
 
 
+@pytest.mark.slow
 def test_a_connection_is_learned_when_the_maps_are_full(lab: Lab, traffic: Traffic) -> None:
     here = lab.host("h1")
     netns.inside(here.namespace, partial(fill_maps, UNDERLAY_LINK))

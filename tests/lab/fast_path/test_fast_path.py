@@ -85,6 +85,7 @@ def test_a_routed_connection_goes_past_the_switch(lab: Lab, routed: Routed, fami
     assert sending.stop().whole
 
 
+@pytest.mark.slow
 def test_connections_outlive_agent_and_switch(lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint) -> None:
     of = network()
     server, client = endpoint(of, "h1"), endpoint(of, "h2")
@@ -114,6 +115,7 @@ def opens_past_the_switch(lab: Lab, client: Endpoint, server: Endpoint, family: 
     return not (counted(lab) - before)["slow"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("client_host", ["h1", "h2"])
 def test_the_tracker_has_seen_that_a_connection_is_established(
     lab: Lab,
@@ -152,6 +154,7 @@ def test_the_tracker_has_seen_that_a_connection_is_established(
         assert connection.carries()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("client_host", ["h1", "h2"])
 def test_a_stateless_server_answers_only_the_client_ports_that_its_rules_allow(
     lab: Lab,
@@ -178,6 +181,7 @@ def test_a_stateless_server_answers_only_the_client_ports_that_its_rules_allow(
     assert opened == list(range(20000, 20020))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changed", ["h1", "h2"])
 def test_connections_open_at_once_after_changes_of_one_host(
     lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, rule: MakeRule, changed: str
@@ -195,6 +199,7 @@ def test_connections_open_at_once_after_changes_of_one_host(
         rule(groups[changed], Direction.INGRESS, protocol=Protocol.UDP, ports=(port, port), on=(changed,))
 
 
+@pytest.mark.slow
 def test_a_server_that_marks_its_packets_is_heard_at_once(
     lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, rule: MakeRule, family: int
 ) -> None:
@@ -222,6 +227,7 @@ def retransmitted(end: socket.socket) -> int:
     return int(count)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("client_host", ["h1", "h2"])
 def test_a_connection_outlives_agents_that_are_killed_as_it_opens(
     lab: Lab,
@@ -253,6 +259,7 @@ def test_a_connection_outlives_agents_that_are_killed_as_it_opens(
         assert connection.there.recv(16) == b"news"
 
 
+@pytest.mark.slow
 def test_a_service_is_reached_from_a_port_that_asked_its_backend_before(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:

@@ -33,7 +33,6 @@ from plait.model.mirrors import Mirror
 __all__ = ("nest",)
 
 COUNT = 30
-slow = pytest.mark.skipif(not os.environ.get("PLAIT_ALL_MIRRORS"), reason="part of `make mirrors`")
 
 
 @pytest.fixture(scope="module")
@@ -88,13 +87,14 @@ def goes_past(lab: Lab, talk: Talk) -> bool:
     return counted(lab)["sent"] - before >= 90
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("peer_host", "target_host", "version"),
     [
         ("h1", "h1", 4),
         ("h2", "h2", 6),
-        *(pytest.param("h1", "h2", each, marks=slow) for each in (4, 6)),
-        *(pytest.param("h2", "h1", each, marks=slow) for each in (4, 6)),
+        *(pytest.param("h1", "h2", each, marks=pytest.mark.slow) for each in (4, 6)),
+        *(pytest.param("h2", "h1", each, marks=pytest.mark.slow) for each in (4, 6)),
     ],
 )
 def test_a_connection_that_went_past_the_switch_is_copied_whole_and_goes_past_again_afterwards(
@@ -115,7 +115,7 @@ def test_a_connection_that_went_past_the_switch_is_copied_whole_and_goes_past_ag
         assert talk.passed() == [50, 50]
 
 
-@slow
+@pytest.mark.slow
 def test_a_routed_stream_stays_whole_while_its_mirror_and_the_target_come_and_go(
     lab: Lab, routed: Routed, family: int
 ) -> None:
@@ -139,7 +139,7 @@ def test_a_routed_stream_stays_whole_while_its_mirror_and_the_target_come_and_go
     assert report.whole
 
 
-@slow
+@pytest.mark.slow
 def test_a_trace_names_the_mirror_and_follows_the_packet_alone(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -153,7 +153,7 @@ def test_a_trace_names_the_mirror_and_follows_the_packet_alone(
         assert "mirrored ports" in str(plait(lab, "h2", "flows", "--host", "h1", "--from-store")[1])
 
 
-@slow
+@pytest.mark.slow
 def test_subports_are_sources_and_targets(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, nest: Nest
 ) -> None:
@@ -221,7 +221,7 @@ def test_a_collector_gets_both_directions_in_its_protocol(
     is_collected(lab, endpoint(of, "h1"), endpoint(of, "h2"), kind)
 
 
-@slow
+@pytest.mark.slow
 def test_collectors_and_targets_are_reached_by_ipv6() -> None:
     with Lab.up(lab_name(), hosts=2, v6_underlay=True) as lab:
         lab.start_agents()
@@ -239,7 +239,7 @@ def test_collectors_and_targets_are_reached_by_ipv6() -> None:
             wait_until(partial(arrives, wire, partial(talk.send, 1)), "copies arrive")
 
 
-@slow
+@pytest.mark.slow
 def test_linux_takes_the_copies_by_a_vxlan_device(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -259,7 +259,7 @@ def test_linux_takes_the_copies_by_a_vxlan_device(
         netns.ip_batch(["link del copies"], namespace=lab.settings.fabric)
 
 
-@slow
+@pytest.mark.slow
 def test_copies_that_are_too_large_are_cut_and_cost_no_packet(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
@@ -278,7 +278,7 @@ def test_copies_that_are_too_large_are_cut_and_cost_no_packet(
         assert [len(each) for each in copies_of(original, partial(talk.send, 0), **largest)] == [1472] * COUNT
 
 
-@slow
+@pytest.mark.slow
 def test_erspan_survives_restarts_and_gives_way_to_a_network_in_gre() -> None:
     with Lab.up(lab_name(), hosts=2) as lab:
         lab.start_agents()

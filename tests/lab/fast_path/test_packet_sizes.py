@@ -20,6 +20,8 @@ from plait.lab.waiting import wait_until
 from plait.net.offloads import checksum_offload_off, checksum_offload_on
 from plait.net.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
 
+pytestmark = pytest.mark.slow
+
 ETH_P_ALL, ETHERNET_BYTES = 3, 14
 SAMPLE = 200
 STREAM_BYTES = 16 << 20

@@ -13,6 +13,8 @@ from plait.lab.lab import Lab
 from plait.lab.traffic.streams import TcpStream
 from plait.model.entities import Network
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def untagged(lab: Lab) -> Iterator[Network]:

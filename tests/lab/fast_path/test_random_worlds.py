@@ -18,6 +18,8 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 
+pytestmark = pytest.mark.slow
+
 ROUNDS = int(os.environ.get("PLAIT_FAST_ROUNDS", "4"))
 TRIES = 6
 OTHER_PORTS = 1000

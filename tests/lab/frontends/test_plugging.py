@@ -70,6 +70,7 @@ def test_an_endpoint_that_is_plugged_in_again_gets_its_former_address_if_that_is
     wait_until(lambda: nothing_is_left(lab, net), "nothing is left")
 
 
+@pytest.mark.slow
 def test_ipv6_is_refused_with_the_remedy_when_the_mtu_is_too_small(
     lab: Lab, container: MakeContainer
 ) -> None:
@@ -151,6 +152,7 @@ def test_an_agent_that_is_killed_while_it_plugs_in_leaves_nothing_that_is_half_m
     wait_until(lambda: nothing_is_left(lab, net), "nothing is left")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "reason"),
     [
@@ -239,6 +241,7 @@ def test_a_network_without_a_free_address_says_so(lab: Lab, container: MakeConta
     lab.frontend.run(lambda intent: intent.networks.delete(net, cascade=True))
 
 
+@pytest.mark.slow
 def test_the_command_says_what_the_endpoint_has_and_takes_it_out_again(
     lab: Lab, network: MakeNetwork, container: MakeContainer
 ) -> None:
@@ -254,6 +257,7 @@ def test_the_command_says_what_the_endpoint_has_and_takes_it_out_again(
     wait_until(lambda: nothing_is_left(lab, net), "nothing is left")
 
 
+@pytest.mark.slow
 def test_a_virtual_machine_boots_from_the_network(
     lab: Lab, network: MakeNetwork, container: MakeContainer, tmp_path: Path
 ) -> None:

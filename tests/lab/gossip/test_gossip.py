@@ -74,6 +74,7 @@ def test_a_moved_endpoint_is_followed_by_who_talks_to_it(cluster: Lab) -> None:
     nobody_knows(cluster, moving, *cluster.hosts)
 
 
+@pytest.mark.slow
 def test_without_the_store_endpoints_and_addresses_come_move_and_go(cluster: Lab) -> None:
     one, two, three, *_ = cluster.endpoints().values()
     prepared = cluster.endpoint("prepared", network="blue", host="h4")
@@ -131,6 +132,7 @@ def test_an_agent_that_restarts_costs_its_endpoints_no_packet(cluster: Lab) -> N
     assert pings.stop(wait_s=5).lost == 0
 
 
+@pytest.mark.slow
 def test_hosts_that_are_cut_off_lose_their_endpoints_and_have_what_changed_when_they_return(
     cluster: Lab,
 ) -> None:
@@ -186,6 +188,7 @@ def test_noise_forgeries_replays_and_lies_are_refused_counted_and_logged_once(cl
     assert not any(cluster.host(name).ask("gossip")["refused"].get("unsigned") for name in ("h1", "h3"))
 
 
+@pytest.mark.slow
 def test_keys_are_changed_while_everybody_talks(cluster: Lab) -> None:
     h1 = cluster.host("h1")
     before = cluster.frontend.run(lambda intent: gossip_keys.ring(intent.store))
@@ -198,6 +201,7 @@ def test_keys_are_changed_while_everybody_talks(cluster: Lab) -> None:
     assert {name: host.ask("gossip")["refused"] for name, host in cluster.hosts.items()} == refused
 
 
+@pytest.mark.slow
 def test_a_dead_host_is_found_out_before_its_lease_is_over(cluster: Lab) -> None:
     five = cluster.find_endpoint("on-h5")
     netns.ip_batch(["link set h5 down"], namespace=cluster.settings.fabric)

@@ -28,7 +28,8 @@ FOLDER = os.environ.get("PLAIT_COMPOSE_FILES")
 FILES = sorted(Path(FOLDER).glob("*.json")) if FOLDER else []
 SEEDS = range(int(os.environ.get("PLAIT_COMPOSE_SEEDS", "1")))
 IS_LONG = bool(FILES) or len(SEEDS) > 1
-PROJECTS = [projects.SHOP, *map(projects.at_random, SEEDS), *(json.loads(each.read_text()) for each in FILES)]
+OTHERS = [*map(projects.at_random, SEEDS), *(json.loads(each.read_text()) for each in FILES)]
+PROJECTS = [projects.SHOP, *(pytest.param(each, marks=pytest.mark.slow) for each in OTHERS)]
 
 
 @pytest.fixture(scope="module")

@@ -59,6 +59,7 @@ def test_a_restart_of_the_agent_loses_no_packet_and_frees_no_port(servers: Serve
     assert watch.stop() == []
 
 
+@pytest.mark.slow
 def test_parts_that_other_programs_remove_come_back(servers: Servers) -> None:
     servers.publish(PortNumber(8080, 80), servers.one, host="h1")
     works(servers)
@@ -116,6 +117,7 @@ def test_a_ruleset_of_nftables_that_drops_lets_it_pass(servers: Servers, ending:
         servers.h1.run("nft", "delete table inet firewall")
 
 
+@pytest.mark.slow
 def test_a_runtime_publishes_by_cni_without_naming_an_external_network(servers: Servers, container) -> None:
     path, h1 = container(), servers.h1
     mappings = [
@@ -138,6 +140,7 @@ def test_a_runtime_publishes_by_cni_without_naming_an_external_network(servers: 
     wait_until(lambda: is_free(h1.namespace, 8090), "the port is free again")
 
 
+@pytest.mark.slow
 def test_queries_that_can_t_reach_the_resolver_go_to_docker_s_next_server(
     servers: Servers, container
 ) -> None:

@@ -8,6 +8,8 @@ from tests.lab.random_worlds import SEEDS, Stage, judge, stage
 from plait.intent import egress
 from plait.lab.lab import Lab
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def staged(lab: Lab) -> Iterator[Stage]:

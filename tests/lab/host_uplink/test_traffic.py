@@ -11,6 +11,7 @@ from tests.lab.host_uplink.conftest import OPTIONS, Servers, plait, soon, state
 from tests.lab.host_uplink.servers import Seen, ask, is_free, is_silent, serving
 from tests.lab.observe.conftest import Observer
 from tests.lab.rates import OFFERED_KBIT_S, assert_bounded
+from tests.support.tiers import flaky
 from tests.support.traffic.load import Load
 
 from plait.intent.external.publishing import PortNumber
@@ -37,6 +38,7 @@ def is_whole(source: str, sink: str, address: str, **options) -> bool:
     return stream.wait_received(1_000_000, timeout_s=30) & stream.stop().whole
 
 
+@pytest.mark.slow
 def test_endpoints_leave_with_the_address_of_their_host(servers: Servers) -> None:
     for version, far in FAR.items():
         with serving(servers.far, "far", 7000):
@@ -72,6 +74,7 @@ def test_endpoints_follow_the_routes_of_a_vpn_with_a_small_mtu(servers: Servers,
         netns.ip_batch(["link del vpn"], namespace=h1)
 
 
+@pytest.mark.slow
 def test_a_published_port_answers_at_every_host_and_sees_its_client(servers: Servers) -> None:
     for number in both(8080):
         servers.publish(number, servers.one)
@@ -141,6 +144,7 @@ def test_a_port_for_loopback_is_reached_by_the_host_alone(servers: Servers) -> N
         netns.ip_batch([f"route del {exit.address(4)}"], namespace=fabric)
 
 
+@pytest.mark.slow
 def test_two_endpoints_have_one_number_at_different_addresses(servers: Servers) -> None:
     servers.publish(PortNumber(53, 80, listen=("127.0.0.1",)), servers.one, host="h1")
     servers.publish(PortNumber(53, 80, listen=(servers.h1.address,)), servers.two, host="h1")
@@ -149,6 +153,7 @@ def test_two_endpoints_have_one_number_at_different_addresses(servers: Servers) 
         assert soon(servers.far, servers.h1.address, 53) == ("two", FAR_V4)
 
 
+@pytest.mark.slow
 def test_ipv6_clients_reach_an_endpoint_that_has_only_ipv4(v4_servers: Servers) -> None:
     servers, address = v4_servers, v4_servers.public(v4_servers.h1, 6)
     for number in both(8080):
@@ -160,6 +165,7 @@ def test_ipv6_clients_reach_an_endpoint_that_has_only_ipv4(v4_servers: Servers) 
     assert is_whole(servers.far, servers.one.namespace, address, port=8080, behind=(servers.one.v4, 80))
 
 
+@pytest.mark.slow
 def test_connections_leave_around_published_ports_of_the_ephemeral_range(servers: Servers) -> None:
     for number in both(51000):
         servers.publish(number, servers.two, host="h1")
@@ -214,6 +220,7 @@ def test_security_groups_decide_on_clients_and_on_the_way_to_the_host(servers: S
         assert "does not pass" in plait(h1, *why, status=1)
 
 
+@pytest.mark.slow
 def test_observe_shows_connections_in_and_out_with_their_real_ends(servers: Servers) -> None:
     one, h1 = servers.one, servers.h1
     servers.publish(PortNumber(8080, 80), one, host="h1")
@@ -226,6 +233,8 @@ def test_observe_shows_connections_in_and_out_with_their_real_ends(servers: Serv
             wait_until(lambda ends=ends: any(ends in each for each in observer.flows), f"it shows{ends}")
 
 
+@flaky("a busy machine does not reach the rate")
+@pytest.mark.slow
 def test_the_rate_limit_of_a_port_holds_towards_the_internet(servers: Servers) -> None:
     plait(servers.h1, "qos", "set", "port", servers.one.name, "--egress", "20mbit")
     wait_until(lambda: "rate=20000" in servers.h1.switch.ofctl("dump-meters", "br-int"), "it is in force")

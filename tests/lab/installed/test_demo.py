@@ -1,5 +1,6 @@
 """`plait lab demo`, which `make demo` runs, works to its end and fits two screens."""
 
+import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.installed.conftest import Machine
 
@@ -11,6 +12,7 @@ def test_every_claim_of_the_demo_holds(machine: Machine) -> None:
     assert done.stdout.count("\n") <= 48, done.stdout
 
 
+@pytest.mark.slow
 def test_the_demo_gives_its_lab_the_name(machine: Machine) -> None:
     done = machine.run("plait", "lab", "demo", "--name", "no name")
     assert (done.returncode, done.stderr.count("\n")) == (1, 1), done.stderr

@@ -70,6 +70,7 @@ def join(host: Machine) -> None:
     host.path("/etc/plait/cluster.toml").write_text('host = "h1"\nstore = "sqlite:///run/plait.db"\n')
 
 
+@pytest.mark.slow
 def test_docker_is_restarted_only_while_no_container_runs(host: Machine) -> None:
     start_docker(host)
     write_image(host.path("/run"))
@@ -101,6 +102,7 @@ def test_a_docker_that_fails_with_the_new_file_gets_its_former_one(host: Machine
     host.shell("docker version")
 
 
+@pytest.mark.slow
 def test_the_file_stays_if_dockerd_has_servers_as_a_flag(host: Machine) -> None:
     """dockerd does not start with an option in both places."""
     host.shell(f"rm {DAEMON_JSON}; echo --dns=192.0.2.53 >/run/flags")
@@ -109,6 +111,7 @@ def test_the_file_stays_if_dockerd_has_servers_as_a_flag(host: Machine) -> None:
     assert not host.path(DAEMON_JSON).exists()
 
 
+@pytest.mark.slow
 def test_a_member_gets_the_option_in_the_clusters_file_and_a_stopped_docker_stays_off(host: Machine) -> None:
     join(host)
     assert to_do(host) == "-"
@@ -124,6 +127,7 @@ def test_init_sets_docker_up_unless_it_is_told_not_to(host: Machine) -> None:
     assert host.path(DAEMON_JSON).read_text() == BEFORE
 
 
+@pytest.mark.slow
 def test_the_package_stays_on_a_member_and_leaves_nothing_on_another_host(host: Machine) -> None:
     prerm = ("sh", str(ROOT / "packaging/deb/prerm"), "remove")
     host.shell("""

@@ -17,6 +17,8 @@ from tests.unit.cli.test_help import ALL, calls
 
 from plait.cli.declare import examples_of
 
+pytestmark = pytest.mark.slow
+
 FILES = {
     "cloud-init.yaml": "#cloud-config\n",
     "cloud.yaml": "#cloud-config\n",

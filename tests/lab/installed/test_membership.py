@@ -1,10 +1,9 @@
 """`plait cluster` on machines with a real etcd: failed and interrupted commands, and addresses that change.
 
-`make stores` runs the long tests, with each version of etcd.
+`make stores` runs these tests with each version of etcd.
 """
 
 import json
-import os
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -14,8 +13,6 @@ import pytest
 from tests.lab.installed.conftest import ROOT, Machine, booted
 
 from plait.lab.waiting import wait_until
-
-long = pytest.mark.skipif(not os.environ.get("PLAIT_LONG_CLUSTER"), reason="takes a minute: make stores")
 
 DROP_IN = "/etc/systemd/system/etcd.service.d/plait.conf"
 INIT = "plait cluster init --encryption off --no-docker --name h1"
@@ -141,7 +138,7 @@ def test_a_failed_promotion_blocks_no_other_one_and_a_second_address_works(boot:
         assert "does not match" not in each.path("/run/etcd.service.log").read_text()
 
 
-@long
+@pytest.mark.slow
 def test_the_learner_of_a_killed_promotion_is_reported_and_removed(boot: Boot) -> None:
     h1, h2, h3 = boot(), boot(), boot()
     token = init(h1, "--address 192.0.2.1")
@@ -172,7 +169,7 @@ def test_the_learner_of_a_killed_promotion_is_reported_and_removed(boot: Boot) -
     assert members(h1) == {"h1": "192.0.2.1", "h3": "192.0.2.3"}
 
 
-@long
+@pytest.mark.slow
 def test_a_killed_init_is_reported_and_can_be_undone_or_repeated_at_another_address(boot: Boot) -> None:
     h1 = boot()
     assert "no device of this host has the address 192.0.2.9" in refusal(h1, f"{INIT} --address 192.0.2.9")
@@ -191,7 +188,7 @@ def test_a_killed_init_is_reported_and_can_be_undone_or_repeated_at_another_addr
     assert (members(h1), warnings(h1)) == ({"h1": "192.0.2.7"}, "")
 
 
-@long
+@pytest.mark.slow
 def test_the_only_manager_moves_to_a_new_address_and_a_member_follows(boot: Boot) -> None:
     h1, h2 = boot(), boot()
     init(h1, "--address 192.0.2.1")
@@ -210,7 +207,7 @@ def test_the_only_manager_moves_to_a_new_address_and_a_member_follows(boot: Boot
     assert "web" in h2.shell("plait network list")
 
 
-@long
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 3])
 def test_one_of_several_managers_moves_to_a_new_address(boot: Boot, count: int) -> None:
     h1, *others = (boot() for _ in range(count))
@@ -224,7 +221,7 @@ def test_one_of_several_managers_moves_to_a_new_address(boot: Boot, count: int) 
     assert "192.0.2.7:2379" in h1.path("/etc/plait/cluster.toml").read_text()
 
 
-@long
+@pytest.mark.slow
 def test_an_upgrade_corrects_the_unit_of_an_etcd_that_has_failed_at_the_boot(boot: Boot) -> None:
     h1 = boot()
     init(h1, "--address 192.0.2.1")
@@ -236,7 +233,7 @@ def test_an_upgrade_corrects_the_unit_of_an_etcd_that_has_failed_at_the_boot(boo
         h1.shell("plait cluster etcdctl alarm disarm --dial-timeout 30s --command-timeout 30s")
 
 
-@long
+@pytest.mark.slow
 def test_an_agent_under_systemd_waits_for_its_address_and_follows_a_new_one(boot: Boot) -> None:
     host = boot()
     host.shell("""
@@ -261,7 +258,7 @@ def test_an_agent_under_systemd_waits_for_its_address_and_follows_a_new_one(boot
         """)
 
 
-@long
+@pytest.mark.slow
 def test_an_etcd_without_tls_is_taken_over_and_runs_as_before_if_that_fails(boot: Boot) -> None:
     h1 = boot()
     h1.shell("""
@@ -278,7 +275,7 @@ def test_an_etcd_without_tls_is_taken_over_and_runs_as_before_if_that_fails(boot
     assert (list(members(h1).values()), warnings(h1)) == (["192.0.2.1"], "")
 
 
-@long
+@pytest.mark.slow
 def test_init_and_join_pass_on_the_mesh_and_print_commands_that_open_a_firewall(boot: Boot) -> None:
     def paste(machine: Machine, output: str) -> None:
         machine.shell("\n".join(line for line in output.splitlines() if line.startswith("    ")))

@@ -1,6 +1,5 @@
 """Hosts that encrypt what they send to each other, and a capture of all of it."""
 
-import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -14,8 +13,6 @@ from plait.model.mesh import NEW_PORT
 
 PORT = NEW_PORT
 
-IS_LONG = bool(os.environ.get("PLAIT_LONG_MESH"))
-long = pytest.mark.skipif(not IS_LONG, reason="takes minutes: make mesh")
 
 _IPV4, _ICMP, _TCP, _UDP = b"\x08\x00", 1, 6, 17
 _FRAGMENT_OFFSET = 0x1FFF

@@ -22,6 +22,8 @@ from plait.net import wireguard
 from plait.net.udp_ports import in_use
 from plait.store import keys
 
+pytestmark = pytest.mark.slow
+
 OPTIONS = {"lease_ttl_s": 2, "reach_grace_s": 6}
 
 

@@ -1,7 +1,4 @@
-"""Hosts replace their keys while their endpoints talk, behind firewalls that have only the mesh's port open.
-
-Tests marked `long` run by `make mesh`.
-"""
+"""Hosts replace their keys under traffic, behind firewalls that have only the mesh's port open."""
 
 import os
 import signal
@@ -10,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.mesh.conftest import PORT, assert_encrypted, long
+from tests.lab.mesh.conftest import PORT, assert_encrypted
 from tests.lab.mesh.devices import at_device, way_of
 from tests.lab.mesh.rotating import (
     PATIENCE_S,
@@ -61,7 +58,7 @@ def test_none_of_10_000_pings_is_lost_while_every_key_changes(lab: Lab) -> None:
         wait_replaced(lab, before)
 
 
-@long
+@pytest.mark.slow
 def test_a_key_is_replaced_when_it_is_90_days_old(lab: Lab) -> None:
     host, before = lab.host("h2"), {name: key_of(lab, name) for name in lab.hosts}
     file = host.directory / "state/mesh-key"
@@ -83,7 +80,7 @@ STEPS: dict[str, Callable[[Lab, str], object]] = {
 }
 
 
-@long
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", ["h1", "h2"])
 @pytest.mark.parametrize("step", STEPS)
 def test_no_packet_is_lost_when_an_agent_is_killed(lab: Lab, step: str, killed: str) -> None:
@@ -95,7 +92,7 @@ def test_no_packet_is_lost_when_an_agent_is_killed(lab: Lab, step: str, killed: 
         wait_replaced(lab, before)
 
 
-@long
+@pytest.mark.slow
 def test_the_old_key_stays_while_the_store_is_away(lab: Lab) -> None:
     host = lab.host("h1")
     with lossless(lab):
@@ -110,7 +107,7 @@ def test_the_old_key_stays_while_the_store_is_away(lab: Lab) -> None:
         wait_replaced(lab, before)
 
 
-@long
+@pytest.mark.slow
 def test_a_stopped_agent_is_waited_for_and_named_unless_by_force(lab: Lab) -> None:
     before = {"h1": key_of(lab, "h1")}
     lab.host("h3").kill_agent(signal.SIGTERM)
@@ -129,7 +126,7 @@ def test_a_stopped_agent_is_waited_for_and_named_unless_by_force(lab: Lab) -> No
     wait_replaced(lab, before)
 
 
-@long
+@pytest.mark.slow
 def test_a_host_that_fails_in_a_handover_is_not_waited_for_and_catches_up(lab: Lab) -> None:
     failing = lab.host("h3")
     with lossless(lab, "h1", "h2"):
@@ -148,7 +145,7 @@ def test_a_host_that_fails_in_a_handover_is_not_waited_for_and_catches_up(lab: L
         rotate(lab, "h3")
 
 
-@long
+@pytest.mark.slow
 def test_keys_change_between_hosts_that_reach_each_other_by_ipv6() -> None:
     with Lab.up(lab_name(), hosts=2, encryption=True, v6_underlay=True) as lab:
         lab.start_agents()

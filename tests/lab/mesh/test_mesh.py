@@ -52,6 +52,7 @@ def test_the_largest_packet_that_the_endpoints_have_crosses_in_one_piece(mesh: L
     assert Pinger(one.namespace, [two.v4], size_bytes=1370 - 28).run(count=3, wait_s=1).lost == 0
 
 
+@pytest.mark.slow
 def test_a_device_that_is_removed_is_made_again_and_others_take_its_handshakes(mesh: Lab) -> None:
     one, two, _ = mesh.endpoints().values()
     host = mesh.host("h1")
@@ -61,6 +62,7 @@ def test_a_device_that_is_removed_is_made_again_and_others_take_its_handshakes(m
     assert at_device(mesh, host, socket.if_nametoindex) != before
 
 
+@pytest.mark.slow
 def test_a_way_that_is_gone_but_for_its_address_is_made_again(mesh: Lab) -> None:
     """As after a boot, when the bridge has its address before the agent has made what it leads to."""
     one, two, _ = mesh.endpoints().values()
@@ -88,6 +90,7 @@ def test_without_the_device_and_an_agent_nothing_leaves_unencrypted(mesh: Lab) -
     wait_until(lambda: one.ping(two.v4, count=1).lost == 0, "packets pass again")
 
 
+@pytest.mark.slow
 def test_a_host_that_lost_its_key_gets_another_and_keeps_its_address(mesh: Lab) -> None:
     one, two, three = mesh.endpoints().values()
     host = mesh.host("h2")
@@ -103,6 +106,7 @@ def test_a_host_that_lost_its_key_gets_another_and_keeps_its_address(mesh: Lab) 
     assert (host.directory / "state/mesh-key").stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.slow
 def test_a_switch_that_is_killed_finds_its_way_into_the_mesh_again(mesh: Lab) -> None:
     one, two, _ = mesh.endpoints().values()
     mesh.host("h2").restart_vswitchd()
@@ -186,6 +190,7 @@ def test_a_guard_that_another_program_removes_is_restored(mesh: Lab, removal: st
     wait_until(lambda: guards() == before, "the guards are as they were")
 
 
+@pytest.mark.slow
 def test_a_routing_rule_that_diverts_the_mesh_is_reported_with_a_command_that_fixes_it(mesh: Lab) -> None:
     """As the rule of a VPN that takes all traffic."""
     host = mesh.host("h1")

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.mesh.conftest import assert_encrypted, long
+from tests.lab.mesh.conftest import assert_encrypted
 from tests.lab.mesh.devices import address_of
 from tests.lab.mesh.rotating import PATIENCE_S, command, lossless, rotate
 from tests.lab.mesh.test_mesh import receiver
@@ -29,7 +29,7 @@ from plait.model.mesh import MIGRATION_COMPONENT
 from plait.model.tunnels import DEFAULT_PORTS
 from plait.net.vswitch.types import KERNEL
 
-pytestmark = long
+pytestmark = pytest.mark.slow
 
 OPTIONS: dict[str, str | int] = {"reach": "watch,gossip", "lease_ttl_s": 60}
 LARGEST_BYTES = 1450 - 28

@@ -34,11 +34,13 @@ def test_all_endpoints_reach_each_other(lab: Lab) -> None:
     assert [seen_at(lab, name) for name in lab.hosts] == ["", "172.16.0.102:7952", "172.16.0.103:7952"]
 
 
+@pytest.mark.slow
 def test_all_keys_change_through_the_nats_without_a_loss(lab: Lab) -> None:
     with lossless(lab):
         rotate(lab, *lab.hosts)
 
 
+@pytest.mark.slow
 def test_a_public_host_finds_hidden_ones_after_its_device_was_lost(lab: Lab) -> None:
     """Their NATs still let in what it sends."""
     public, one, two = lab.endpoints().values()

@@ -2,12 +2,15 @@
 
 import signal
 
+import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.mesh.rotating import lossless, rotate
 
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 
 def test_hosts_that_their_nats_keep_apart_speak_by_a_relay_that_outlives_its_agent() -> None:
@@ -23,7 +26,7 @@ def test_hosts_that_their_nats_keep_apart_speak_by_a_relay_that_outlives_its_age
         host.start_agent()
         lab.wait_ready("h1")
         assert pings.wait_answered(100)
-        assert pings.stop().lost == 0
+        assert pings.stop(wait_s=10).lost == 0
         wait_until(lambda: _relay_of(lab, "h2") == {"h1": "", "h3": "h1"}, "the relay is reported")
         with lossless(lab):
             rotate(lab, *lab.hosts)

@@ -24,6 +24,8 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.net.host_services import place_of
 
+pytestmark = pytest.mark.slow
+
 
 def resolver_of(host: LabHost) -> int:
     """Its process id, as it says itself; 0: none."""

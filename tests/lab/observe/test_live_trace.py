@@ -73,6 +73,7 @@ def test_the_outcome_is_that_of_the_real_packet(
     assert len({each["protocol"] for each in live["back"]}) <= 1, "one answer is followed"
 
 
+@pytest.mark.slow
 def test_a_packet_that_the_underlay_loses_is_found_where_the_store_sees_no_fault(
     lab: Lab, ends: Ends
 ) -> None:

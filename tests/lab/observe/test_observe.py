@@ -3,6 +3,7 @@
 import json
 import signal
 
+import pytest
 from tests.lab.observe.conftest import Ends, Observe, do, flush, plait, send
 from tests.lab.policy.conftest import in_force, removed
 from tests.lab.policy.probes import connected, udp
@@ -27,6 +28,7 @@ def is_unobserved(lab: Lab) -> bool:
     return not any(each.items for each in stored) and not has_flows
 
 
+@pytest.mark.slow
 def test_every_drop_is_counted_though_few_are_shown(lab: Lab, ends: Ends, observe: Observe) -> None:
     web, free, db = ends["web-1"], ends["free-1"], ends["db-1"]
     send(web, db.v4, 69, 50)
@@ -89,6 +91,7 @@ def test_a_stream_goes_on_and_is_shown_when_observing_begins(lab: Lab, ends: End
     assert stream.stop().whole
 
 
+@pytest.mark.slow
 def test_drops_have_other_reasons_than_rules(ends: Ends, observe: Observe) -> None:
     one, two, web = ends["free-1"], ends["free-2"], ends["web-1"]
     observer, of_victim = observe("--from free-1 --verdict drop"), observe("--from web-1 --protocol icmp")
@@ -113,6 +116,7 @@ def test_drops_have_other_reasons_than_rules(ends: Ends, observe: Observe) -> No
     assert of_victim.stop().drops == {}
 
 
+@pytest.mark.slow
 def test_drops_of_a_rule_that_comes_and_goes_are_counted(lab: Lab, ends: Ends, observe: Observe) -> None:
     web, db = ends["web-1"], ends["db-1"]
     observer = observe(f"--to {db.v4} --protocol udp")
@@ -155,6 +159,7 @@ def test_a_project_sees_nothing_of_another_with_equal_addresses(ends: Ends, obse
     assert (theirs.stop().drops, theirs.flows) == ({}, [allowed])
 
 
+@pytest.mark.slow
 def test_a_host_is_named_while_its_agent_is_away(lab: Lab, ends: Ends, observe: Observe) -> None:
     web, db, host = ends["web-1"], ends["db-1"], lab.host("h2")
     observer = observe("--to db-1 --port 69")
@@ -177,6 +182,7 @@ def test_a_host_is_named_while_its_agent_is_away(lab: Lab, ends: Ends, observe: 
     assert observer.rows("drops")[-1]["incomplete"] == ["h2"]
 
 
+@pytest.mark.slow
 def test_counting_goes_on_after_a_restart_of_the_switch(lab: Lab, ends: Ends, observe: Observe) -> None:
     web, free = ends["web-1"], ends["free-1"]
     observer = observe("--from web-1 --port 514")
@@ -195,6 +201,7 @@ def test_counting_goes_on_after_a_restart_of_the_switch(lab: Lab, ends: Ends, ob
     assert observer.stop().drops == {"no-syslog": 11}
 
 
+@pytest.mark.slow
 def test_nothing_is_left_when_the_observer_is_killed(lab: Lab, observe: Observe) -> None:
     observer = observe("")
     assert not is_unobserved(lab)

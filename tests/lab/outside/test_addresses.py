@@ -14,6 +14,8 @@ from plait.model.entities import Network
 from plait.model.external import Exit, FloatingAddress
 from plait.wire.announcement import Announcement, encode_announcement
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def a(inside: Inside) -> Endpoint:

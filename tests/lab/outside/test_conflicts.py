@@ -23,6 +23,8 @@ from plait.model.external import V6Way
 from plait.wire.errors import MalformedMessage
 from plait.wire.resolution import decode_sender
 
+pytestmark = pytest.mark.slow
+
 V4, V6 = "203.0.113.5", "2001:db8:ffff::5"
 NEXT_V4, NEXT_V6 = "203.0.113.6", "2001:db8:ffff::6"
 SPARE_V4, SPARE_V6 = "203.0.113.7", "2001:db8:ffff::7"

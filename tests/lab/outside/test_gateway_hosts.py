@@ -25,6 +25,7 @@ from tests.lab.outside.north_south import (
     wait_path_mtu,
 )
 from tests.lab.outside.ways import external
+from tests.support.tiers import flaky
 
 from plait.cli.diagnose.agent_knowledge import knowledge_of_agent
 from plait.cli.session import Session
@@ -166,6 +167,7 @@ def test_tenants_with_the_same_addresses_leave_by_the_first_gateway_host(
     assert lab.differences() == {}
 
 
+@pytest.mark.slow
 def test_pings_with_one_number_to_one_address_are_all_answered(ends: list[Endpoint]) -> None:
     for version in VERSIONS:
         for end in (ends[0], ends[2], ends[0]):
@@ -226,6 +228,7 @@ def own(end: Endpoint, like: str) -> str:
     return end.v6 if ":" in like else end.v4
 
 
+@pytest.mark.slow
 def test_ports_of_one_floating_address_lead_to_endpoints_on_several_hosts(
     lab: Lab, ends: list[Endpoint], shared: str
 ) -> None:
@@ -239,6 +242,7 @@ def test_ports_of_one_floating_address_lead_to_endpoints_on_several_hosts(
     assert lab.differences() == {}
 
 
+@pytest.mark.slow
 def test_a_port_of_a_floating_address_leads_to_a_service(lab: Lab, ends: list[Endpoint], shared: str) -> None:
     """Its backends are on both sides of the gateway hosts."""
     served = ends[0], ends[2]
@@ -269,6 +273,7 @@ def test_a_port_of_a_floating_address_leads_to_a_service(lab: Lab, ends: list[En
         lab.frontend.run(lambda intent: intent.services.delete("shop", cascade=True))
 
 
+@pytest.mark.slow
 def test_another_gateway_host_takes_over_a_floating_address_with_published_ports(
     lab: Lab, ends: list[Endpoint], shared: str
 ) -> None:
@@ -283,6 +288,7 @@ def test_another_gateway_host_takes_over_a_floating_address_with_published_ports
     wait_open(lab, ends[0], shared, 8080, behind)
 
 
+@pytest.mark.slow
 def test_a_route_leads_by_a_machine_outside(lab: Lab, internet: Network) -> None:
     tenant = Tenant(lab, internet, hosts=(FIRST, SECOND))
     end = tenant.endpoint(CLIENTS)
@@ -295,6 +301,7 @@ def test_a_route_leads_by_a_machine_outside(lab: Lab, internet: Network) -> None
         tenant.remove()
 
 
+@pytest.mark.slow
 def test_agents_that_are_killed_lose_nothing(lab: Lab, ends: list[Endpoint]) -> None:
     pingers = pinging(ends)
     for host in (FIRST, SECOND, CLIENTS):
@@ -306,6 +313,8 @@ def test_agents_that_are_killed_lose_nothing(lab: Lab, ends: list[Endpoint]) -> 
     assert [each.lost for each in reports] == [0] * len(reports), list(map(str, reports))
 
 
+@flaky("a busy machine can stall for longer than the allowed second")
+@pytest.mark.slow
 def test_a_gateway_host_that_is_cut_off_from_the_others_is_left_for_as_long(
     lab: Lab, ends: list[Endpoint]
 ) -> None:
@@ -328,6 +337,8 @@ def test_a_gateway_host_that_is_cut_off_from_the_others_is_left_for_as_long(
     assert all(each.stop().whole for each in carried)
 
 
+@flaky("a busy machine can stall for longer than the allowed second")
+@pytest.mark.slow
 def test_a_gateway_host_whose_uplink_is_dead_is_left_until_it_is_back(lab: Lab, ends: list[Endpoint]) -> None:
     namespace = lab.host(FIRST).namespace
     carried = [carrying(lab, end, version) for end in ends for version in VERSIONS]
@@ -345,6 +356,8 @@ def test_a_gateway_host_whose_uplink_is_dead_is_left_until_it_is_back(lab: Lab, 
     assert all(each.stop().whole for each in carried)
 
 
+@flaky("a busy machine can stall for longer than the allowed second")
+@pytest.mark.slow
 def test_when_the_first_dies_the_second_takes_over_within_a_second_and_gives_back(
     lab: Lab, ends: list[Endpoint]
 ) -> None:

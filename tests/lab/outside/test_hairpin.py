@@ -10,6 +10,8 @@ from plait.lab.outside import FAR_V6
 from plait.lab.traffic.streams import TcpStream
 from plait.model.entities import Network
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def ends(inside: Inside) -> tuple[Endpoint, ...]:

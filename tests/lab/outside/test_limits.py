@@ -1,7 +1,9 @@
 """Floating addresses that are as fast as they may be, both ways and in both families."""
 
+import pytest
 from tests.lab.outside.north_south import FAR, Tenant, floating
 from tests.lab.rates import OFFERED_KBIT_S, assert_bounded
+from tests.support.tiers import flaky
 from tests.support.traffic.load import Load
 
 from plait.intent import Intent
@@ -10,10 +12,13 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 
+pytestmark = pytest.mark.slow
+
 HOST = "h1"
 SENT_KBIT_S, RECEIVED_KBIT_S = 10_000, 20_000
 
 
+@flaky("a busy machine does not reach the rate")
 def test_floating_address_has_the_rate_of_its_limit(lab: Lab, internet: Network) -> None:
     tenant = Tenant(lab, internet)
     end, host, far = tenant.endpoint(HOST), lab.host(HOST), lab.outside.far

@@ -24,6 +24,8 @@ from plait.lab.waiting import wait_until
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.resolution import Sender, encode_question
 
+pytestmark = pytest.mark.slow
+
 GATEWAY_MAC = "02:ee:0f:00:00:01"
 UPLINK_TABLE = f"table={Table.UPLINK}"
 

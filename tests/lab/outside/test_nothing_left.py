@@ -3,11 +3,14 @@
 import random
 from contextlib import ExitStack
 
+import pytest
 from tests.lab.outside.north_south import FAR, VERSIONS, Tenant, floating, published, tracked, udp_passes
 
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
+
+pytestmark = pytest.mark.slow
 
 ROUNDS = 8
 PORT = 5060

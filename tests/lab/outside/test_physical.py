@@ -106,6 +106,7 @@ def test_endpoints_and_machines_of_a_vlan_reach_each_other(a: Endpoint, b: Endpo
             assert answers(machine, address), f"the machine reaches {address} of {end.name}"
 
 
+@pytest.mark.slow
 def test_why_and_trace_from_outside_pass_when_a_machine_reaches_an_endpoint(
     lab: Lab, a: Endpoint, machine: str
 ) -> None:
@@ -213,6 +214,7 @@ def test_a_floating_address_in_a_vlan_leads_in_from_machines_and_endpoints(
         lab.frontend.run(lambda intent: intent.networks.delete(inside.id, cascade=True))
 
 
+@pytest.mark.slow
 def test_a_restarted_agent_keeps_the_way_into_the_vlan(lab: Lab, a: Endpoint, machine: str) -> None:
     host = lab.host("h1")
     assert answers(machine, a.v4)
@@ -283,6 +285,7 @@ def test_a_host_without_an_uplink_says_so(lab: Lab) -> None:
         lab.frontend.run(lambda intent: intent.networks.delete(network.id, cascade=True))
 
 
+@pytest.mark.slow
 def test_the_trace_follows_packets_by_the_wire(lab: Lab, a: Endpoint, b: Endpoint, machine: str) -> None:
     for address in b.addresses:
         code, answer = plait(lab, "h1", "trace", a.name, address)

@@ -90,6 +90,7 @@ def test_a_published_port_is_at_every_host_and_the_endpoint_sees_the_client(
     assert lab.differences() == {}
 
 
+@pytest.mark.slow
 def test_a_port_published_at_one_host_is_there_alone(
     lab: Lab, internet: Network, ends: dict[str, Endpoint]
 ) -> None:
@@ -102,6 +103,7 @@ def test_a_port_published_at_one_host_is_there_alone(
             assert is_refused(lab.outside.far, end.namespace, other, port=8081, behind=behind)
 
 
+@pytest.mark.slow
 def test_published_ports_are_reached_from_inside_even_by_the_endpoint_itself(
     lab: Lab, internet: Network, ends: dict[str, Endpoint]
 ) -> None:
@@ -126,6 +128,7 @@ def test_a_clients_path_is_found_by_its_size_wherever_the_endpoint_is(
                 assert path_mtu_bytes(lab.outside.far, address, 8083) == 1450, (host, version)
 
 
+@pytest.mark.slow
 def test_endpoint_learns_the_path_mtu_outside_through_a_published_port(
     lab: Lab, internet: Network, ends: dict[str, Endpoint]
 ) -> None:

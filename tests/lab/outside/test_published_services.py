@@ -120,6 +120,7 @@ def test_every_backend_answers_at_every_host(
         assert {ask(client, address, port=5300) for _ in range(TRIES)} == names
 
 
+@pytest.mark.slow
 @both
 def test_endpoints_reach_it_too_and_so_do_its_own_backends(
     lab: Lab, internet: Network, published: str, backends: list[Endpoint], version: int
@@ -135,6 +136,7 @@ LARGE = (3000, 9000)
 """Sizes of datagrams that come in fragments, and so do their answers."""
 
 
+@pytest.mark.slow
 @both
 def test_datagrams_in_fragments_pass_like_whole_ones(
     lab: Lab, internet: Network, published: str, backends: list[Endpoint], version: int
@@ -165,6 +167,7 @@ def passes_large(client: Client, address: str, port: int) -> str:
         return ""
 
 
+@pytest.mark.slow
 def test_backend_learns_the_path_mtu_outside_through_a_published_service(
     lab: Lab, internet: Network, published: str, backends: list[Endpoint]
 ) -> None:
@@ -197,6 +200,7 @@ def answers_alone(client: Somebody, address: str, end: Endpoint) -> bool:
     return {connect(client, address, 8088) for _ in range(10)} == {end.name}
 
 
+@pytest.mark.slow
 @both
 def test_streams_go_on_while_their_backend_drains_and_no_connection_fails(
     lab: Lab, internet: Network, published: str, backends: list[Endpoint], version: int
@@ -237,6 +241,7 @@ def test_streams_go_on_while_their_backend_drains_and_no_connection_fails(
         assert storm.failed == []
 
 
+@pytest.mark.slow
 @both
 def test_a_refused_client_gets_another_backend_or_the_refusal_when_it_repeats_its_syn(
     lab: Lab, internet: Network, published: str, backends: list[Endpoint], version: int
@@ -282,6 +287,7 @@ def test_a_refused_client_gets_another_backend_or_the_refusal_when_it_repeats_it
             assert each.next_flags() == TCP_SYN | TCP_ACK
 
 
+@pytest.mark.slow
 def test_connection_is_flushed_on_its_entry_host_and_at_the_backend(
     lab: Lab, internet: Network, published: str, backends: list[Endpoint]
 ) -> None:

@@ -19,6 +19,8 @@ from plait.lab.lab import Lab
 from plait.lab.outside import BRIDGE, GATEWAY_V4, GATEWAY_V6
 from plait.model.entities import Network
 
+pytestmark = pytest.mark.slow
+
 VLANS = {161: ("10.161.0.", "2001:db8:161::"), 162: ("10.162.0.", "2001:db8:162::")}
 ROUTER = "203.0.113.2", "2001:db8:ffff::2"
 PRINTER = "10.161.0.200", "2001:db8:161::200"

@@ -76,6 +76,7 @@ def test_an_agent_that_is_killed_and_starts_again_disturbs_no_translated_traffic
         assert host.switch.flows() == before
 
 
+@pytest.mark.slow
 def test_connections_are_flushed_when_a_floating_address_was_removed_without_the_agent(
     lab: Lab, internet: Network, tenant: Tenant
 ) -> None:

@@ -88,6 +88,7 @@ def reaches(one: Endpoint, other: Endpoint) -> bool:
     return all(one.ping(address, count=2).lost == 0 for address in other.addresses)
 
 
+@pytest.mark.slow
 def test_a_port_has_addresses_of_its_host_s_rack(ends: dict[str, Endpoint]) -> None:
     for host, end in ends.items():
         vlan = VLANS[RACKS[host]]
@@ -96,6 +97,7 @@ def test_a_port_has_addresses_of_its_host_s_rack(ends: dict[str, Endpoint]) -> N
         ] * 2
 
 
+@pytest.mark.slow
 def test_endpoints_of_a_rack_reach_each_other_and_those_of_another_by_its_router(
     lab: Lab, ends: dict[str, Endpoint]
 ) -> None:
@@ -109,6 +111,7 @@ def test_endpoints_of_a_rack_reach_each_other_and_those_of_another_by_its_router
         assert int(counts["ForwDatagrams"]) >= 8, "each request and answer took the router"
 
 
+@pytest.mark.slow
 def test_a_rack_gets_another_vlan(lab: Lab, routed: Network, ends: dict[str, Endpoint]) -> None:
     with lab.outside.machine("printer", "10.100.0.200/24", vlan=110):
         assert not ends["h1"].reaches("10.100.0.200")
@@ -120,6 +123,7 @@ def test_a_rack_gets_another_vlan(lab: Lab, routed: Network, ends: dict[str, End
         wait_until(lambda: ends["h1"].reaches("10.100.0.201"), "it is in the former VLAN again")
 
 
+@pytest.mark.slow
 def test_a_group_means_its_members_in_all_racks(lab: Lab, routed: Network) -> None:
     async def make(intent: Intent) -> None:
         await intent.groups.create("db", isolated=True)
@@ -144,6 +148,7 @@ def test_a_group_means_its_members_in_all_racks(lab: Lab, routed: Network) -> No
         lab.frontend.run(lambda intent: intent.groups.delete("db"))
 
 
+@pytest.mark.slow
 def test_why_and_trace_name_the_router_between_the_racks(lab: Lab, ends: dict[str, Endpoint]) -> None:
     one, other = ends["h1"], ends["h2"]
     code, answer = plait(lab, "h1", "why", one.name, other.name)
@@ -154,6 +159,7 @@ def test_why_and_trace_name_the_router_between_the_racks(lab: Lab, ends: dict[st
     assert (code, answer["packets"][1]["out_to"], answer["switch_agrees"]) == (0, left, True), answer
 
 
+@pytest.mark.slow
 def test_a_port_that_moves_to_another_rack_names_what_is_wrong(lab: Lab, routed: Network) -> None:
     end = lab.endpoint("mover", network=routed.id, host="h1")
     try:
@@ -164,6 +170,7 @@ def test_a_port_that_moves_to_another_rack_names_what_is_wrong(lab: Lab, routed:
         end.delete()
 
 
+@pytest.mark.slow
 def test_joined_segments_are_one_network_with_floating_addresses_on_every_host(lab: Lab) -> None:
     async def make(intent: Intent) -> Network:
         made = await intent.networks.create(

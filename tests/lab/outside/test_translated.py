@@ -78,6 +78,7 @@ def peers(lab: Lab, port: int) -> set[str]:
     return {line[3].rpartition(":")[0].strip("[]") for line in lines if line[2].endswith(f":{port}")}
 
 
+@pytest.mark.slow
 def test_two_tenants_with_the_same_address_leave_as_their_host_at_the_same_time(
     lab: Lab, internet: Network, ends: tuple[Endpoint, Endpoint]
 ) -> None:
@@ -98,6 +99,7 @@ def test_two_tenants_with_the_same_address_leave_as_their_host_at_the_same_time(
     assert lab.differences() == {}
 
 
+@pytest.mark.slow
 def test_pings_with_one_number_to_one_address_are_all_answered(ends: tuple[Endpoint, Endpoint]) -> None:
     for version in VERSIONS:
         for end in (*ends, ends[0]):
@@ -112,6 +114,7 @@ def test_the_way_is_seen_from_inside_hop_by_hop(ends: tuple[Endpoint, Endpoint])
         assert hops(shown) == [gateway, GATEWAY[version], FAR[version]], shown
 
 
+@pytest.mark.slow
 def test_the_host_answers_pings_of_its_own_address_and_nothing_else(lab: Lab, internet: Network) -> None:
     exit = exit_of(lab, HOST, internet)
     assert exit is not None
@@ -157,6 +160,7 @@ def test_a_floating_address_is_its_endpoints_both_ways(
     assert lab.differences() == {}
 
 
+@pytest.mark.slow
 def test_rules_of_a_stateless_port_judge_what_comes_in_and_what_comes_back(
     lab: Lab, internet: Network, ends: tuple[Endpoint, Endpoint], group: MakeGroup, rule: MakeRule
 ) -> None:
@@ -179,6 +183,7 @@ def test_rules_of_a_stateless_port_judge_what_comes_in_and_what_comes_back(
     lab.frontend.run(lambda intent: intent.members.remove(raw.id, [port]))
 
 
+@pytest.mark.slow
 def test_an_endpoint_takes_its_floating_addresses_with_it_under_streams(
     lab: Lab, internet: Network, tenants: tuple[Tenant, Tenant]
 ) -> None:
@@ -197,6 +202,7 @@ def test_an_endpoint_takes_its_floating_addresses_with_it_under_streams(
     end.delete()
 
 
+@pytest.mark.slow
 def test_both_ends_learn_the_path_mtu_through_a_floating_address(
     lab: Lab, internet: Network, tenants: tuple[Tenant, Tenant]
 ) -> None:
@@ -218,6 +224,7 @@ def test_both_ends_learn_the_path_mtu_through_a_floating_address(
         small.remove()
 
 
+@pytest.mark.slow
 def test_endpoint_learns_the_path_mtu_outside_through_every_translation(
     lab: Lab, internet: Network, ends: tuple[Endpoint, Endpoint]
 ) -> None:

@@ -1,6 +1,5 @@
 """Labs for pairs of features: hosts with or without agents, and networks that ask, or have no tunnels."""
 
-import os
 from collections.abc import Iterator
 from contextlib import ExitStack
 from enum import StrEnum
@@ -34,10 +33,6 @@ class Way(StrEnum):
 _VARIANTS = [
     (kind, way) for kind in ("agents", "pool") for way in Way if (kind, way) != ("agents", Way.TUNNELS)
 ]
-
-
-def long(variable: str, target: str) -> pytest.MarkDecorator:
-    return pytest.mark.skipif(not os.environ.get(variable), reason=f"takes minutes: make {target}")
 
 
 def _options(host: LabHost, way: Way) -> dict[str, str]:

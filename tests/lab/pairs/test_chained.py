@@ -4,9 +4,9 @@ import socket
 from functools import partial
 from itertools import product
 
+import pytest
 from tests.lab.chains.conftest import Place
 from tests.lab.chains.test_chains import NOBODY, PROBE_MS, both_ways
-from tests.lab.pairs.conftest import long
 from tests.lab.routing.conftest import wait_reaches
 
 from plait.lab.answering import UDP_PORT, ask, client_socket
@@ -16,7 +16,7 @@ from plait.lab.waiting import wait_until
 from plait.model.chains import Mode, OnFailure
 from plait.model.policy import Action
 
-pytestmark = long("PLAIT_ALL_CHAINS", "chains")
+pytestmark = pytest.mark.slow
 
 _FORBIDDEN = b"around the chain"
 

@@ -6,13 +6,12 @@ import pytest
 from tests.lab.chains.conftest import Place
 from tests.lab.fast_path.test_disabled import Talk, talking
 from tests.lab.fast_path.test_mirrors import COUNT, arrives, copies_of, is_collected, mirrored
-from tests.lab.pairs.conftest import long
 from tests.lab.routing.conftest import VERSIONS
 
 from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 
-pytestmark = long("PLAIT_ALL_MIRRORS", "mirrors")
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -18,7 +18,7 @@ from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 
 
-@pytest.mark.parametrize("client_host", ["h1", "h2"])
+@pytest.mark.parametrize("client_host", [pytest.param("h1", marks=pytest.mark.slow), "h2"])
 def test_a_rule_that_is_removed_cuts_a_tcp_connection_and_a_ping_that_it_let_in(
     lab: Lab,
     network: MakeNetwork,
@@ -47,6 +47,7 @@ def test_a_rule_that_is_removed_cuts_a_tcp_connection_and_a_ping_that_it_let_in(
     assert not ping(client, server, family)
 
 
+@pytest.mark.slow
 def test_a_rule_that_is_removed_leaves_what_another_one_allows(
     lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, rule: MakeRule, family: int
 ) -> None:
@@ -60,6 +61,7 @@ def test_a_rule_that_is_removed_leaves_what_another_one_allows(
         assert connection.carries()
 
 
+@pytest.mark.slow
 def test_replies_of_a_server_are_dropped_once_the_client_may_not_reach_it(
     lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, rule: MakeRule, family: int
 ) -> None:
@@ -107,6 +109,7 @@ def stream_to(client: Endpoint, server: Endpoint, family: int) -> Iterator[tuple
         yield says, hears
 
 
+@pytest.mark.slow
 def test_groups_are_connected_and_cut_by_one_command_and_what_is_established_is_cut_too(
     lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, family: int
 ) -> None:
@@ -123,6 +126,7 @@ def test_groups_are_connected_and_cut_by_one_command_and_what_is_established_is_
     assert not tcp(other, one, family)
 
 
+@pytest.mark.slow
 def test_groups_that_reach_everybody_are_cut_from_each_other_alone(
     lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, family: int
 ) -> None:
@@ -141,6 +145,7 @@ def test_groups_that_reach_everybody_are_cut_from_each_other_alone(
         wait_until(connection.carries, "the connection goes on")
 
 
+@pytest.mark.slow
 def test_two_endpoints_without_groups_are_cut_and_connected_again(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, family: int
 ) -> None:

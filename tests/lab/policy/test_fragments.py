@@ -26,6 +26,7 @@ MARKERS = 5353
 """A port that is open in every test, for what tells that all before it has arrived."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("client_host", ["h1", "h2"])
 def test_large_requests_and_answers_pass_where_their_port_is_open_and_nowhere_else(
     lab: Lab,
@@ -72,6 +73,7 @@ def test_no_fragment_passes_on_a_connection_whose_rule_was_removed(
         assert _arrived(client, server, family, 53, asking) == 0
 
 
+@pytest.mark.slow
 def test_fragments_that_wait_in_vain_come_out_nowhere(
     network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint
 ) -> None:
@@ -91,6 +93,7 @@ def test_fragments_that_wait_in_vain_come_out_nowhere(
         assert min(arrived) in (0, FRAGMENTS)
 
 
+@pytest.mark.slow
 def test_large_packets_pass_egress_rules_and_members_are_known(
     network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, rule: MakeRule, family: int
 ) -> None:
@@ -105,6 +108,7 @@ def test_large_packets_pass_egress_rules_and_members_are_known(
     assert _arrived(client, stranger, family, 53) == 0
 
 
+@pytest.mark.slow
 def test_a_large_ping_passes_a_rule_for_its_type(
     network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, rule: MakeRule, family: int
 ) -> None:

@@ -4,6 +4,7 @@ import signal
 from contextlib import AbstractContextManager
 from pathlib import Path
 
+import pytest
 from tests.lab.assignment.clients import Client
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.policy.conftest import MakeGroup
@@ -12,6 +13,8 @@ from tests.lab.test_address_pairs import V4, V6, pair_of
 from plait.lab.endpoint import Endpoint
 from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 _INSTANCE = """vrrp_instance %s {
     interface eth0

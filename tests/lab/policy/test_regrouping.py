@@ -2,6 +2,7 @@
 
 from functools import partial
 
+import pytest
 from msgspec.structs import replace
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.policy.conftest import MakeGroup
@@ -11,6 +12,8 @@ from plait.intent import Intent
 from plait.intent.policy.barriers import wait_for_members
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
+
+pytestmark = pytest.mark.slow
 
 
 def test_ports_that_move_into_a_new_group_together_lose_no_ping(

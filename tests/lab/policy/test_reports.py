@@ -17,6 +17,8 @@ from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Logged, Protocol, Rule
 
+pytestmark = pytest.mark.slow
+
 
 def verdicts(lab: Lab, rule: Rule) -> list[dict[str, Any]]:
     """The lines of h1's agent about a rule."""

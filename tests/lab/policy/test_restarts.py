@@ -94,6 +94,7 @@ def test_a_port_that_takes_a_number_over_inherits_no_connections(
     assert udp(second, far, family)
 
 
+@pytest.mark.slow
 def test_agent_flushes_only_the_connections_of_a_replaced_port_after_a_restart(
     lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint
 ) -> None:

@@ -16,6 +16,8 @@ from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 
+pytestmark = pytest.mark.slow
+
 GROUPS = {4: "239.1.1.1", 6: "ff05::1:1"}
 
 

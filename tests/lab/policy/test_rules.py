@@ -50,6 +50,7 @@ def test_by_default_nobody_comes_in_and_everything_goes_out_and_is_answered(site
         assert sctp(site.server, client, family)
 
 
+@pytest.mark.slow
 def test_a_port_that_is_in_no_group_any_more_is_not_filtered(lab: Lab, site: Site, family: int) -> None:
     assert not ping(site.far, site.server, family)
     port = site.server.record.port
@@ -60,6 +61,7 @@ def test_a_port_that_is_in_no_group_any_more_is_not_filtered(lab: Lab, site: Sit
     wait_until(lambda: not ping(site.far, site.server, family), "the server is filtered again")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["tcp", "udp", "sctp"])
 def test_a_range_of_ports_is_open_and_its_neighbours_are_not(
     site: Site, rule: MakeRule, family: int, protocol: str
@@ -76,6 +78,7 @@ def test_a_range_of_ports_is_open_and_its_neighbours_are_not(
         assert not ping(client, site.server, family)
 
 
+@pytest.mark.slow
 def test_one_type_of_icmp_is_let_in_and_its_answers_out(site: Site, rule: MakeRule, family: int) -> None:
     rule(
         site.of,
@@ -90,6 +93,7 @@ def test_one_type_of_icmp_is_let_in_and_its_answers_out(site: Site, rule: MakeRu
         assert not udp(client, site.server, family)
 
 
+@pytest.mark.slow
 def test_any_protocol_is_every_packet(site: Site, rule: MakeRule, family: int) -> None:
     other = (198, b"a protocol without ports, of which nobody knows")
     assert not raw(site.far, site.server, family, *other)
@@ -100,6 +104,7 @@ def test_any_protocol_is_every_packet(site: Site, rule: MakeRule, family: int) -
         assert raw(client, site.server, family, *other)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["vrrp", "gre", "esp", "ospf", "200"])
 def test_a_rule_opens_one_protocol_and_its_answers(
     lab: Lab, site: Site, rule: MakeRule, family: int, name: str
@@ -119,6 +124,7 @@ def test_a_rule_opens_one_protocol_and_its_answers(
     assert not raw(site.server, site.far, family, *answer)
 
 
+@pytest.mark.slow
 def test_a_prefix_lets_in_who_is_in_it_and_nobody_else(site: Site, rule: MakeRule, family: int) -> None:
     bits = 32 if family == 4 else 128
     rule(site.of, Direction.INGRESS, cidr=f"{address_of(site.far, family)}/{bits}")
@@ -126,6 +132,7 @@ def test_a_prefix_lets_in_who_is_in_it_and_nobody_else(site: Site, rule: MakeRul
     assert not tcp(site.near, site.server, family)
 
 
+@pytest.mark.slow
 def test_a_rule_without_a_family_is_for_both(site: Site, rule: MakeRule) -> None:
     rule(site.of, Direction.INGRESS, protocol=Protocol.TCP, ports=(80, 80))
     assert all(tcp(client, site.server, family) for client in site.clients for family in FAMILIES)
@@ -185,6 +192,7 @@ def test_members_of_a_group_are_let_in_wherever_they_are(
     assert tcp(site.far, site.server, family)
 
 
+@pytest.mark.slow
 def test_addresses_of_an_address_group_are_let_in_until_they_leave_it(
     lab: Lab, site: Site, rule: MakeRule, addresses: MakeAddressGroup, family: int
 ) -> None:
@@ -202,6 +210,7 @@ def test_addresses_of_an_address_group_are_let_in_until_they_leave_it(
     assert udp(site.far, site.server, family)
 
 
+@pytest.mark.slow
 def test_a_port_in_several_groups_has_the_rules_of_all_and_the_strictest_defaults(
     lab: Lab, site: Site, rule: MakeRule, group: MakeGroup, family: int
 ) -> None:
@@ -219,6 +228,7 @@ def test_a_port_in_several_groups_has_the_rules_of_all_and_the_strictest_default
     assert ping(site.server, site.far, family)
 
 
+@pytest.mark.slow
 def test_members_of_a_group_reach_each_other_when_it_says_so(
     network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, family: int
 ) -> None:

@@ -39,6 +39,7 @@ def test_answers_need_a_rule_of_their_own(lab: Lab, ends: Any, rule: MakeRule, f
         assert not connection.carries()
 
 
+@pytest.mark.slow
 def test_answers_of_a_server_leave_while_the_group_lets_them_out(
     ends: Any, rule: MakeRule, family: int
 ) -> None:
@@ -50,6 +51,7 @@ def test_answers_of_a_server_leave_while_the_group_lets_them_out(
     assert not any(tcp(other, one, family) for other in others)
 
 
+@pytest.mark.slow
 def test_pings_and_large_datagrams_pass_both_ways_if_rules_allow_both(
     ends: Any, rule: MakeRule, family: int
 ) -> None:
@@ -63,6 +65,7 @@ def test_pings_and_large_datagrams_pass_both_ways_if_rules_allow_both(
     assert all(ping(one, other, family) for other in others)
 
 
+@pytest.mark.slow
 def test_a_port_becomes_stateful_with_its_groups(lab: Lab, ends: Any, group: MakeGroup, family: int) -> None:
     _, one, *others = ends
     stateful = group()

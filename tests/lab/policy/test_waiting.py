@@ -9,6 +9,8 @@ from tests.lab.policy.conftest import MakeGroup
 from plait.cli.main import run
 from plait.lab.lab import Lab
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_command_waits_for_each_host_with_a_port_in_the_group(
     lab: Lab,

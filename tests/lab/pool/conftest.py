@@ -1,6 +1,5 @@
 """Two hosts without an agent, beside one that has one; two controllers."""
 
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -12,8 +11,6 @@ from tests.support.flowwatch import FlowWatch
 from plait.lab.lab import Lab
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until
-
-long = pytest.mark.skipif(not os.environ.get("PLAIT_LONG_POOL"), reason="takes minutes: make controllers")
 
 DRIVEN = ("h1", "h2")
 GATEWAYS = ("10.0.0.1", "fd00:10::1")

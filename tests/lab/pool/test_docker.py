@@ -8,7 +8,7 @@ from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import Engines, create_network
 from tests.lab.docker.containers import SERVE, address, logs, page, says, start
 from tests.lab.outside.ways import exit_of, external
-from tests.lab.pool.conftest import DRIVEN, long
+from tests.lab.pool.conftest import DRIVEN
 
 from plait.intent import audit
 from plait.lab.daemons.engine import start_engines
@@ -18,7 +18,7 @@ from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.waiting import wait_until
 from plait.store import keys
 
-pytestmark = long
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

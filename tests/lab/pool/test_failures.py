@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.lab.pool.conftest import DRIVEN, at_rest, long, mixed, undisturbed
+from tests.lab.pool.conftest import DRIVEN, at_rest, mixed, undisturbed
 
 from plait.diagnose.status import overview
 from plait.intent.cluster.acceptance import accept, held_hosts
@@ -15,7 +15,7 @@ from plait.lab.waiting import wait_until
 from plait.store import keys
 from plait.store.api import Put
 
-pytestmark = long
+pytestmark = pytest.mark.slow
 
 
 def problems(lab: Lab, host: str) -> str:

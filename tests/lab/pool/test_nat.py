@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.direct.conftest import wait_direct, watching
-from tests.lab.pool.conftest import DRIVEN, GATEWAYS, at_rest, long, mixed, undisturbed
+from tests.lab.pool.conftest import DRIVEN, GATEWAYS, at_rest, mixed, undisturbed
 from tests.support import direct
 from tests.support.flowwatch import FlowWatch
 
@@ -20,7 +20,7 @@ from plait.lab.traffic.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import TransportChoice
 
-pytestmark = long
+pytestmark = pytest.mark.slow
 
 
 def in_fabric(lab: Lab, *command: str) -> str:

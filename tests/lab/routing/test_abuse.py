@@ -12,6 +12,8 @@ from plait.lab.traffic import crafted
 from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 FRAMES = 2000
 SEED = 19_810_901
 PROTOCOLS = (0, 1, 6, 17, 43, 44, 50, 51, 58, 59, 60, 132, 255)

@@ -11,6 +11,8 @@ from plait.lab.errors import CommandError
 from plait.lab.traffic.streams import TcpStream
 from plait.model.entities import Transport
 
+pytestmark = pytest.mark.slow
+
 both = pytest.mark.parametrize("version", VERSIONS)
 FAMILY = {4: socket.AF_INET, 6: socket.AF_INET6}
 

@@ -10,6 +10,8 @@ from plait.lab.errors import CommandError
 from plait.lab.traffic.streams import TcpStream
 from plait.model.policy import Action
 
+pytestmark = pytest.mark.slow
+
 both = pytest.mark.parametrize("version", VERSIONS)
 
 

@@ -19,6 +19,8 @@ from plait.lab.waiting import wait_until
 from plait.model.policy import Direction, Protocol
 from plait.model.routers import Router
 
+pytestmark = pytest.mark.slow
+
 
 def route_multicast(routed: Routed, router: Router, *, multicast: bool = True) -> None:
     routed.run(lambda intent: intent.routers.set(router.id, multicast=multicast))

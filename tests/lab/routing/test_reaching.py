@@ -70,6 +70,7 @@ def test_packets_pass_between_subnets_and_lose_one_of_their_ttl(ends: list[Endpo
                 source.exec("ping", "-c", "1", "-W", "2", "-t", "1", address(target, version))
 
 
+@pytest.mark.slow
 @both
 def test_traceroute_and_tracepath_show_the_gateway_and_the_target(ends: list[Endpoint], version: int) -> None:
     one, *others = ends
@@ -86,6 +87,7 @@ def test_traceroute_and_tracepath_show_the_gateway_and_the_target(ends: list[End
         assert "Resume: pmtu 1450 hops 2 back 2" in output
 
 
+@pytest.mark.slow
 @both
 @pytest.mark.parametrize("number", [1, 2])
 def test_traceroute_ends_at_the_gateway(ends: list[Endpoint], version: int, number: int) -> None:
@@ -95,6 +97,7 @@ def test_traceroute_ends_at_the_gateway(ends: list[Endpoint], version: int, numb
         assert re.findall(r"^ *\d+ +(\S+)", output, re.MULTILINE) == [gateway], output
 
 
+@pytest.mark.slow
 @both
 def test_no_packet_of_a_routed_flow_visits_a_third_host(
     lab: Lab, ends: list[Endpoint], networks: tuple[Network, Network], version: int
@@ -114,6 +117,7 @@ def test_no_packet_of_a_routed_flow_visits_a_third_host(
         }
 
 
+@pytest.mark.slow
 def test_a_subnet_that_leaves_the_router_is_reached_no_more(
     routed: Routed, ends: list[Endpoint], networks: tuple[Network, Network]
 ) -> None:
@@ -126,6 +130,7 @@ def test_a_subnet_that_leaves_the_router_is_reached_no_more(
         assert beside.ping(address(far, version)).lost == 0
 
 
+@pytest.mark.slow
 def test_a_gateway_may_have_the_address_that_every_ipv6_router_has(
     routed: Routed, ends: list[Endpoint], networks: tuple[Network, Network]
 ) -> None:

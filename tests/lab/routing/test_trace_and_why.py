@@ -10,6 +10,8 @@ from tests.lab.routing.conftest import VERSIONS, Routed, address, wait_loses, wa
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 
+pytestmark = pytest.mark.slow
+
 both = pytest.mark.parametrize("version", VERSIONS)
 
 

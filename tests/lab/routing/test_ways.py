@@ -24,6 +24,7 @@ def with_behind(end: Endpoint) -> None:
         end.exec("ip", "address", "add", f"{BEHIND[version][1]}/{length}", "dev", "lo")
 
 
+@pytest.mark.slow
 def test_a_route_leads_to_what_is_behind_an_endpoint(routed: Routed) -> None:
     router = routed.router()
     one, two = routed.network(1, router), routed.network(2, router, transport=Transport.GRE)
@@ -44,6 +45,7 @@ def test_a_route_leads_to_what_is_behind_an_endpoint(routed: Routed) -> None:
         wait_loses(clients[0], target)
 
 
+@pytest.mark.slow
 def test_a_lost_next_hop_causes_an_error_and_is_used_again_when_it_returns(routed: Routed) -> None:
     router = routed.router()
     one = routed.network(1, router)
@@ -68,6 +70,7 @@ def test_a_lost_next_hop_causes_an_error_and_is_used_again_when_it_returns(route
     wait_reaches(client, v4[1], v6[1])
 
 
+@pytest.mark.slow
 @both
 def test_next_hops_share_connections_and_one_that_dies_leaves_all_to_the_other(
     routed: Routed, version: int
@@ -134,6 +137,7 @@ def assert_no_route(pairs: Iterable[tuple[Endpoint, Endpoint]]) -> None:
                 one.exec("ping", "-c", "1", "-W", "2", target)
 
 
+@pytest.mark.slow
 def test_network_behind_a_joined_router_needs_a_route_on_both_sides(routed: Routed) -> None:
     first, middle, last = routed.router(), routed.router(), routed.router()
     here = routed.endpoint(routed.network(1, first), "h1")

@@ -63,6 +63,7 @@ def test_a_backend_is_added_drained_and_removed_without_a_failed_connection(
         assert storm.failed == []
 
 
+@pytest.mark.slow
 def test_no_connection_fails_whatever_is_done_to_backends(place: Place, service: MakeService) -> None:
     """A backend is drained before it is removed, and has no connection left then."""
     made, chance = service(), random.Random(SEED)
@@ -91,6 +92,7 @@ def test_no_connection_fails_whatever_is_done_to_backends(place: Place, service:
         assert storm.failed == []
 
 
+@pytest.mark.slow
 @both
 def test_a_backend_whose_endpoint_goes_gets_no_connection_once_hosts_know(
     place: Place, service: MakeService, version: int
@@ -107,6 +109,7 @@ def test_a_backend_whose_endpoint_goes_gets_no_connection_once_hosts_know(
     assert {ask(place.far, asked) for _ in range(MANY)} == {stays.name}
 
 
+@pytest.mark.slow
 @both
 def test_a_client_that_asks_on_from_one_port_is_led_away_from_a_backend_that_is_gone(
     place: Place, service: MakeService, version: int
@@ -134,6 +137,7 @@ def test_a_client_that_asks_on_from_one_port_is_led_away_from_a_backend_that_is_
         each.close()
 
 
+@pytest.mark.slow
 @both
 def test_connections_to_a_removed_backend_end_at_once_and_others_stay(
     place: Place, service: MakeService, version: int

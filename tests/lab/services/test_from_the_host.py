@@ -140,6 +140,7 @@ def test_a_host_whose_port_is_deleted_comes_back(place: Place, host: LabHost) ->
     )
 
 
+@pytest.mark.slow
 def test_a_network_with_addresses_that_the_host_reaches_otherwise_is_refused(
     place: Place, host: LabHost
 ) -> None:

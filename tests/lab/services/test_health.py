@@ -193,6 +193,7 @@ def test_a_server_that_listens_in_one_family_only_is_not_well_for_a_service_of_b
         )
 
 
+@pytest.mark.slow
 def test_udp_backend_is_alive_when_it_is_silent_but_does_not_refuse(tenants: Tenants) -> None:
     one, _ = tenants.ends
 
@@ -217,6 +218,7 @@ def test_udp_backend_is_alive_when_it_is_silent_but_does_not_refuse(tenants: Ten
         ours.wait(alive=False)
 
 
+@pytest.mark.slow
 def test_a_web_server_is_alive_by_what_it_answers(tenants: Tenants) -> None:
     one, _ = tenants.ends
     with Web(one) as web, tenants.checked(one, often(Check.HTTP, path="/healthz?deep=1")) as ours:
@@ -257,6 +259,7 @@ def test_an_endpoint_that_nobody_may_reach_is_checked_all_the_same(tenants: Tena
     lab.frontend.run(lambda intent: intent.groups.delete(group.id))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("disturb", ["agent", "switch"])
 def test_restarts_of_agent_and_switch_change_no_word(tenants: Tenants, disturb: str) -> None:
     one, other = tenants.ends
@@ -294,6 +297,7 @@ def test_the_word_goes_with_the_backend_to_its_new_host_and_away_with_it(tenants
         wait_until(lambda: ours.word() is None, "the health record of the former backend is gone")
 
 
+@pytest.mark.slow
 def test_a_namespace_that_somebody_damages_is_repaired_and_checks_go_on(tenants: Tenants) -> None:
     one, _ = tenants.ends
     lab, place = tenants.lab, tenants.lab.host("h1").services
@@ -330,6 +334,7 @@ def counters(lab: Lab, protocol: str) -> dict[str, int]:
     return dict(zip(names, map(int, values), strict=True))
 
 
+@pytest.mark.slow
 def test_a_host_whose_services_can_not_be_made_says_so_and_makes_them_once_it_can(bare: Lab) -> None:
     host = bare.host("h1")
     in_the_way = namespaces.NAMED / host.services.namespace

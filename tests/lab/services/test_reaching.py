@@ -34,6 +34,7 @@ def test_clients_of_all_hosts_and_networks_are_answered_by_all_backends(
         assert client.ping(asked, count=2, interval_s=0.02).lost == 0
 
 
+@pytest.mark.slow
 @both
 def test_a_backend_that_asks_its_own_service_is_answered_by_itself_too(
     place: Place, service: MakeService, version: int
@@ -44,6 +45,7 @@ def test_a_backend_that_asks_its_own_service_is_answered_by_itself_too(
         assert {ask(client, asked) for _ in range(TRIES)} == {end.name for end in place.backends}
 
 
+@pytest.mark.slow
 @both
 def test_with_affinity_a_client_is_answered_by_one_of_them(
     place: Place, service: MakeService, version: int
@@ -53,6 +55,7 @@ def test_with_affinity_a_client_is_answered_by_one_of_them(
         assert len({connect(client, asked) for _ in range(10)} | {ask(client, asked) for _ in range(10)}) == 1
 
 
+@pytest.mark.slow
 @both
 def test_an_association_is_led_to_a_backend_and_answered_by_the_service(
     place: Place, service: MakeService, version: int
@@ -74,6 +77,7 @@ def test_an_association_is_led_to_a_backend_and_answered_by_the_service(
     assert b"".join(addresses) in back
 
 
+@pytest.mark.slow
 @both
 @pytest.mark.parametrize("who", ["near", "far"])
 def test_datagrams_in_fragments_are_answered_in_fragments(
@@ -89,6 +93,7 @@ def test_datagrams_in_fragments_are_answered_in_fragments(
             assert ask(client, asked, b"?", bytes(4000)) in {end.name for end in place.backends}
 
 
+@pytest.mark.slow
 @both
 def test_a_client_is_refused_at_once_where_nobody_serves(
     place: Place, service: MakeService, version: int
@@ -109,6 +114,7 @@ def test_a_client_is_refused_at_once_where_nobody_serves(
             ask(client, asked)
 
 
+@pytest.mark.slow
 @both
 def test_service_refuses_connections_that_its_backends_refuse(
     place: Place, service: MakeService, version: int
@@ -135,6 +141,7 @@ def refused(client: Endpoint, asked: str) -> bool:
     raise AssertionError("somebody answers")
 
 
+@pytest.mark.slow
 @both
 def test_large_pings_are_answered_by_the_service(place: Place, service: MakeService, version: int) -> None:
     asked = address(service(), version)

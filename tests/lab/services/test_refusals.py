@@ -16,6 +16,8 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.waiting import wait_until
 from plait.wire.internet import TCP_ACK, TCP_SYN
 
+pytestmark = pytest.mark.slow
+
 both = pytest.mark.parametrize("version", VERSIONS)
 
 

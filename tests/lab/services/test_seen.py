@@ -17,6 +17,8 @@ from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 from plait.model.services import ServicePort
 
+pytestmark = pytest.mark.slow
+
 both = pytest.mark.parametrize("version", VERSIONS)
 _numbers = count(1)
 MTU_DISCOVER = {4: (socket.IPPROTO_IP, 10, 2), 6: (socket.IPPROTO_IPV6, 23, 2)}

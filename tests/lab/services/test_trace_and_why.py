@@ -7,6 +7,8 @@ from tests.lab.services.conftest import MakeService, Place, address
 
 from plait.lab.answering import connect
 
+pytestmark = pytest.mark.slow
+
 both = pytest.mark.parametrize("version", VERSIONS)
 
 

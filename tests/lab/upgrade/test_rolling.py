@@ -22,8 +22,8 @@ from plait.lab.traffic.streams import TcpStream, UdpEcho, udp_ask
 from plait.lab.waiting import wait_until
 from plait.net import links
 
-RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", "")
-pytestmark = pytest.mark.skipif(not RELEASED, reason="takes minutes: make upgrade")
+RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", "8e3197f6")
+pytestmark = pytest.mark.slow
 
 THIS = Path(__file__).parents[3] / "src"
 PATIENCE_S = 120

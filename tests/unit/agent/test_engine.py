@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import msgspec
+import pytest
 
 from plait.agent.engine import PORTION, Engine
 from plait.compile import compile_all
@@ -188,6 +189,7 @@ async def test_a_rate_that_changes_alone_is_work() -> None:
     assert "rate=2000 " in str(mod.meter)
 
 
+@pytest.mark.slow
 async def test_ten_thousand_ports_that_come_and_go_leave_nothing_behind() -> None:
     engine = world(count=10)
     engine.open_gate()

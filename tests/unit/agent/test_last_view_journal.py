@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from structlog.testing import capture_logs
+from tests.support.tiers import sized
 
 from plait.agent import last_view_journal
 from plait.agent.last_view_journal import HEADER, CorruptView, DiskView, encode, replay
@@ -123,7 +124,7 @@ def enumerate_states(batches: list[dict[str, bytes | None]]) -> list[dict[str, b
 
 
 @given(st.binary(max_size=200), st.booleans())
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=sized(300), deadline=None)
 def test_arbitrary_bytes_are_read_or_refused(data: bytes, has_header: bool) -> None:
     try:
         state, good = replay(HEADER + data if has_header else data)
@@ -134,7 +135,7 @@ def test_arbitrary_bytes_are_read_or_refused(data: bytes, has_header: bool) -> N
 
 
 @given(st.lists(st.dictionaries(st.text(max_size=5), st.none() | st.binary(max_size=20)), max_size=10))
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=sized(200), deadline=None)
 def test_a_journal_of_any_changes_is_read_back(batches: list[dict[str, bytes | None]]) -> None:
     wanted: dict[str, bytes] = {}
     journal = HEADER

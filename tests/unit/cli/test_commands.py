@@ -362,6 +362,7 @@ def test_an_interrupted_command_ends_in_one_line(plait, number: signal.Signals) 
     assert (waiting.returncode, out, err.strip()) == (130, "", "plait: interrupted")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_an_interrupted_bulk_creation_takes_everything_back(plait, number: signal.Signals) -> None:
     plait.ok("network", "create", "web", "--subnet", "10.0.0.0/14")

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 
 from plait.compose.files import Sources
 from plait.compose.override import override_of, plait_name
@@ -185,7 +186,9 @@ _TREES = st.recursive(
 )
 
 
-@settings(max_examples=200, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(
+    max_examples=sized(200), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow]
+)
 @given(st.lists(st.tuples(_TREES, _TREES), min_size=1, max_size=2))
 def test_any_tree_is_moved_or_refused(write: Write, documents: list[tuple[str, str]]) -> None:
     write("---\n".join(f"services: {{a: {a}}}\nnetworks: {{a: {b}}}\n" for a, b in documents))

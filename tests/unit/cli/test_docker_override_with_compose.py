@@ -10,6 +10,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from tests.support.tiers import sized
 
 from plait.compose.override import plait_name
 from plait.lab.daemons.engine import COMPOSE
@@ -19,7 +20,7 @@ from .test_docker_override import ONE, SHOP
 pytestmark = pytest.mark.skipif(not COMPOSE.exists(), reason=f"{COMPOSE} is missing: make setup")
 
 RESOLVER = "169.254.169.253"
-SEEDS = range(int(os.environ.get("PLAIT_COMPOSE_PROJECTS", "20")))
+SEEDS = range(int(os.environ.get("PLAIT_COMPOSE_PROJECTS", sized(20))))
 NAMED = "name: ${A:-x}-${B-x}-${C:+x}-${D+x}-${E:-${A}}-$F-$$\n" + ONE
 PROJECTS = {
     "anchors, drivers and external networks": {"compose.yaml": SHOP},

@@ -5,6 +5,7 @@ import random
 from ipaddress import ip_address, ip_network
 
 import pytest
+from tests.support.tiers import sized
 
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.why import Question, why, why_from_outside
@@ -158,7 +159,7 @@ def is_among(client: str, row) -> bool:
     return is_in and not any(is_excepted)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(sized(4)))
 def test_who_agrees_with_why_in_random_worlds(world, seed) -> None:
     rng, seen = random.Random(seed), set()
     for line in (

@@ -362,6 +362,7 @@ async def read_for_an_answer(url: str) -> int:
         await store.close()
 
 
+@pytest.mark.slow
 def test_ten_thousand_ports_more_are_not_read(world) -> None:
     before = asyncio.run(read_for_an_answer(world.url))
     like = port_of(world, "d")

@@ -3,6 +3,7 @@
 import random
 
 import pytest
+from tests.support.tiers import sized
 
 from .test_why_services_and_outside import CLIENT, CLIENT6, id_of, say, world
 
@@ -68,7 +69,7 @@ def chosen(answer) -> list[bool]:
     return [] if served is None else [each["passes"] for each in served["backends"] if each["chosen"]]
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(sized(8)))
 def test_both_say_the_same(world, seed) -> None:
     rng = random.Random(seed)
     world.ok("floating", "create", "--network", "wan", "--name", "f", "--address", FLOATING)

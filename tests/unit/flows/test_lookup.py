@@ -2,6 +2,7 @@
 
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 
 from plait.flows.flow import Flow, flow
 from plait.flows.lookup import FlowTable
@@ -21,7 +22,7 @@ def matching(each: Flow, fields: dict[str, int]) -> bool:
     return True
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=sized(200), deadline=None)
 @example([{"reg0": 0, "in_port": 0}, {}, {"reg0": 0, "in_port": 1}], {})
 @given(st.lists(matches, max_size=12, unique_by=str), packets)
 def test_the_flow_with_the_highest_priority_is_found(

@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 
 from plait.intent import Intent, IntentError, PortSpec, audit
 from plait.model.checks import Invalid
@@ -107,7 +108,7 @@ async def everything_adds_up(store: Store) -> None:
         assert len({subnet.prefix for subnet in prefixes} & {"10.0.0.0/29", "10.0.0.0/30"}) <= 1
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(st.lists(operations, min_size=5, max_size=30))
 def test_after_every_operation_the_store_adds_up(interleaving, history: list[Operation]) -> None:
     async def run() -> None:
@@ -121,7 +122,7 @@ def test_after_every_operation_the_store_adds_up(interleaving, history: list[Ope
     asyncio.run(run())
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(st.lists(st.lists(operations, min_size=2, max_size=8), min_size=2, max_size=5), st.integers(0, 2**32))
 def test_concurrent_users_leave_a_consistent_store(
     interleaving, histories: list[list[Operation]], seed: int

@@ -5,6 +5,7 @@ from collections.abc import Callable, Coroutine
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 from tests.unit.intent.outside import routed_out
 
 from plait.intent import Intent, IntentError, PortSpec, audit
@@ -63,25 +64,25 @@ def answered(operation: Callable[[Intent], Coroutine[None, None, object]]) -> No
     asyncio.run(run())
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(specs)
 def test_any_port_is_made_or_refused(spec: PortSpec) -> None:
     answered(lambda intent: intent.ports.create(spec))
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(text, text, optional)
 def test_any_subnet_is_made_or_refused(prefix: str, name: str, gateway: str | None) -> None:
     answered(lambda intent: intent.subnets.create("n", prefix, name=name, gateway=gateway))
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=sized(60), deadline=None)
 @given(text, st.integers(), st.integers(), st.lists(text, max_size=3))
 def test_any_network_is_made_or_refused(name: str, mtu_bytes: int, vni: int, subnets: list[str]) -> None:
     answered(lambda intent: intent.networks.create(name, mtu_bytes=mtu_bytes, vni=vni, subnets=subnets))
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=sized(60), deadline=None)
 @given(text)
 def test_any_name_is_found_or_not(ref: str) -> None:
     answered(lambda intent: intent.networks.get(ref))
@@ -95,7 +96,7 @@ def test_any_name_is_found_or_not(ref: str) -> None:
 numbers = st.none() | st.integers()
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sized(100), deadline=None)
 @given(text, text, texts, optional)
 def test_any_router_leads_somewhere_or_is_refused(
     name: str, subnet: str, hops: tuple[str, ...], other: str | None
@@ -121,7 +122,7 @@ def test_any_router_leads_somewhere_or_is_refused(
     answered(operation)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(
     st.builds(
         dict,
@@ -146,7 +147,7 @@ def test_any_rule_is_made_or_refused(fields: dict[str, object]) -> None:
     answered(operation)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sized(100), deadline=None)
 @given(text, text, texts)
 def test_any_group_and_pair_is_made_or_refused(one: str, other: str, prefixes: tuple[str, ...]) -> None:
     async def operation(intent: Intent) -> None:
@@ -169,7 +170,7 @@ def test_any_group_and_pair_is_made_or_refused(one: str, other: str, prefixes: t
     answered(operation)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(
     text,
     st.sampled_from(["", "66=", "6/59=", "66=text:", "66=ip:", "66=hex:", "10.0.0.0/8=", "10.0.0.9,"]),
@@ -184,7 +185,7 @@ def test_any_option_route_and_pair_is_read_or_refused(before: str, middle: str, 
                 continue
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sized(100), deadline=None)
 @given(texts, texts, optional, texts, st.integers())
 def test_endpoint_options_are_stored_or_refused_for_any_input(
     dns: tuple[str, ...], search: tuple[str, ...], domain: str | None, pairs: tuple[str, ...], lease_s: int
@@ -210,7 +211,7 @@ async def refused_or_done(attempt: Callable[[], Coroutine[None, None, object]]) 
         return
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sized(100), deadline=None)
 @given(text, text, texts, optional, st.integers(), numbers)
 def test_outside_options_are_stored_or_refused_for_any_input(
     one: str, other: str, several: tuple[str, ...], maybe: str | None, number: int, target: int | None
@@ -246,7 +247,7 @@ def test_outside_options_are_stored_or_refused_for_any_input(
     answered(operation)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(text, st.sampled_from(["80/", ":80", "10mbit/", "1.5gbit", "af", "/udp"]), text)
 def test_any_number_rate_and_mark_is_read_or_refused(before: str, middle: str, after: str) -> None:
     for parse in (parse_number, spelling.rate, spelling.dscp):

@@ -5,6 +5,7 @@ from collections.abc import Callable, Coroutine
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 from tests.unit.intent.outside import routed_out
 
 from plait.intent import Intent, IntentError, PortSpec, audit
@@ -142,7 +143,7 @@ async def it_adds_up(store: Store) -> None:
     assert len(set(stands_for)) == len(stands_for)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(st.lists(operations, min_size=5, max_size=40))
 def test_after_every_operation_the_store_adds_up(interleaving, history: list[Operation]) -> None:
     async def run() -> None:
@@ -155,7 +156,7 @@ def test_after_every_operation_the_store_adds_up(interleaving, history: list[Ope
     asyncio.run(run())
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=sized(200), deadline=None)
 @given(st.lists(st.lists(operations, min_size=2, max_size=8), min_size=2, max_size=5), st.integers(0, 2**32))
 def test_concurrent_users_of_outside_networks_leave_a_consistent_store(
     interleaving, users: list[list[Operation]], seed: int

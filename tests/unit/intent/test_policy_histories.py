@@ -5,6 +5,7 @@ from collections.abc import Callable, Coroutine
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 
 from plait.intent import Intent, IntentError, PortSpec, audit
 from plait.intent.ports.address_pairs import parse_pair
@@ -159,7 +160,7 @@ def histories(operations: st.SearchStrategy[Operation]) -> st.SearchStrategy[lis
     return st.lists(st.tuples(projects, operations), min_size=5, max_size=40)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(histories(routing))
 def test_after_every_operation_routers_add_up(
     interleaving, routed_well, history: list[tuple[str, Operation]]
@@ -177,7 +178,7 @@ def test_after_every_operation_routers_add_up(
     asyncio.run(run())
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(histories(policy))
 def test_after_every_operation_policies_add_up(interleaving, history: list[tuple[str, Operation]]) -> None:
     async def run() -> None:
@@ -191,7 +192,7 @@ def test_after_every_operation_policies_add_up(interleaving, history: list[tuple
     asyncio.run(run())
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=sized(200), deadline=None)
 @given(
     st.lists(st.tuples(projects, st.lists(routing | policy, min_size=2, max_size=8)), min_size=2, max_size=5),
     st.integers(0, 2**32),

@@ -5,6 +5,7 @@ import random
 from collections.abc import Awaitable, Callable
 
 import pytest
+from tests.support.tiers import sized
 
 from plait.intent import Intent, PortSpec, audit
 from plait.intent.ports.address_pairs import parse_pair
@@ -152,7 +153,7 @@ RIVALS: dict[str, tuple[Way, Way]] = {
 
 @pytest.mark.parametrize("rivals", RIVALS)
 async def test_two_that_exclude_each_other_never_both_win(interleaving, routed_well, rivals: str) -> None:
-    for seed in range(40):
+    for seed in range(sized(40)):
         store = interleaving(seed)
         await put_world(store)
         users = [Intent(store), Intent(store)]
@@ -197,7 +198,7 @@ async def assert_ports_are_distinct(store: Store) -> None:
 
 
 async def test_two_interfaces_never_close_a_circle(interleaving, routed_well) -> None:
-    for seed in range(80):
+    for seed in range(sized(80)):
         store = interleaving(seed)
         one, other = Intent(store), Intent(store)
         for name in ("a", "b"):
@@ -217,7 +218,7 @@ async def test_two_interfaces_never_close_a_circle(interleaving, routed_well) ->
 
 
 async def test_a_long_circle_is_never_closed_at_both_ends(interleaving, routed_well) -> None:
-    for seed in range(80):
+    for seed in range(sized(80)):
         store = interleaving(seed)
         one, other = Intent(store), Intent(store)
         for name in WORLD:

@@ -12,6 +12,8 @@ from plait.intent import Intent, audit
 from plait.lab.daemons.etcd import EtcdServer
 from plait.store.open import open_store
 
+pytestmark = pytest.mark.slow
+
 USER = """
 import asyncio, random, sys
 from plait.intent import Full, Intent, PortSpec

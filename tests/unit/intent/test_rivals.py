@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 import pytest
+from tests.support.tiers import sized
 
 from plait.intent import Intent, PortSpec, audit
 from plait.store import keys
@@ -34,7 +35,7 @@ async def test_a_full_subnet_is_filled_to_the_last_address_by_rivals(interleavin
 
 
 async def test_only_one_of_several_overlapping_subnets_is_made(interleaving) -> None:
-    for seed in range(20):
+    for seed in range(sized(20)):
         store = interleaving(seed)
         await Intent(store).networks.create("n")
         prefixes = ("10.0.0.0/16", "10.0.1.0/24", "10.0.0.0/8")
@@ -131,7 +132,7 @@ def create_subnet(intent: Intent) -> Awaitable[object]:
     ids=lambda way: getattr(way, "__name__", ""),
 )
 async def test_two_that_exclude_each_other_never_both_win(interleaving, one: Way, other: Way) -> None:
-    for seed in range(80):
+    for seed in range(sized(80)):
         store = interleaving(seed)
         first, second = Intent(store), Intent(store)
         await first.hosts.create("h")
@@ -150,7 +151,7 @@ async def test_two_that_exclude_each_other_never_both_win(interleaving, one: Way
 
 
 async def test_only_one_port_is_made_when_names_differ_only_in_case(interleaving) -> None:
-    for seed in range(20):
+    for seed in range(sized(20)):
         store = interleaving(seed)
         await Intent(store).networks.create("n")
         await Intent(store).ports.create(PortSpec(network="n", name="b"))

@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 
 from plait.intent import Intent, IntentError, PortSpec, audit
 from plait.intent.services.service_spec import ServiceSpec, parse_health, parse_port
@@ -111,7 +112,7 @@ async def everything_adds_up(store: Store) -> None:
         assert all(each.ips for each in backends)
 
 
-@settings(max_examples=120, deadline=None)
+@settings(max_examples=sized(120), deadline=None)
 @given(st.lists(operations, min_size=5, max_size=30))
 def test_after_every_operation_services_add_up(interleaving, history: list[Operation]) -> None:
     async def run() -> None:
@@ -125,7 +126,7 @@ def test_after_every_operation_services_add_up(interleaving, history: list[Opera
     asyncio.run(run())
 
 
-@settings(max_examples=120, deadline=None)
+@settings(max_examples=sized(120), deadline=None)
 @given(st.lists(st.lists(operations, min_size=2, max_size=8), min_size=2, max_size=5), st.integers(0, 2**32))
 def test_concurrent_users_of_services_leave_a_consistent_store(
     interleaving, histories: list[list[Operation]], seed: int
@@ -148,7 +149,7 @@ def test_concurrent_users_of_services_leave_a_consistent_store(
 texts = st.text(max_size=12) | st.sampled_from(["80", "80:8080/tcp=http", "tcp", "http:/x", "a.b", "tasks.x"])
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(texts, texts, texts, st.lists(texts, max_size=2), st.lists(texts, max_size=2))
 def test_any_service_is_made_or_refused(
     interleaving, name: str, port: str, health: str, addresses: list[str], aliases: list[str]

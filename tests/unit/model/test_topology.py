@@ -6,6 +6,7 @@ from ipaddress import IPv4Address, ip_address, ip_network
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 
 from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
 from plait.model.topology import Hop, Topology
@@ -212,7 +213,7 @@ def choices(world: Topology, at: str, probe: IPv4Address) -> Iterator[tuple[int,
                 yield bits, 1, Hop(each, static.next_hops[0])
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=sized(400), deadline=None)
 @given(_worlds())
 def test_a_packet_leaves_where_walking_from_router_to_router_would_take_it(world: Topology) -> None:
     for id in ROUTERS:

@@ -55,12 +55,12 @@ def test_commands_and_their_options_exist(document: Path) -> None:
 
 
 def test_make_targets_that_are_named_exist() -> None:
-    targets = set(re.findall(r"^([a-z]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
+    targets = set(" ".join(re.findall(r"^([a-z][a-z -]*):", (ROOT / "Makefile").read_text(), re.M)).split())
     for document in DOCUMENTS:
         text = document.read_text()
-        named = re.findall(r"`make ([a-z]+)", text)
+        named = re.findall(r"`make ([a-z-]+)", text)
         named += [
-            name for block in _CODE.findall(text) for name in re.findall(r"^make ([a-z]+)", block, re.M)
+            name for block in _CODE.findall(text) for name in re.findall(r"^make ([a-z-]+)", block, re.M)
         ]
         assert set(named) <= targets, document.name
 

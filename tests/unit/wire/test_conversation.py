@@ -5,6 +5,7 @@ from contextlib import suppress
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 
 from plait.lab.traffic import crafted
 from plait.wire.conversation import Conversation, decode_any, decode_conversation
@@ -65,7 +66,7 @@ def test_truncated_packet_is_decoded_as_far_as_it_goes(ends: tuple[tuple[str, st
             assert decoded.destination_port == (80 if length >= header + 4 else None)
 
 
-@settings(max_examples=500)
+@settings(max_examples=sized(500))
 @given(st.binary(max_size=128), st.sampled_from([b"", b"\x08\x00", b"\x86\xdd"]))
 def test_no_bytes_do_harm(data: bytes, ethertype: bytes) -> None:
     frame = bytes(12) + ethertype + data
@@ -73,7 +74,7 @@ def test_no_bytes_do_harm(data: bytes, ethertype: bytes) -> None:
         decode_conversation(frame)
 
 
-@settings(max_examples=100, derandomize=True)
+@settings(max_examples=sized(100), derandomize=True)
 @given(st.sampled_from((b"\x08\x00\x45", b"\x08\x06", b"\x86\xdd\x60", b"")), st.binary(max_size=80))
 def test_any_frame_has_two_ends(kind: bytes, rest: bytes) -> None:
     found = decode_any(bytes(12) + kind + rest)

@@ -5,6 +5,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from tests.support.tiers import sized
 from tests.unit.intent.test_costs import Metered
 
 from plait.intent import Intent, PortSpec
@@ -73,7 +74,7 @@ def features(n: int) -> list[dict[str, Any]]:
     ]
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(sized(60)))
 async def test_no_commit_exceeds_the_limit_whatever_the_ports_have(seed: int) -> None:
     def spec(number: int) -> PortSpec:
         random = Random(seed)  # All ports are alike, so that an error of the count adds up.

@@ -2,6 +2,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 import pytest
+from tests.support.tiers import sized
 
 from plait.intent import Clash, Intent, InUse, NotFound, PortSpec, Taken, audit
 from plait.intent.routing.peerings import PeeringState
@@ -356,7 +357,7 @@ def widen_there(_: Intent, other: Intent) -> Awaitable[object]:
 async def test_two_that_exclude_each_other_never_both_win(
     interleaving, routed_well, one: Way, another: Way
 ) -> None:
-    for seed in range(40):
+    for seed in range(sized(40)):
         store = interleaving(seed)
         first, second = Intent(store), Intent(store, project="other")
         for project, number in ((first, 1), (second, 2)):
