@@ -90,6 +90,17 @@ def test_an_agent_may_be_away_for_longer_than_a_host() -> None:
     assert cluster.mistaken() == []
 
 
+@pytest.mark.parametrize("size", [3, 4, 8])
+def test_no_host_declares_a_busy_agent_dead_before_its_kernel_could_answer(size: int) -> None:
+    """A host that accuses late finds the suspicion almost over, and a host under load answers slowly."""
+    for seed in range(15):
+        cluster = cluster_of(size, loss=0, seed=seed)
+        cluster.knock_s = 0.3
+        cluster.kill("h1", only_agent=True)
+        cluster.run(5)
+        assert cluster.downs == [], seed
+
+
 def test_a_host_that_stopped_on_purpose_stays_until_its_time_is_over() -> None:
     cluster = cluster_of(5, loss=0)
     cluster.write("h1", "n", "p", b"1")

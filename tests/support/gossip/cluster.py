@@ -66,7 +66,9 @@ class Host:
             self._cluster.carry(self, out.address, out.packets, out.is_stream)
         for name, address in node.take_knocks():
             if self._cluster.answers(address, self.name):
-                node.host_lives(name, clock.now)
+                clock.at(
+                    clock.now + self._cluster.knock_s, lambda name=name: node.host_lives(name, clock.now)
+                )
         if node.know.events:
             self._handle(node.take_events())
         deadline = node.next_deadline()
@@ -137,6 +139,7 @@ class Cluster:
         self.written: dict[str, Records] = {}
         self.downs: list[tuple[float, str, str]] = []
         self.clock_step_ms = 0
+        self.knock_s = 0.001
         self.is_recording = False
         self._without_agent: set[str] = set()
         self.on_events: Callable[[Host, list[Event]], None] | None = None

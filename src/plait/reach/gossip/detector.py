@@ -238,6 +238,8 @@ class Detector:
         for suspicion in self._suspicions.values():
             suspicion.began += late_s
             suspicion.asked_at += late_s
+            if suspicion.lived_at is not None:
+                suspicion.lived_at += late_s
 
     def _begin_probe(self, now: float) -> None:
         while True:
@@ -325,7 +327,8 @@ class Detector:
             low_s=self._timing.suspicion_low_s,
             high_s=self._timing.suspicion_high_s,
         )
-        ends_at = suspicion.began + timeout_s
+        # A host that accuses later than others still has to wait for the answer to its own knock.
+        ends_at = max(suspicion.began + timeout_s, suspicion.asked_at + self._timing.suspicion_low_s)
         if suspicion.lived_at is None:
             return ends_at
         # As long as the kernel goes on answering.
