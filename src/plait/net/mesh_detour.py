@@ -26,6 +26,7 @@ from plait.net.wireguard import DeviceState
 
 _MARK = "@th,80,16"
 """Behind the UDP header, the kind of message and one reserved byte; offset and length in bits."""
+_CHECKSUM = "@th,48,16"
 _BEFORE_FIREWALLS, _AFTER_FIREWALLS = -450, 10_000
 """Priorities of nftables: the host's own rules and its connection tracker see the mesh's port only."""
 _LOOSE = "2"
@@ -56,6 +57,9 @@ def ensure_open(way: Way, *, mesh_port: int, mtu_bytes: int) -> DeviceState:
         found = _state(way)
     leave = f"udp sport {found.port} udp sport set {mesh_port} {_MARK} set 0xffff"
     arrive = f"udp dport {mesh_port} {_MARK} 0xffff udp dport set {found.port} {_MARK} set 0"
+    # nft 1.1 spoils the sum that the kernel has computed of an arrived packet when it sets a UDP port. IPv4
+    # allows a datagram without a checksum, and WireGuard authenticates the content.
+    arrive += f"; meta nfproto ipv4 udp dport {found.port} {_CHECKSUM} set 0"
     rules = nftables.script(
         way.detour_table,
         f"chain leave {{ type filter hook output priority {_BEFORE_FIREWALLS}; {leave}; }}",
