@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 
 import pytest
+from structlog.testing import capture_logs
 
 from plait.lab.daemons.etcd import EtcdServer, ServerTls
 from plait.store.api import (
@@ -21,6 +22,7 @@ from plait.store.api import (
 )
 from plait.store.etcd import EtcdStore
 from plait.store.etcd_client import Login, Tls
+from plait.store.etcd_compaction import Compaction
 from plait.store.etcd_grpc import grpc
 from plait.store.etcd_pb import etcd_pb2 as pb
 from plait.store.open import open_store
@@ -69,6 +71,24 @@ async def test_a_login_opens_what_its_role_allows_and_nothing_else(server, opene
     async with aclosing(store.watch("other/", Revision(1))) as watch:
         with pytest.raises(StoreError, match="refuses to watch 'other/' for user 'plait'"):
             await anext(watch)
+
+
+async def test_a_host_that_may_not_read_the_compaction_record_logs_no_warning(server, opened):
+    enable_logins(server)
+    etcdctl(server, "--user=root:root password", "role", "revoke-permission", "plait", "--prefix", "plait/")
+    store, reads = opened(EtcdStore([server.endpoint], login=Login("plait", PASSWORD))), asyncio.Queue()
+
+    class Counted:
+        async def get(self, keys):
+            reads.put_nowait(keys)
+            return await store.get(keys)
+
+    with capture_logs() as logs:
+        running = asyncio.create_task(Compaction(Counted(), is_gone=None, is_crowded=None, history_s=1).run())
+        for _ in range(2):
+            await reads.get()
+        running.cancel()
+    assert logs == []
 
 
 async def test_errors_distinguish_a_wrong_password_and_a_missing_or_unknown_user_from_an_outage(

@@ -9,6 +9,7 @@ Rule 3: history that fills the database is compacted up to the last turn, howeve
 Rule 4: where something else compacts (etcd's --auto-compaction-retention, another program), agents leave it
 to that, and look again after half a day.
 Rule 5: a store without writes gets no turns either.
+Rule 6: a host that may not read the record takes no turns. In a `plait cluster` none may, and etcd compacts.
 """
 
 import asyncio
@@ -19,7 +20,17 @@ from typing import Protocol
 import msgspec
 import structlog
 
-from plait.store.api import ABSENT, Committed, KeyAt, Put, Revision, Store, StoreError, StoreUnavailable
+from plait.store.api import (
+    ABSENT,
+    Committed,
+    KeyAt,
+    Put,
+    Revision,
+    Store,
+    StoreDenied,
+    StoreError,
+    StoreUnavailable,
+)
 
 log = structlog.get_logger("plait.store")
 
@@ -113,7 +124,10 @@ class Compaction:
                 self._has_complained = True
 
     async def _take_turn(self) -> None:
-        found = await self._store.get([RECORD])
+        try:
+            found = await self._store.get([RECORD])
+        except StoreDenied:
+            return
         item = found.items.get(RECORD)
         written = ABSENT if item is None else item.revision
         if written != self._seen:
