@@ -257,6 +257,12 @@ def the_nic_answers_arp(lab: Lab) -> None:
     )
 
 
+@mistake("underlay", "a second time on underlay", "rp_filter=1", is_alone=False)
+def the_nic_receives_the_packets_of_its_bridge(lab: Lab) -> None:
+    sh(lab, "sysctl net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.underlay.rp_filter=0")
+    sh(lab, "ip link set underlay address $(ip -br link show br-ex | awk '{ print $3 }')")
+
+
 @mistake("underlay", "its MAC is 02:ee:01:00:00:00", "another address", is_alone=False)
 def another_machine_has_the_address(lab: Lab) -> None:
     in_fabric(lab, "ip", "address", "add", "172.16.0.1/24", "dev", "fabric")

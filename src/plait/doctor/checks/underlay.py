@@ -46,12 +46,18 @@ async def underlay(facts: Facts) -> Results:
     yield f"{address} on {device}"
     if isinstance(facts.vswitchd, Exception):
         raise Skipped("ovs-vswitchd gives no answer")  # Its bridges are down without it.
-    links = {each["ifname"]: each for each in await ip("link", "show")}
+    links = {each["ifname"]: each for each in await ip("-details", "link", "show")}
     if device in links and "LOWER_UP" not in links[device]["flags"]:
         yield error(f"{device} is down", f"ip link set {device} up, and check its cable")
     elif device in links and facts.may_send and (rival := await _rival(address, links[device], links)):
         problem = f"another machine has the underlay address {address}, too: its MAC is {rival}"
         yield error(problem, "give one of them another address")
+    for name in _second_receivers(links.get(device, {}), links) if ":" not in address else ():
+        command = "sysctl", "-w", f"net/ipv4/conf/{name}/rp_filter=1"
+        yield error(
+            f"the kernel receives the packets for {device} a second time on {name}, and may answer there",
+            f"{' '.join(command)}, also in the host's network configuration",
+        )
     async for finding in _mesh(facts) if facts.is_encrypted else _tunnels_leave(facts, address, links):
         yield finding
 
@@ -120,14 +126,31 @@ async def _tunnels_leave(facts: Facts, address: str, links: dict[str, dict[str, 
         )
 
 
+def _second_receivers(bridge: dict[str, Any], links: dict[str, dict[str, Any]]) -> list[str]:
+    """Return the NICs that have the MAC of this userspace bridge, and whose packets the kernel accepts.
+
+    The switch only copies a NIC's frames. WireGuard replies on the device of the last packet, so a duplicate
+    makes it bypass the bridge. Any reverse path filter drops them, because the NIC has no address.
+    """
+    if bridge.get("linkinfo", {}).get("info_kind") != "tun":
+        return []
+    return [
+        name
+        for name, link in links.items()
+        if link is not bridge and "address" in link and link["address"] == bridge.get("address")
+        if "PROMISC" in link["flags"] and "master" not in link and not _setting(name, "rp_filter")
+    ]
+
+
+def _setting(device: str, name: str) -> int:
+    return max(int((_SYSCTL / each / name).read_text()) for each in ("all", device))
+
+
 def _answers_arp(link: dict[str, Any], found: Underlay) -> bool:
     """Whether the kernel answers on a NIC for the address of its bridge. Source: ip-sysctl."""
     if ":" in found.address or "NOARP" in link["flags"]:
         return False
-
-    def setting(name: str) -> int:
-        return max(int((_SYSCTL / each / name).read_text()) for each in ("all", link["ifname"]))
-
+    setting = partial(_setting, link["ifname"])
     return setting("arp_ignore") not in (1, 2, 8) and not setting("arp_filter") and setting("rp_filter") != 1
 
 
