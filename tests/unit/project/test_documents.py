@@ -126,12 +126,13 @@ def test_pages_that_the_source_names_exist() -> None:
 
 def test_each_section_that_the_machines_follow_has_commands() -> None:
     """`scripts/machines` finds its commands by headings, and would skip a renamed section in silence."""
-    calls = re.findall(r"^follow (\S+) '([^']+)'", (ROOT / "scripts/machines").read_text(), re.MULTILINE)
+    trials = "".join(path.read_text() for path in ROOT.glob("tests/machines/*_trials.sh"))
+    calls = re.findall(r"\bfollow (docs/\S+) '([^']+)'", trials)
     assert calls
     for page, patterns in calls:
-        sections = re.split(r"^(?=##)", (ROOT / page).read_text(), flags=re.MULTILINE)
+        sections = re.split(r"^(?=#+ )", (ROOT / page).read_text(), flags=re.MULTILINE)
         for pattern in patterns.split("|"):
-            found = [section for section in sections if re.match(pattern, section)]
+            found = [section for section in sections if re.match(pattern, section.partition("\n")[0])]
             assert found, f"{page} has no heading {pattern}"
             assert all("\n```sh h" in section for section in found), f"{page} has no commands in {pattern}"
 

@@ -1,14 +1,31 @@
 # shellcheck shell=bash
-# Failures of a cluster, for scripts/machines, which reads this file. The trials follow each other: h1 is the manager of
-# the tutorial's cluster, h2 and h3 are its members, and h4 is a fresh machine.
+# The life of a cluster: the pages of the manual, bad joins, failing managers and new keys. The trials follow each other:
+# h1 is the manager of the tutorial's cluster, h2 and h3 are its members, and h4 is a fresh machine.
 
-token() { on h1 <<<"plait cluster token $*" 2>/dev/null | sed 's/.* //'; }
+all_trials() {
+    the_underlay_moves_to_a_bridge
+    namespaces_are_connected
+    the_api_serves_another_machine
+    package_installs_offline
+    bad_joins
+    a_cluster_of_one_comes_and_goes
+    three_managers
+    every_key_is_changed
+    a_manager_is_lost
+    all_managers_are_lost
+    a_dead_manager_is_replaced
+    one_manager_again
+    a_host_is_shut_out
+    docker_is_installed_later
+    a_database_is_closed
+    a_backup_is_restored
+    a_host_reboots
+    the_wire_carried_nothing_in_the_clear
+    the_tutorials_clean_up
+    a_cluster_made_by_hand_is_taken_over
+}
 
 api_token() { on h1 <<<"plait api token create $1 --role member --lasts 1h"; }
-
-eventually() { # $1: host, $2: a command that has to succeed within a minute
-    on "$1" <<<"until $2; do [ \$SECONDS -lt 60 ]; sleep 0.2; done >/dev/null"
-}
 
 refused() { # $1: host, $2: a command, $3: words of its last line
     local said
@@ -30,23 +47,9 @@ interrupted() { # $1: host, $2: a command that is killed at each step that the o
     on "$1" <<<"$2"
 }
 
-pings_begin() { # $1: host, $2: the address that its endpoint pings until pings_end
+pings_from() { # $1: host, $2: the address that its endpoint pings until pings_end
     eventually "$1" "ip netns exec web-$1 ping -c 1 -W 1 $2"
-    on "$1" <<<"rm -f pings; systemd-run --quiet --unit=pings -p KillSignal=INT -p StandardOutput=file:/root/pings \
-        ip netns exec web-$1 ping -i 0.01 -w 900 $2"
-}
-
-pings_end() { # $1: host; 100 more answers follow the trial, because the last pings are under way when ping stops
-    local answered
-    answered=$(on "$1" <<<"grep -c 'bytes from' pings")
-    eventually "$1" "[ \$(grep -c 'bytes from' pings) -gt $((answered + 100)) ]"
-    on "$1" <<<'systemctl stop pings; cat pings' | awk -F '[ =]' -v answered="$answered" '
-        /bytes from/ { is_answered[$6]; if (++count <= answered + 1 && $6 > last) last = $6 }
-        END {
-            for (number = 1; number <= last; number++) lost += !(number in is_answered)
-            print lost " of " last " pings lost"
-            exit lost > 0
-        }'
+    pings_begin "$1" "ip netns exec web-$1 ping -i 0.01 -w 900 $2"
 }
 
 renew_all() { # as their timers would, within twelve minutes
@@ -56,10 +59,29 @@ renew_all() { # as their timers would, within twelve minutes
     done
 }
 
+the_underlay_moves_to_a_bridge() {
+    local host page=docs/how-to/datapath.md
+    for host in h1 h2; do
+        say "the NIC of $host goes to a bridge of Open vSwitch"
+        block $page "$(grep -n '^```interfaces' $page | cut -d: -f1)" |
+            sed "s/192.0.2.11/$(address_of $host)/; s/$(mac_of h1)/$(mac_of $host)/" >"$place/$host/root/br-ex"
+        on $host <<<'apt-get install openvswitch-switch >/dev/null; ifdown eth1
+            rm /etc/network/interfaces.d/eth1; mv br-ex /etc/network/interfaces.d; ifup br-ex'
+    done
+}
+
+namespaces_are_connected() {
+    follow docs/tutorial/namespaces.md '^### [2-4]' 'h2 h3'
+    on h3 <<<'ping="ip netns exec web-h3 ping -c 3"; $ping 10.0.0.2; $ping 10.0.0.3'
+    say "the doctor finds nothing, and the connectivity test passes"
+    on h1 <<<'plait doctor'
+    on h3 <<<'plait doctor'
+    on h1 <<<'plait connectivity-test'
+}
+
 package_installs_offline() {
     say "the package on Debian 13, without a network"
     on h4 <<'END'
-apt-get update
 apt-get satisfy "$(dpkg-deb --field plait_*.deb Depends), faketime, curl" >/dev/null </dev/null
 unshare --net dpkg --install plait_*.deb
 [ -z "$(dpkg --verify plait)" ]
@@ -123,7 +145,7 @@ three_managers() {
 every_key_is_changed() {
     say "the keys of the mesh and of gossip, the authority and all certificates change under 10,000 pings"
     local replacing
-    pings_begin h3 10.0.0.3
+    pings_from h3 10.0.0.3
     on h1 <<<'systemctl start plait-api; plait host rotate-key --all; plait gossip keys --rotate'
     on h1 <<<'timeout 400 plait cluster replace-authority' &
     replacing=$!
@@ -153,7 +175,7 @@ all_managers_are_lost() {
     say "all managers are lost: traffic flows, and an endpoint goes and comes"
     local host mac
     mac=$(on h3 <<<'plait port show web-h3 -o json | jq -r .mac')
-    pings_begin h2 10.0.0.2
+    pings_from h2 10.0.0.2
     for host in h1 h2 h4; do
         on $host <<<'systemctl stop etcd plait-manager'
     done
@@ -166,6 +188,19 @@ all_managers_are_lost() {
     done
     eventually h3 'plait status'
     pings_end h2
+}
+
+a_dead_manager_is_replaced() {
+    say "the manager h4 dies, and a fresh machine takes its name"
+    remove h4
+    rm -rf "${place:?}/h4"
+    within 10 "the wire forgets h4" quietly eval '! on_wire ip link show h4'
+    create h4
+    power_on h4
+    await_boot h4
+    TOKEN_OPTIONS=--manager follow docs/how-to/cluster.md '^## Replace a dead manager'
+    renew_all
+    on h4 <<<'plait status --wait 60; [ "$(plait cluster status | grep -c manager)" = 3 ]'
 }
 
 one_manager_again() {
@@ -187,6 +222,55 @@ a_host_is_shut_out() {
     on h4 <<<'ip netns del web-h4; plait cluster leave; apt-get purge plait </dev/null; [ ! -e /usr/lib/plait ]'
 }
 
+the_shop_answers() { # a client outside, at h1 and h2
+    local host
+    for host in h1 h2; do
+        within 60 "the shop answers at $host" fetches "http://$(address_of $host)/cgi-bin/fetch?two/cgi-bin/fetch?one/large"
+    done
+}
+
+docker_is_installed_later() {
+    follow docs/tutorial/two-servers.md '^### If Docker is installed later'
+    pull_images 'h1 h2'
+    follow docs/tutorial/two-servers.md '^### Publish a web server'
+    the_shop_answers
+    say "h1's agent restarts under pings"
+    pings_from h2 10.0.0.2
+    on h1 <<<'systemctl restart plait-agent'
+    pings_end h2
+}
+
+a_database_is_closed() {
+    on h1 <<<'docker import --change "CMD [\"httpd\", \"-f\", \"-p\", \"5432\"]" image.tar postgres'
+    follow docs/how-to/security-groups.md '^# Filter traffic'
+    on h1 <<<'docker exec app-1 wget -qO- db-1:5432'
+    refused h2 'docker exec two busybox timeout 3 wget -qO- db-1:5432 || plait why two db-1 --port 5432 | grep because; false' \
+        "'db'"
+}
+
+a_backup_is_restored() {
+    follow docs/how-to/backup.md '^# Backup and restore|^## Restore$' 'h2 h3'
+    the_shop_answers
+    on h1 <<<'docker exec app-1 wget -qO- db-1:5432; docker rm -f app-1 db-1; plait group delete db; plait group delete app'
+    eventually h3 'ip netns exec web-h3 ping -c 1 -W 1 10.0.0.3'
+}
+
+a_host_reboots() {
+    say "h1 reboots"
+    reboot_host h1
+    the_shop_answers
+    # The namespace was made by hand, so it did not come back, and the page removes it.
+    on h1 <<<'ip netns add web-h1'
+}
+
+the_tutorials_clean_up() {
+    follow docs/tutorial/two-servers.md '^### Clean up'
+    follow docs/tutorial/namespaces.md '^### 5' 'h2 h3'
+    # The resolver ends a moment after its socket.
+    on_each 'h1 h2 h3' 'timeout 10 sh -c "while pgrep -f plait[.]cli; do sleep 0.2; done"
+        ! pgrep -af "plait[ ]" && ! ip -br link | grep -E "br-int|plait|veth" && ! ls /run/netns | grep .'
+}
+
 a_cluster_made_by_hand_is_taken_over() {
     say "a cluster that was made by hand is taken over, under pings"
     local host
@@ -202,7 +286,7 @@ ip netns add web-$host
 plait port plug web-$host --network web --netns web-$host
 END
     done
-    pings_begin h2 10.0.0.2
+    pings_from h2 10.0.0.2
     on h1 <<<'plait cluster init'
     sleep 40 # An operator takes longer than a lease and its grace to get to the next host.
     on h2 <<<"plait cluster join $(token)"

@@ -1,0 +1,118 @@
+# shellcheck shell=bash
+# What the hosts of both kinds have on their disks, and the steps that all trials use.
+
+pack_site() { # The pages of far.example, and an image that serves the same. It stands in for those of Docker's registry.
+    mkdir -p "$place/site/cgi-bin"
+    head -c 100K /dev/urandom | base64 >"$place/site/large"
+    # By this page, a client outside makes a container fetch a page: http://HOST/cgi-bin/fetch?two/large
+    # shellcheck disable=SC2016
+    install <(printf '#!/bin/sh\necho; exec busybox timeout 10 wget -qO- "http://$QUERY_STRING"\n') \
+        "$place/site/cgi-bin/fetch"
+    .venv/bin/python -c 'import sys, pathlib, plait.lab.daemons.image as lab; lab.write_image(pathlib.Path(sys.argv[1]))' \
+        "$place"
+    tar rf "$place/image.tar" -C "$place/site" large cgi-bin
+}
+
+prepare() { # $1: host, $2: its root
+    echo "$1" >"$2/etc/hostname"
+    printf '127.0.0.1 localhost\n127.0.1.1 %s\n' "$1" >"$2/etc/hosts"
+    rm -f "$2/etc/resolv.conf"
+    echo 'nameserver 192.0.2.1' >"$2/etc/resolv.conf"
+    # With an empty id, systemd would enable all units at the first boot.
+    tr -d - </proc/sys/kernel/random/uuid >"$2/etc/machine-id"
+    cp dist/plait_*.deb "$place/image.tar" "$2/root"
+    install -D -m 644 -t "$2/root/released" "$cache/$released"/dist/plait_*.deb
+}
+
+static_address() { # $1: device, $2: address, $3: gateway
+    printf 'auto %s\niface %s inet static\n address %s/24\n gateway %s\n' "$1" "$1" "$2" "$3"
+}
+
+boot_id() { on "$1" <<<'cat /proc/sys/kernel/random/boot_id'; }
+
+await_boot() { # $1: host
+    within 300 "$1 boots" quietly boot_id "$1"
+    on "$1" <<<'systemctl is-system-running --wait >/dev/null || { systemctl --failed --no-legend; exit 1; }'
+}
+
+has_booted_since() { local id && id=$(timeout_s=10 boot_id "$1" 2>/dev/null) && [ "$id" != "$2" ]; }
+
+reboot_host() { # $1: host
+    local before
+    before=$(boot_id "$1")
+    on "$1" <<<'systemd-run --quiet --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot'
+    within 300 "$1 reboots" has_booted_since "$1" "$before"
+    await_boot "$1"
+}
+
+on_each() { # $1: hosts, which run $2 at the same time
+    local host job jobs=()
+    for host in $1; do
+        on "$host" <<<"$2" &
+        jobs+=($!)
+    done
+    for job in "${jobs[@]}"; do wait "$job"; done
+}
+
+pull_images() { # $1: hosts
+    on_each "$1" 'docker import --change "CMD [\"httpd\", \"-f\"]" --change "EXPOSE 80" image.tar nginx >/dev/null
+        docker tag nginx alpine'
+}
+
+quietly() { "$@" >/dev/null 2>&1; }
+
+within() { # $1: seconds of the hosts' time, $2: what is awaited; the others: a command that has to succeed by then
+    local deadline=$((SECONDS + $1 * slower))
+    until "${@:3}"; do
+        [ $SECONDS -lt $deadline ] || fail "not within $1 s: $2"
+        sleep 1
+    done
+}
+
+eventually() { # $1: host, $2: a command that has to succeed there within a minute
+    on "$1" <<<"until $2; do [ \$SECONDS -lt 60 ]; sleep 0.2; done >/dev/null"
+}
+
+token() { on h1 <<<"plait cluster token $*" 2>/dev/null | sed 's/.* //'; }
+
+fetches() { # $1: a URL at which a client outside gets the large page whole
+    ip netns exec "$far" curl -sm $((10 * slower)) "$1" | cmp -s - "$place/site/large" && return
+    echo "$1" >"$place/unanswered"
+    return 1
+}
+
+pings_begin() { # $1: host, $2: a ping that runs there until pings_end
+    on "$1" <<<"rm -f pings; systemd-run --quiet --unit=pings -p KillSignal=INT -p StandardOutput=file:/root/pings $2"
+    eventually "$1" "grep -s 'bytes from' pings"
+}
+
+pings_end() { # $1: host; 100 more answers follow the trial, because the last pings are under way when ping stops
+    local answered
+    answered=$(on "$1" <<<"grep -c 'bytes from' pings")
+    eventually "$1" "[ \$(grep -c 'bytes from' pings) -gt $((answered + 100)) ]"
+    on "$1" <<<'systemctl stop pings; systemctl reset-failed; cat pings' | awk -F '[ =]' -v answered="$answered" '
+        /bytes from/ { is_answered[$6]; if (++count <= answered + 1 && $6 > last) last = $6 }
+        END {
+            for (number = 1; number <= last; number++) lost += !(number in is_answered)
+            print lost " of " last " pings lost"
+            exit lost > 0
+        }'
+}
+
+# -- the manual: a block that begins with ```sh h1 h2 runs on h1, then on h2
+
+block() { # Print the block that begins in line $2 of page $1.
+    awk -v first="$2" 'NR > first { if (/^```/) exit; print }' "$1"
+}
+
+follow() { # $1: page, $2: which sections, by their headings, $3: the hosts that do what is for h2 [h2]
+    local line marked host text
+    while IFS=: read -r line marked; do
+        for host in ${marked/h2/${3:-h2}}; do
+            text=$(block "$1" "$line")
+            say "$1:$line on $host"$'\n'"$text"$'\n'
+            [[ $text != *TOKEN* ]] || text=${text/TOKEN/$(token ${TOKEN_OPTIONS:-})}
+            on "$host" <<<"$text"
+        done
+    done < <(awk -v wanted="$2" '/^#+ / { is_wanted = $0 ~ wanted } is_wanted && sub(/^```sh h/, "h") { print NR ":" $0 }' "$1")
+}
