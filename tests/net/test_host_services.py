@@ -186,6 +186,26 @@ async def test_a_device_that_was_made_anew_is_the_port_again(switch: Any) -> Non
         assert len(switch.ofctl("dump-ports", "br-int", "svc").splitlines()) >= 2
 
 
+@pytest.mark.skipif(DATAPATH == KERNEL, reason="the kernel's datapath removes the port of such a device")
+async def test_a_device_that_returns_from_another_namespace_gets_a_new_port(switch: Any) -> None:
+    """It keeps its index, but the socket by which the switch read it is dead."""
+    switch.add_veths("svc")
+    aside = f"aside-{os.getpid()}"
+    async with connected(switch, "svc") as (vswitch, _):
+        interfaces = vswitch._index.interfaces
+        await until(lambda: interfaces["svc"].recorded_ifindex)
+        before = interfaces["svc"]
+        namespaces.run("ip", "netns", "add", aside)
+        try:
+            switch.ip("link", "set", "svc", "netns", aside)
+            await until(lambda: interfaces["svc"].recorded_ifindex == 0)
+            namespaces.run("ip", "-n", aside, "link", "set", "svc", "netns", switch.netns)
+        finally:
+            namespaces.run("ip", "netns", "del", aside)
+        await until(lambda: "svc" in interfaces and interfaces["svc"].recorded_ifindex == before.ifindex)
+        assert interfaces["svc"].port_uuid != before.port_uuid
+
+
 async def test_a_device_that_somebody_else_plugged_in_is_left_to_him(switch: Any) -> None:
     switch.add_veths("svc")
     switch.vsctl("add-br", "br-own", "--", "set", "bridge", "br-own", f"datapath_type={DATAPATH}")

@@ -121,14 +121,17 @@ def plan_unplug(index: SwitchIndex, bridge: str, port_ids: Sequence[str]) -> lis
 def plan_records(interfaces: Sequence[Interface]) -> list[Operation]:
     """Record beside each port the index of its device, to detect later whether a new device took its name."""
     return [
-        mutate("Port", is_row(interface.port_uuid), [("external_ids", "insert", _record(interface))])
+        mutate("Port", is_row(interface.port_uuid), _record(interface))
         for interface in interfaces
         if interface.port_uuid is not None and interface.is_unrecorded
     ]
 
 
-def _record(interface: Interface) -> dict[str, str]:
-    return {RECORDED_IFINDEX: str(interface.ifindex)}
+def _record(interface: Interface) -> list[tuple[str, str, Any]]:
+    return [
+        ("external_ids", "delete", [RECORDED_IFINDEX]),
+        ("external_ids", "insert", {RECORDED_IFINDEX: str(interface.ifindex)}),
+    ]
 
 
 def _refusal(index: SwitchIndex, bridge: str, request: PlugRequest, seen: set[str]) -> str | None:

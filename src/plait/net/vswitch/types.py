@@ -310,11 +310,14 @@ class Interface:
 
         The userspace datapath goes on with the deleted one: no packet passes until the port is made anew.
         """
-        is_other = bool(self.ifindex and self.recorded_ifindex) and self.ifindex != self.recorded_ifindex
+        is_other = bool(self.ifindex) and self.recorded_ifindex not in (None, self.ifindex)
         return is_other and self.is_device and self.is_owned and self.is_attached
 
     @property
     def is_unrecorded(self) -> bool:
         """Whether our device is attached and its index not yet noted beside the port."""
+        if self.is_gone:
+            # Its absence is recorded as 0, because a device that returns from a namespace keeps its index.
+            return self.is_owned and bool(self.recorded_ifindex)
         is_ours = self.is_device and self.is_owned and self.is_attached
         return is_ours and bool(self.ifindex) and self.recorded_ifindex is None
