@@ -1,14 +1,14 @@
-"""The agent: one process a host, one root task group. Everything that decides is elsewhere.
+"""The agent: one process per host, with one root task group. The pure layers make the decisions.
 
 feeds/   store, reach planes --+                            +--> switch/       flows, bridge, ports, tunnels
                                +--> engine.py: the view, ---+--> report/       status, reach, the host itself
 switch/  OVSDB: ports, peers --+    compiled into flows     +--> resolver/     names that endpoints ask for
-                                                            +--> last_view.py  the view on disk
+                                                            +--> last_view.py  the state cache
 
 wiring/   all parts joined: those that work from anywhere, and those that need the host's own machine
 punts/    packets that the switch hands over, and the agent's answers
-shares/   restraints for ports that take too much of their host
-ask/      endpoints that are read only when a packet needs them
+shares/   per-port limits, which throttle ports that use too much of their host
+ask/      on-demand lookup: endpoints are read only when a packet needs them
 health/   checks of this host's backends
 metadata/ documents that guests read about themselves
 observe/  samples and counts of packets, while `plait observe` or `plait trace --live` asks for them

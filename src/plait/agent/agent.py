@@ -1,4 +1,4 @@
-"""The agent's process: a driver for the switch of its own machine, from the start to the end."""
+"""The agent's process, which runs a driver for the switch on its own machine."""
 
 import asyncio
 import signal
@@ -25,7 +25,7 @@ from plait.store.seal import Unsealed
 
 
 class Agent:
-    """Everything that runs on one host, for one switch; with the `frontends` that are built on it."""
+    """All parts that run on one host for one switch, including the `frontends`."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class Agent:
         # Open the socket first: a second agent on this host ends here, before it changes anything.
         async with listening(config.socket, self.driver.handlers()):
             if not (config.dns and config.host_services):
-                # One may have been left by an agent that had another configuration.
+                # An agent with another configuration may have left one behind.
                 await end_resolver(socket_of(config))
             await self.driver.run()
             for_good = host_is_shutting_down()
@@ -74,8 +74,10 @@ class Agent:
 
 
 async def run(config: Config, underlay_address: str, frontends: MakeFrontends = no_frontends) -> bool:
-    """The agent's whole life; True if another one has to begin. Raises StoreError, OSError (state directory)
-    with the way out."""
+    """Run the agent, and return True if it has to be restarted.
+
+    Raises StoreError, or OSError for the state directory. The message includes the remedy.
+    """
     store = open_store(config.store)
     try:
         mesh = None

@@ -25,7 +25,7 @@ Generated from the declarations in `src/plait/agent/options` by `make docs`: cha
 
 
 def document() -> str:
-    """The page."""
+    """Return the reference page as Markdown."""
     return "\n".join([INTRODUCTION, *(_section(one) for one in declared(Config))])
 
 
@@ -35,7 +35,7 @@ def _section(one: Declared) -> str:
 
 
 def _range(one: Declared) -> str:
-    """The values that an option may have, behind its default."""
+    """Return the values that an option may have, which are printed after its default."""
     if one.choices:
         amount = "one or more" if isinstance(one.default, tuple) else "one"
         return f" ({amount} of {', '.join(f'`{choice}`' for choice in one.choices)})"

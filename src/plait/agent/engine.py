@@ -1,9 +1,9 @@
-"""The heart of the agent: facets in, flows out. Synchronous, one turn a change; tasks move the bytes.
+"""The agent's core, which turns facets into flows. It is synchronous, and other tasks do the I/O.
 
 Rule 1: every facet enters through `change`, from any source; nothing else changes view, compiler or switch
 state.
 Rule 2: until `gate` opens, nothing is compiled: an incomplete view would remove valid flows.
-Rule 3: every change is on disk soon after, so that an agent without a store starts from its last view.
+Rule 3: every change is on disk soon after, so that an agent without a store starts from its state cache.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ _OF_ENDPOINTS: frozenset[KeyKind] = frozenset({"station", "endpoints"})
 
 
 class Engine:
-    """See the module's docstring. `remember` gets every change that entered, for the disk.
+    """The view, its compiler and the switch's state. `remember` gets every change, to save it to disk.
 
     `changes` counts the calls of `change`: a caller compares two values to see whether the view has changed.
     `replacements` counts the compiles after which packets that passed may be dropped or go elsewhere: those
@@ -88,12 +88,12 @@ class Engine:
         self.notify_watchers(dirty)
 
     async def switch_idle(self) -> None:
-        """Return when the switch has had its flows for a moment; for work that no packet waits for."""
+        """Return a moment after the switch has received its flows. For work that no packet waits for."""
         await asyncio.sleep(MOMENT_S)
         await self.switch_rests.wait()
 
     def notify_watchers(self, dirty: set[Key]) -> None:
-        """Have watchers look at these."""
+        """Notify the watchers of these keys."""
         others = {key for key in dirty if key.kind not in _OF_ENDPOINTS}
         for watcher, wants_endpoints in self._watchers:
             if keys := dirty if wants_endpoints else others:

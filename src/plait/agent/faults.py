@@ -1,4 +1,4 @@
-"""The faults of a host that are no state of a component. `plait status` shows them until they are cleared."""
+"""A host's faults that are not the state of a component. `plait status` shows them until cleared."""
 
 from collections.abc import Callable, Iterable
 

@@ -60,7 +60,7 @@ class HostPorts(Protocol):
     """The ports that this host publishes at its own addresses, by the host uplink."""
 
     async def refuse_taken(self, listeners: Iterable[Listener], *, engine: str | None = None) -> None:
-        """Raises Taken if a program of the host has one of these ports, or the host lacks its address.
+        """Raise Taken if a program on the host uses one of these ports, or the host lacks its address.
 
         `engine`: the name of a process that may have bound them for the container.
         """
@@ -94,7 +94,7 @@ class Site:
     def intent(self, project: str = DEFAULT_PROJECT) -> Intent:
         """The same object every time: it remembers networks, which makes a second port there cheaper.
 
-        Raises Invalid for what is no name.
+        Raises Invalid for an invalid name.
         """
         if project not in self._intents:
             self._intents[project] = Intent(self.store, project=project)
@@ -109,5 +109,5 @@ MakeFrontends = Callable[[Site], Frontends]
 
 
 def no_frontends(site: Site) -> Frontends:
-    """The agent alone."""
+    """Return no frontends, for an agent that runs alone."""
     return Frontends()

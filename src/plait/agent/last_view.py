@@ -1,4 +1,4 @@
-"""The last view, on disk and back: which facets are kept, and as what.
+"""The state cache (the last view): the facets that are saved to disk, and their encoding.
 
 It has intent and reach, the identity of their store, this host's numbers, and the facets learned from its
 endpoints. It lacks the state of the switch, which is always read again.

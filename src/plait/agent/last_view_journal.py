@@ -1,8 +1,8 @@
-"""The last view on disk: a journal of keys and values that an agent starts from while the store is away.
+"""The state cache on disk: a journal of keys and values that lets an agent start without the store.
 
     header   "plait-view 1\n"
-    frame    length (4) · CRC of length (4) · CRC of payload (4) · payload: MessagePack of [[key, value or
-    nil], ...]
+    frame    length (4) · CRC of length (4) · CRC of payload (4) · payload
+    payload  MessagePack of [[key, value or nil], ...]
 
 Rule 1: a frame counts as a whole. A half-written frame at the end, left by a killed process, is dropped.
 Rule 2: a file that is wrong anywhere else is moved aside as `*.corrupt`; then the agent starts as if it
@@ -31,7 +31,7 @@ log = structlog.get_logger("plait.cache")
 
 HEADER = b"plait-view 1\n"
 SPARE_BYTES = 1024 * 1024
-"""A journal may grow to twice its size after the last rewriting, and so much more."""
+"""A journal may grow to twice its size after the last rewrite, plus this many bytes."""
 
 _FRAME = Struct(">III")
 _MAX_FRAME_BYTES = 1024 * 1024 * 1024
@@ -46,7 +46,7 @@ class CorruptView(Exception):
 
 
 class DiskView:
-    """The last saved keys and values. One process at a time; a missing folder is made."""
+    """The last saved keys and values. One process at a time; a missing folder is created."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         self.path = Path(path)
@@ -85,7 +85,7 @@ class DiskView:
         self._rewrite_if_large()
 
     def close(self) -> None:
-        """Let go of the file; waits for a rewriting under way."""
+        """Close the file, after waiting for a rewrite in progress."""
         if self._rewriting is not None:
             self._finish(self._rewriting)
         if self._file is not None:
@@ -100,7 +100,7 @@ class DiskView:
             return self._open()
 
     def _open(self) -> dict[str, bytes]:
-        """Read the journal, cut off what is torn, and be ready to append."""
+        """Read the journal, truncate a torn last frame, and prepare to append."""
         self.path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW
         file = os.open(self.path, flags, 0o600)
@@ -182,7 +182,7 @@ class DiskView:
 
 
 class _Rewriting:
-    """A thread that writes what counts of a journal's first `until` bytes to a new file.
+    """A thread that writes the live records in a journal's first `until` bytes to a new file.
 
     It closes `source`.
     """
@@ -250,7 +250,7 @@ def replay(data: bytes) -> tuple[dict[str, bytes], int]:
 
 
 def _frames(data: bytes) -> Iterator[tuple[Entries, int]]:
-    """Every whole frame and where it ends; what is torn at the end is left out."""
+    """Yield every complete frame and its end offset. A torn last frame is skipped."""
     offset = len(HEADER)
     while offset + _FRAME.size <= len(data):
         length, length_crc, payload_crc = _FRAME.unpack_from(data, offset)

@@ -1,4 +1,4 @@
-"""How events are written: a line of text for people, or an object a line for machines, on standard error.
+"""Logging to standard error, as lines of text for people or one JSON object per line for machines.
 
 An event is a short sentence and its fields: `log.info("flows applied", added=12, took_ms=4.1)`. Text from
 outside is escaped, so that it stays on one line. Values that look like secrets are written as `***`.
@@ -82,7 +82,7 @@ def json_line(logger: object, method: str, event: Event) -> str:
 
 
 def without_secrets(logger: object, method: str, event: Event) -> Event:
-    """Fields that are called like secrets, and passwords inside URLs, are not written."""
+    """Mask fields with the names of secrets, and passwords inside URLs."""
     for name, value in event.items():
         if _SECRET_NAME.search(name):
             event[name] = "***"
@@ -99,7 +99,7 @@ def _text_value(value: object) -> str:
 
 
 def _escaped(text: str, *, quote: bool = False) -> str:
-    """Printable as one line; letters of other scripts stay."""
+    """Escape a text so that it prints as one line. Letters of other scripts are kept."""
     safe = "".join(one if one.isprintable() else one.encode("unicode_escape").decode() for one in text)
     return safe.replace('"', '\\"') if quote else safe
 
@@ -112,7 +112,7 @@ def _drop_meta(logger: object, method: str, event: Event) -> Event:
 
 
 class _JournalLine:
-    """A text line behind the priority that the journal takes off again."""
+    """A text line with a priority prefix, which the journal strips."""
 
     def __call__(self, logger: object, method: str, event: Event) -> str:
         priority = _SYSLOG_PRIORITY.get(str(event.get("level", method)), 6)
@@ -133,7 +133,7 @@ class _Lines:
             self._stream.write(line + "\n")
             self._stream.flush()
         except (OSError, ValueError):
-            # The reader is gone or the disk full: an agent does not end for want of a log.
+            # The reader has exited or the disk is full. A logging failure must not stop the agent.
             return
 
     log = debug = info = warning = error = critical = fatal = exception = msg

@@ -1,4 +1,4 @@
-"""Checks of what an agent needs, which change nothing and so may run beside a running agent."""
+"""Checks of the agent's prerequisites. They change nothing, so they may run beside a running agent."""
 
 import asyncio
 import os
@@ -21,7 +21,7 @@ TIMEOUT_S = 15.0
 
 
 class Finding(TypedDict):
-    """The result of one check: what was found, or the problem and the way out."""
+    """The result of one check: what was found, or the problem and its remedy."""
 
     check: str
     ok: bool
@@ -112,7 +112,7 @@ def _writable(folder: Path) -> str:
 
 
 def unwritable(folder: Path) -> str:
-    """Return why a folder can't be written or made, and the way out; "" if it can."""
+    """Return why a folder can't be written or created, and the remedy; "" if it can."""
     nearest = next(each for each in (folder, *folder.absolute().parents) if each.exists())
     if not nearest.is_dir() or not os.access(nearest, os.W_OK | os.X_OK):
         return f"{nearest} is no folder that this user can write: choose another, or run as root"

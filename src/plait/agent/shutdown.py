@@ -1,4 +1,4 @@
-"""Is only the agent stopping, or the whole host?"""
+"""Detect whether the whole host is shutting down, or only the agent is stopping."""
 
 import subprocess
 

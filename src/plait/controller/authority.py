@@ -1,14 +1,14 @@
-"""The pool's certificates. Its authority is not a cluster's, so that none of them opens a store.
+"""The pool's certificates. Its CA is separate from a cluster's, so that none of them opens a store.
 
     common name   proves                                                    is on
     switch:NAME   to controllers: the host NAME, if the store names it      host NAME
     controller    to hosts: a controller; each signs its own at its start   a controller, in memory
 
-Open vSwitch compares no names, but only controllers' certificates are good for servers: no host can pose as
-one. Nothing renews a host's certificate, so it lasts as long as an authority; the store revokes it.
+Open vSwitch compares no names, but only controllers' certificates are valid for servers, so no host can pose
+as one. Nothing renews a host's certificate, so it lasts as long as the CA, and the store revokes it.
 
-Datapath ids and `system-id` don't identify a host, because it chooses them. `plait host add` makes the host's
-key, because Open vSwitch can't request a certificate.
+Datapath ids and `system-id` don't identify a host, because it chooses them. `plait host add` creates the
+host's key, because Open vSwitch can't request a certificate.
 """
 
 import ssl
@@ -29,14 +29,14 @@ _SWITCH, _CONTROLLER = "switch:", "controller"
 
 @dataclass(frozen=True, slots=True)
 class Authority:
-    """The pool's authority, of which every controller has a copy in `folder`."""
+    """The pool's CA, of which every controller has a copy in `folder`."""
 
     folder: Path
     identity: Identity
 
     @classmethod
     def create(cls, folder: Path, now: float) -> "Authority":
-        """Make a new one. Raises Invalid if `folder` has one, or can't be written."""
+        """Create a new CA. Raises Invalid if `folder` already has one, or can't be written."""
         paths = _paths(folder)
         if paths.certificate.exists():
             raise Invalid(f"{folder} has an authority already, which hosts may trust: choose another folder")
@@ -49,7 +49,7 @@ class Authority:
 
     @classmethod
     def read(cls, folder: Path) -> "Authority":
-        """Raises Invalid."""
+        """Read the CA from its folder. Raises Invalid."""
         way_out = "copy the folder from a controller, or begin a pool by 'plait controller init'"
         try:
             identity = _paths(folder).read()
@@ -67,7 +67,7 @@ class Authority:
         return certificates.fingerprint(self.identity.certificate)
 
     def refuse_other(self, controllers: Iterable[Controller]) -> None:
-        """Raises Invalid if one of the controllers has another authority."""
+        """Raise Invalid if one of the controllers has another CA."""
         for each in controllers:
             if each.authority != self.fingerprint:
                 raise Invalid(
@@ -80,7 +80,7 @@ class Authority:
         return certificates.issue(self.identity, _SWITCH + host, now=now, days=AUTHORITY_DAYS)
 
     def server_context(self, address: str, now: float) -> ssl.SSLContext:
-        """Return the settings of a controller's sockets: clients need a certificate of this authority."""
+        """Return the TLS context of a controller's sockets. Clients need a certificate from this CA."""
         own = certificates.issue(
             self.identity, _CONTROLLER, now=now, addresses=[address], days=AUTHORITY_DAYS
         )

@@ -1,9 +1,10 @@
-"""A driver's access to a switch that calls: the switch itself keeps every other controller out.
+"""A driver's access to a switch that connects to the controller. The switch keeps every other controller out.
 
     OpenFlow  the primary role, with the claim's revision as generation (OpenFlow 1.4.0, 6.3.5)
     OVSDB     a lock, which every transaction asserts (RFC 7047, 4.1.8 and 5.2.10)
 
-Rule 1: if the switch grants them, the store is not asked, so a switch may restart while the store is away.
+Rule 1: if the switch grants them, the store is not asked, so a switch may restart while the store is
+unavailable.
 Rule 2: if it refuses, they are taken by force only after the store has confirmed the claim.
 
 A store that was restored or moved has lower revisions than the switch has seen. So a controller whose claim
@@ -91,7 +92,7 @@ class CallingSwitch:
             raise SwitchUnavailable(self._target, _NOT_OURS)
 
     async def _refuse_other_bridge(self, connection: OpenFlowConnection) -> None:
-        """Leave a bridge alone that was given the pool by mistake: its flows may be the host's way here."""
+        """Refuse a bridge that was connected to the pool by mistake: it may carry the host's traffic."""
         name = self._host.bridge
         (found,) = await (await self.database()).transact(
             select("Bridge", [("name", "==", name)], ["datapath_id"])

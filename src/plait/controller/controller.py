@@ -24,7 +24,7 @@ log = structlog.get_logger("plait.controller")
 
 
 class ControllerProcess:
-    """See the module's docstring. Raises Invalid for wrong options."""
+    """A controller's parts and their root task group. Raises Invalid for wrong options."""
 
     def __init__(self, options: Options, store: Store) -> None:
         self._options = options
@@ -46,7 +46,10 @@ class ControllerProcess:
         self._drivers: dict[str, tuple[Tenure, asyncio.Task[None]]] = {}
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Run until `stop`; traffic goes on. Raises Invalid and StoreError at the start."""
+        """Run until `stop`, after which the switches keep forwarding.
+
+        Raises Invalid, StoreError at the start.
+        """
         options, notifier = self._options, Notifier()
         self._authority.refuse_other((await read_pool(self._store)).controllers.values())
         listening = self._membership.switchboard.listening(

@@ -71,7 +71,7 @@ class DrivenHost:
                 await asyncio.sleep(AFTER_FAILURE_S)
 
     async def _drive(self) -> None:
-        """Return when the driver has to begin anew."""
+        """Return when the driver has to be restarted."""
         options, memory = self._options, await self._recall()
         config = dataclasses.replace(
             config_of(self._host),

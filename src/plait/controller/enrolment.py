@@ -1,4 +1,4 @@
-"""Adding a host to the pool: its certificate, its record, and the commands that make its switch call."""
+"""Add a host to the pool: its certificate, its record, and the commands that connect its switch."""
 
 import shlex
 import time
@@ -33,7 +33,7 @@ async def enrol(
     folder: Path,
     replaces: bool = False,
 ) -> list[Controller]:
-    """Add `host` with a new certificate, and write its files into `folder`; return the living controllers.
+    """Add `host` with a new certificate, and write its files into `folder`; return the live controllers.
 
     Raises IntentError, Invalid, StoreError; then store and files are as they were.
     """
@@ -64,7 +64,7 @@ async def enrol(
 
 
 def commands(host: AgentlessHost, controllers: Collection[Controller], folder: Path = ON_HOST) -> list[str]:
-    """Return the commands that make a host's switch call the pool; its files are in `folder` there."""
+    """Return the commands that connect a host's switch to the pool. Its files are in `folder` there."""
     ordered = sorted(controllers, key=lambda each: each.name)
     identity = [str(folder / name) for name in (KEY, CERTIFICATE, AUTHORITY)]
     database = ["set-ssl", *identity, "--", _PROBE, "set-manager", *(each.ovsdb_target for each in ordered)]

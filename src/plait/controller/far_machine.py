@@ -1,4 +1,4 @@
-"""The machine of a host without an agent: all that can be done for it by OpenFlow."""
+"""The machine of a host without an agent, limited to what OpenFlow can do."""
 
 from msgspec.structs import replace
 
@@ -16,7 +16,7 @@ from plait.net.vswitch.types import USERSPACE
 
 
 class FarMachine(Machine):
-    """Answers names, and resolves the neighbours of tunnels; `AgentlessHost.lacks` names the rest."""
+    """Answers DNS queries, and resolves the neighbours of tunnels; `AgentlessHost.lacks` names the rest."""
 
     def __init__(self, driver: Driver) -> None:
         outlet = driver.packets.outlet

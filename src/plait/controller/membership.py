@@ -1,12 +1,12 @@
-"""This controller in the pool: its record, its claims, and the hosts that call nobody any more.
+"""This controller's record and claims, and the hosts that have disconnected from all controllers.
 
     the pool's records or the callers change --> read the pool --> write the own record
                                                                --> claim the own share (sharing.py)
 
-Rule 1: a claim is taken by compare-and-swap, also from a living controller, and ends with the taker's lease.
+Rule 1: a claim is taken by compare-and-swap, also from a live controller, and ends with the taker's lease.
 Rule 2: a host's live record has no lease, so other hosts keep their flows while controllers come and go. Any
-controller removes it once the host has called none of them for the grace period.
-Rule 3: while the store is away, claims stay as they are, and no grace period runs.
+controller removes it once the host has been connected to none of them for the grace period.
+Rule 3: while the store is unavailable, claims stay as they are, and no grace period runs.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ Held = Mapping[str, tuple[AgentlessHost, Tenure]]
 
 
 class Membership:
-    """See the module's docstring. `on_held` gets all claimed hosts whenever they may have changed."""
+    """This controller's membership in the pool. `on_held` gets all claimed hosts when they may change."""
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class Membership:
         self._rival: Controller | None = None
         self._held: dict[str, tuple[AgentlessHost, Tenure]] = {}
         self._dead_at: dict[str, float | None] = {}
-        """When each host that calls nobody counts as dead; None once its record is removed."""
+        """When each disconnected host counts as dead; None once its record is removed."""
 
     async def run(self) -> None:
         """Run for ever. Raises StoreReplaced, in a group."""
@@ -181,7 +181,7 @@ class Membership:
             self._on_held(self._held)
 
     async def _bury(self, pool: Pool, silent: set[str]) -> None:
-        """Remove the live records of the hosts that have called nobody for long enough."""
+        """Remove the live records of the hosts that have been disconnected for the grace period."""
         now = asyncio.get_running_loop().time()
         self._dead_at = {host: self._dead_at.get(host, now + self._grace_s) for host in silent}
         for host in [host for host, dead_at in self._dead_at.items() if dead_at and dead_at <= now]:

@@ -1,4 +1,4 @@
-"""The part of a host's last view that the store does not have, kept in the host's own OVSDB.
+"""The part of a host's state cache that the store does not have, kept in the host's own OVSDB.
 
 With it the next controller compiles the same flows, and notices a store that the host does not know. It is in
 `external_ids` of the table Open_vSwitch, which ovs-vswitchd does not read.
@@ -57,7 +57,7 @@ class SwitchMemory:
                 self._wake.set()
 
     async def run(self) -> None:
-        """Run for ever. `SwitchDatabase` reports a database that is away."""
+        """Write changes until cancelled. `SwitchDatabase` reports an unavailable database."""
         reconnect = Reconnect()
         while True:
             await self._wake.wait()

@@ -1,4 +1,4 @@
-"""Names for the endpoints of a host without an agent: the switch hands their queries over, as it does DHCP.
+"""DNS for the endpoints of a host without an agent. The switch punts their queries, as it does DHCP.
 
 query by UDP --PacketIn--> the resolver --ours--> answer --PacketOut--> the endpoint
                                         --not ours--> the controller's own upstream servers
@@ -27,7 +27,7 @@ _Asker = tuple[int, Datagram]
 
 
 class Names:
-    """See the module's docstring. Entries are derived from the first query on: many hosts have none.
+    """One host's resolver. Entries are derived only after the first query, because many hosts have none.
 
     `ask` returns when the view has the endpoints that the resolver asks for, or False.
     """

@@ -9,7 +9,7 @@ AUTHORITY_FOLDER = Path("/etc/plait/pool")
 SOCKET_FOLDER = Path("/run/plait-controller")
 LEASE_TTL_S = 10.0
 GRACE_S = 15.0
-"""Longer than the 8 s after which Open vSwitch calls again at the latest."""
+"""Longer than Open vSwitch's maximum reconnect delay of 8 s."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,10 +1,10 @@
-"""Which controller drives which host. Pure: all controllers compute the same from the same records.
+"""Assign hosts to controllers. Pure: all controllers compute the same from the same records.
 
-Rule 1: a host goes to a controller that it calls; by both protocols, if it calls any by both.
-Rule 2: a host stays where it is, unless a controller that it calls has at least two hosts fewer.
+Rule 1: a host goes to a controller that it is connected to, preferably by both protocols.
+Rule 2: a host stays where it is, unless another of its controllers has at least two hosts fewer.
 
-Rendezvous hashing would need no lists of callers, but it knows nothing of partitions, and is even only on
-average.
+Rendezvous hashing would need no lists of connected hosts, but it knows nothing of partitions, and is even
+only on average.
 """
 
 from collections import Counter
@@ -16,7 +16,7 @@ from plait.model.pool import Controller
 def shares(
     hosts: Collection[str], controllers: Collection[Controller], claims: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the controller for each of `hosts` that calls any; `claims` has the present ones."""
+    """Return the controller for each of `hosts` that is connected to any. `claims` has the current ones."""
     candidates = _candidates(hosts, controllers)
     chosen = {host: claims[host] for host, called in candidates.items() if claims.get(host) in called}
     loads = Counter(chosen.values())

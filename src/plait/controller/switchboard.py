@@ -59,7 +59,7 @@ Serve = Callable[[Line, asyncio.Transport, str], Coroutine[Any, Any, None]]
 
 
 class Switchboard:
-    """See the module's docstring. `on_change` is called when connections come or go."""
+    """The listener for hosts' connections. `on_change` is called when connections open or close."""
 
     def __init__(self, on_change: Callable[[], None]) -> None:
         self.lines: dict[str, Line] = {}
@@ -68,7 +68,7 @@ class Switchboard:
         self._refused: set[str] = set()
 
     def admit(self, hosts: Mapping[str, AgentlessHost]) -> None:
-        """Accept calls of these hosts from now on, and end all others."""
+        """Accept connections of these hosts from now on, and close all others."""
         self.lines = {name: self._line_of(name, host.certificate) for name, host in hosts.items()}
         for call, (line, _) in self._calls.items():
             if self.lines.get(line.host) is not line:
@@ -83,7 +83,7 @@ class Switchboard:
     async def listening(
         self, address: str, context: ssl.SSLContext, *, openflow_port: int, ovsdb_port: int
     ) -> AsyncIterator[None]:
-        """Calls are accepted inside the block. Raises OSError on entering."""
+        """Accept connections inside the block. Raises OSError on entering."""
         loop = asyncio.get_running_loop()
         async with AsyncExitStack() as stack:
             stack.push_async_callback(self._hang_up)

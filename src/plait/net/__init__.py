@@ -1,1 +1,1 @@
-"""The shells: they connect the pure cores to sockets."""
+"""The I/O shells, which connect the pure cores to sockets."""

@@ -1,4 +1,4 @@
-"""Asks a running Open vSwitch daemon by its control socket, as ovs-appctl(8) does (JSON-RPC 1.0)."""
+"""Send commands to an Open vSwitch daemon's control socket, as ovs-appctl(8) does (JSON-RPC 1.0)."""
 
 import asyncio
 from pathlib import Path

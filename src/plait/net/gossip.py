@@ -1,7 +1,7 @@
-"""Sockets that carry sealed packets between hosts that gossip: datagrams, and TCP for what is larger.
+"""Sockets that carry encrypted packets between hosts that gossip: datagrams, and TCP for what is larger.
 
-A stream is a row of frames, each with its length in 4 bytes before it. The first frame has the address at
-which the sender receives datagrams; the others are packets. A stream is closed once its packets are sent.
+A stream is a sequence of frames, each with its length in 4 bytes before it. The first frame has the address
+at which the sender receives datagrams; the others are packets. A stream is closed once its packets are sent.
 """
 
 import asyncio
@@ -20,13 +20,13 @@ _BUFFER_BYTES = 4 * 1024 * 1024
 _ATTEMPTS = 20
 
 Receive = Callable[[bytes, str], None]
-"""Takes a packet that was opened, and the address of its sender."""
+"""Takes a decrypted packet, and the address of its sender."""
 
 
 class GossipSockets(asyncio.DatagramProtocol):
     """One host's sockets, UDP and TCP at the same port number; `address` has them once they are open.
 
-    `on_refused` gets the reason for each packet that did not open, and its source.
+    `on_refused` gets the reason for each packet that could not be decrypted, and its source.
     """
 
     def __init__(self, receive: Receive, on_refused: Callable[[Refused, str], None]) -> None:
@@ -104,7 +104,7 @@ class GossipSockets(asyncio.DatagramProtocol):
         self._open(data, joined(*addr[:2]))
 
     def error_received(self, exc: Exception) -> None:
-        """The other host is not there; its silence shows the same."""
+        """Ignore an ICMP error, because the other host's silence shows the same."""
 
     def _open(self, data: bytes, address: str) -> None:
         try:

@@ -41,7 +41,7 @@ class HostLinks:
 
     @contextmanager
     def watching(self, on_removed: Callable[[list[str] | None], None]) -> Iterator[None]:
-        """Report removed devices inside the block; None: the kernel dropped notices for want of room."""
+        """Report removed devices inside the block, or None if the kernel's notifications overflowed."""
 
         def read(changes: socket.socket) -> None:
             try:

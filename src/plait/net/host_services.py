@@ -1,14 +1,14 @@
-"""Where the host's own services (names, metadata, checks) live: a namespace, and the veth that joins it.
+"""The namespace of the host's own services (DNS, metadata, health checks), and its veth pair.
 
     services -- eth0 ======== <device> -- the bridge --> endpoints, by their aliases (flows/alias.py)
 
-They answer at addresses of tenants, whichever those are, so in there every address is local (AnyIP):
+They answer at arbitrary tenant addresses, so every address is local in the namespace (AnyIP):
 
-    what is sent     rule 10  --> table 10: aliases by eth0
-    what has come    rule 100 --> table local: all there is; link-local addresses are those of a device
+    outgoing         rule 10  --> table 10: aliases by eth0
+    incoming         rule 100 --> table local: all there is; link-local addresses are those of a device
 
 Neither side sends ARP or ND: flows know the MACs. Local ports are in a range by which flows recognise answers
-to health checks. `ensure` makes only what is missing, so that a repair disturbs no connection.
+to health checks. `ensure` creates only what is missing, so that a repair disturbs no connection.
 Source: ip-route(8), local; ip-rule(8); ip-sysctl.
 """
 
@@ -80,9 +80,9 @@ def place_of(*, ovsdb: str, bridge: str, host: str) -> Place:
 
 
 def ensure(place: Place) -> bool:
-    """Make the missing parts; False if none was missing. Blocks for 0.3 ms then, for some 30 ms otherwise.
+    """Create the missing parts, and return False if none was missing.
 
-    Raises NamespaceUnusable with the way out.
+    Blocks for 0.3 ms in that case, and for some 30 ms otherwise. Raises NamespaceUnusable with the remedy.
     """
     try:
         if exists(place.namespace) and not _faults(place):
@@ -157,7 +157,7 @@ def _write_settings() -> None:
 
 
 def _faults(place: Place) -> list[str]:
-    """Return the faults in words. The test sends by the same way as the services."""
+    """Return a description of each fault. The test uses the same routes as the services."""
     if not _is_joined(place):
         return [f"no device {place.device}"]
     return [*_faults_of_device(place.device), *inside(place.namespace, lambda: list(_faults_inside()))]

@@ -8,7 +8,7 @@ _PORTION_BYTES = 1 << 16
 
 
 class TooLong(Exception):
-    """The body of a message has more bytes than whoever reads it takes."""
+    """A message's body is larger than its reader accepts."""
 
 
 class HttpStream:
@@ -22,13 +22,13 @@ class HttpStream:
         self._writer = writer
 
     async def next(self) -> h11.Event | None:
-        """The next thing that the other side says; None: nothing more. Raises ProtocolError, OSError."""
+        """Return the peer's next event; None at the end. Raises ProtocolError, OSError."""
         while (event := self.protocol.next_event()) is h11.NEED_DATA:
             self.protocol.receive_data(await self._reader.read(_PORTION_BYTES))
         return event if isinstance(event, h11.Event) else None
 
     async def body(self, most: int) -> bytes:
-        """All of a message's. Raises TooLong if it has more than `most` bytes."""
+        """Return a message's whole body. Raises TooLong if it has more than `most` bytes."""
         body = bytearray()
         while isinstance(event := await self.next(), h11.Data):
             body += event.data

@@ -1,6 +1,6 @@
 """Links that join endpoints to this host: a veth pair for a container, a tap for a virtual machine.
 
-    container: <interface> ======== <device>, "whose it is" :host -- the bridge
+    container: <interface> ======== <device>, "its owner" :host -- the bridge
 
 A link's alias names its owner, so that the host alone is enough to find the link again. Everything is
 rtnetlink, which answers in microseconds where a process takes milliseconds. All calls block: use a thread.
@@ -56,7 +56,7 @@ _OF_LINKS = 1  # RTMGRP_LINK
 _MAIN, _STATIC, _UNICAST, _LOCAL, _ON_LINK = 254, 4, 1, 2, 253
 _IP = socket.AF_INET, socket.AF_INET6
 _RTNH_F_ONLINK = 4
-"""The gateway is on the link, though no address of the interface says so."""
+"""The gateway is on the link, although no prefix of the interface contains it."""
 
 _TUN = "/dev/net/tun"
 _TUNSETIFF, _TUNSETPERSIST, _TUNSETOWNER = 0x400454CA, 0x400454CB, 0x400454CC
@@ -68,7 +68,7 @@ _SETTINGS = {"accept_ra": "0", "autoconf": "0", "accept_dad": "0", "router_solic
 
 
 class LinkUnusable(Exception):
-    """A link can't be made or be set up; the text says why, and what to do."""
+    """A link can't be created or set up. The message has the reason and the remedy."""
 
 
 class LinkState(msgspec.Struct, frozen=True):
@@ -83,7 +83,7 @@ class LinkState(msgspec.Struct, frozen=True):
 
 
 class Route(msgspec.Struct, frozen=True):
-    """A prefix, and the address that leads there."""
+    """A prefix and its next hop."""
 
     destination: str
     gateway: str
@@ -115,7 +115,7 @@ def make_veth(
     """Join `interface`, in a namespace (name or path; None: this one), to the new `device` here, which is up.
 
     `offload`: leave checksums to the receiver; the switch has to support that (see `checksum_offload_off`).
-    Raises LinkUnusable; then nothing was made.
+    Raises LinkUnusable; then nothing was created.
     """
     peer = _LINK.pack(0, 0, 0, 0, 0) + _text(_IFLA_IFNAME, interface)
     there = -1
@@ -145,9 +145,9 @@ def make_veth(
 
 
 def make_tap(device: str, *, alias: str, owner: int | None = None) -> None:
-    """Make a tap that stays until it is removed; `owner` (a user id) may open it besides root.
+    """Create a persistent tap. `owner` (a user id) may open it besides root.
 
-    Raises LinkUnusable; then nothing was made.
+    Raises LinkUnusable; then nothing was created.
     """
     if exists(device):
         raise LinkUnusable(f"device {device!r} exists already: remove it")

@@ -1,4 +1,4 @@
-"""Network namespaces with a name, as `ip netns` has them: made, found, entered by one thread.
+"""Create, find and enter named network namespaces, like those of `ip netns`.
 
 setns(2) moves one thread, and a socket stays in the namespace in which it was opened. So a thread enters the
 namespace and opens the socket there; then any thread can use it.
@@ -30,7 +30,7 @@ class NoSuchNamespace(FileNotFoundError):
 
 
 class NamespaceUnusable(Exception):
-    """A namespace can't be made, or can't be set up as needed; the text says why."""
+    """A namespace can't be created or set up as needed. The message has the reason."""
 
 
 def exists(name: str | Path) -> bool:
@@ -48,7 +48,7 @@ def exists(name: str | Path) -> bool:
 
 
 def make(name: str) -> None:
-    """Make the namespace `name`, for all of this host, and to outlive this process. Raises NamespaceUnusable.
+    """Create the namespace `name`, visible to the whole host and persistent. Raises NamespaceUnusable.
 
     Its name is a mount. If this process has mounts of its own (a service of systemd's with a sandbox), no
     other process would see it, and it would end with this process. So it is mounted in the mount namespace of
@@ -101,7 +101,7 @@ def inside(name: str | Path, work: Callable[[], T]) -> T:
 
 
 def enter(name: str | Path) -> None:
-    """Move the calling thread, for good. Raises OSError, NoSuchNamespace."""
+    """Move the calling thread into the namespace permanently. Raises OSError, NoSuchNamespace."""
     if not exists(name):
         raise NoSuchNamespace(f"network namespace {name} does not exist")
     fd = os.open(NAMED / name, os.O_RDONLY | os.O_CLOEXEC)

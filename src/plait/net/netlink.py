@@ -1,4 +1,4 @@
-"""Questions to the Linux kernel: is its Open vSwitch there, which device has an address, what changes?
+"""Queries to the Linux kernel about its Open vSwitch datapath, devices, addresses and their changes.
 
 Plain netlink (netlink(7), rtnetlink(7)): all work without privileges and answer for the network namespace of
 the calling process, which /sys and /proc do not when the process has changed its namespace.
@@ -45,7 +45,7 @@ def has_kernel_datapath() -> bool:
 
 
 def takes_missed_packets(datapath: str = "ovs-system") -> bool:
-    """Whether ovs-vswitchd has sockets for what no cached flow of the kernel's datapath matches.
+    """Whether ovs-vswitchd has sockets for upcalls, the packets that miss the kernel's flow cache.
 
     Since Linux 5.15 there is one for each processor. Before, each port has one; that is taken for "yes".
     Raises OSError (ENODEV: this namespace has no such datapath).

@@ -1,4 +1,4 @@
-"""Telling systemd how a service is: sd_notify(3), without the library. Without systemd it does nothing."""
+"""Notify systemd of a service's state, as sd_notify(3) does. Without systemd, it does nothing."""
 
 import asyncio
 import os
@@ -11,7 +11,7 @@ log = structlog.get_logger("plait.notify")
 
 
 class Notifier:
-    """Sends to $NOTIFY_SOCKET; with $WATCHDOG_USEC, `run` sends a sign of life at half of that time."""
+    """Sends to $NOTIFY_SOCKET. With $WATCHDOG_USEC, `run` sends a heartbeat at half of that interval."""
 
     def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
         self._address = _address(environment.get("NOTIFY_SOCKET", ""))
@@ -26,14 +26,14 @@ class Notifier:
         self._send("", status)
 
     def waiting(self, status: str) -> None:
-        """Send a sign of life with a status, from outside of the event loop."""
+        """Send a heartbeat with a status, from outside of the event loop."""
         self._send("WATCHDOG=1", status)
 
     def stopping(self) -> None:
         self._send("STOPPING=1", "")
 
     async def run(self) -> None:
-        """Signs of life, for ever, if they are asked for; a stuck event loop gives none."""
+        """Send watchdog heartbeats until cancelled, if systemd wants them. A stuck event loop sends none."""
         while self._address is not None and self._watchdog_s is not None:
             self._send("WATCHDOG=1", "")
             await asyncio.sleep(self._watchdog_s / 2)

@@ -1,6 +1,6 @@
-"""Work that the kernel leaves to a device or does for it, as ethtool(8) sets it; in this namespace.
+"""The offloads of devices in this namespace, as ethtool(8) sets them.
 
-The userspace datapath takes and brings one frame at a time, each whole.
+The userspace datapath reads and writes one complete frame at a time.
 """
 
 import ctypes

@@ -1,7 +1,7 @@
 """A connection to a switch: its requests and its events.
 
 It does not reconnect. When it is lost, every open call raises SwitchUnavailable and `events()` ends. The
-owner then makes a new connection (with a `Redial`) and compares the flows anew.
+owner then opens a new connection (with a `Redial`) and compares the flows again.
 """
 
 import asyncio
@@ -200,18 +200,18 @@ class OpenFlowConnection:
     async def packet_out(self, data: bytes, actions: bytes, in_port: int = CONTROLLER) -> None:
         """Send a packet through `actions`, as if it had come in by `in_port`.
 
-        A packet of nearly 64 KiB has no room in a message beside its actions: it is lost, as on a wire.
+        A packet of nearly 64 KiB does not fit into a message beside its actions, so it is lost, as on a wire.
         """
         message = PacketOut(data=data, actions=actions, in_port=in_port)
         if message.fits:
             await self._link.post(message)
 
     async def resume(self, packet: PacketIn) -> None:
-        """Let a paused packet go on; its data and metadata may have been replaced."""
+        """Resume a paused packet. Its data and metadata may have been replaced."""
         await self._link.post(Resume(packet))
 
     async def monitor(self) -> None:
-        """From now on, changes that others make to flows, groups and meters come as events; our own don't."""
+        """From now on, report other clients' changes of flows, groups and meters as events."""
         await self._link.watch()
 
     async def generation(self) -> int:

@@ -27,7 +27,7 @@ PACKETS_MAX: Final = 1000
 
 
 class SwitchUnavailable(Exception):
-    """There is no connection to the switch at `target`, or there is none any more; `reason` says why."""
+    """There is no connection to the switch at `target`, or there is none any more; `reason` is the cause."""
 
     def __init__(self, target: str, reason: str) -> None:
         super().__init__(f"no switch at {target}: {reason}")
@@ -36,7 +36,7 @@ class SwitchUnavailable(Exception):
 
 
 class SwitchRefused(Exception):
-    """The switch refused a question; `error` is its name for the reason."""
+    """The switch refused a request. `error` is its name for the reason."""
 
     def __init__(self, target: str, error: str) -> None:
         super().__init__(f"the switch at {target} refused a request: {error}")
@@ -45,7 +45,7 @@ class SwitchRefused(Exception):
 
 
 class EventsLost(msgspec.Struct, frozen=True):
-    """`count` events were dropped, because nobody read them: compare everything anew."""
+    """`count` events were dropped because the reader was too slow, so everything must be compared again."""
 
     count: int
 
@@ -161,7 +161,7 @@ class Link(asyncio.Protocol):
             self._waiting.pop(handle, None)
 
     def _settle(self) -> None:
-        """Carry out what the session wants after any event."""
+        """Carry out the session's pending outputs after any event."""
         output = self._session.take_output()
         if output and self._transport is not None and not self._transport.is_closing():
             self._transport.write(output)
@@ -231,7 +231,7 @@ class Link(asyncio.Protocol):
             self._timer = self._loop.call_at(deadline, self._tick)
 
     def _tick(self) -> None:
-        # Every message moves the deadline; the timer is set anew only when it fires.
+        # Every message moves the deadline, but the timer is reset only when it fires.
         self._timer = None
         self._session.tick(self._loop.time())
         self._settle()

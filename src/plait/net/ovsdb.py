@@ -83,7 +83,7 @@ class OvsdbConnection:
         return self._link.lost_reason
 
     async def wait_lost(self) -> str:
-        """Wait until the connection has ended; returns why."""
+        """Wait until the connection has ended, and return the reason."""
         await self._link.ended.wait()
         return self._link.lost_reason or "closed"
 
@@ -185,7 +185,7 @@ class OvsdbConnection:
             key = change.table, change.uuid
             earlier = self._unseen.get(key)
             old = change.old if earlier is None else earlier.old
-            if old is None and change.new is None:  # came and went unseen
+            if old is None and change.new is None:  # added and removed between two steps
                 self._unseen.pop(key, None)
             else:
                 self._unseen[key] = RowChange(change.table, change.uuid, old, change.new)
@@ -193,7 +193,7 @@ class OvsdbConnection:
 
 
 class _Loan(OvsdbConnection):
-    """See `OvsdbConnection.lent`."""
+    """A proxy whose `close` ends only its monitor; see `OvsdbConnection.lent`."""
 
     _on_lost: tuple[Callable[[], None], ...] = ()
 
@@ -252,7 +252,7 @@ class _Link(asyncio.Protocol):
         return await future
 
     def post(self, method: str, params: Sequence[Any]) -> None:
-        """Send a request whose reply nobody waits for."""
+        """Send a request, and ignore its reply."""
         if self.lost_reason is None:
             self._pending[self._session.request(method, params)] = lambda reply: None
             self._flush()
@@ -262,7 +262,7 @@ class _Link(asyncio.Protocol):
         self._when_ended = [each for each in self._when_ended if each not in callbacks]
 
     def fail(self, reason: str) -> None:
-        """Give the connection up."""
+        """Abort the connection."""
         self._end(reason)
         if self._transport is not None:
             self._transport.abort()
@@ -280,12 +280,12 @@ class _Link(asyncio.Protocol):
             self._when_ended.append(callback)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """The loop's: bytes can be sent."""
+        """Called by the event loop when bytes can be sent."""
         self._transport = cast(asyncio.Transport, transport)
         self._arm()
 
     def data_received(self, data: bytes) -> None:
-        """The loop's: bytes came."""
+        """Called by the event loop when bytes have arrived."""
         try:
             self._session.receive(data, self._loop.time())
             self._dispatch()
@@ -295,7 +295,7 @@ class _Link(asyncio.Protocol):
             self._flush()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """The loop's: the transport is closed."""
+        """Called by the event loop when the transport is closed."""
         self._end("closed by the server" if exc is None else str(exc))
         if self._timer is not None:
             self._timer.cancel()

@@ -1,9 +1,9 @@
-"""The size of the packets in which a kernel hands on TCP over IPv4, before they are cut for a wire.
+"""The GSO and GRO size limits of TCP packets over IPv4, which apply before segmentation.
 
-A connection takes its device's limit when its route is looked up. The kernel looks up all routes anew after a
-notice about a device, so that a change counts for open connections, too.
-Source: include/uapi/linux/if_link.h, IFLA_GSO_IPV4_MAX_SIZE and IFLA_GRO_IPV4_MAX_SIZE; since Linux 6.3.
-Older kernels ignore them.
+A connection takes its device's limit when its route is looked up. The kernel looks up all routes again after
+a notification about a device, so that a change counts for open connections, too. Source:
+include/uapi/linux/if_link.h, IFLA_GSO_IPV4_MAX_SIZE and IFLA_GRO_IPV4_MAX_SIZE; since Linux 6.3. Older
+kernels ignore them.
 """
 
 import errno
@@ -17,7 +17,7 @@ from plait.net.netlink_messages import ACKNOWLEDGE, ask, attribute, attributes, 
 
 USUAL_BYTES = 65536
 LARGE_BYTES = 3 * USUAL_BYTES
-"""Still larger ones bring nothing more."""
+"""Larger packets bring no further gain."""
 
 _LINK = struct.Struct("=BxHiII")  # ifinfomsg: family, type, index, flags, which flags
 _NAMESPACE = struct.Struct("=B3x")  # rtgenmsg: family
@@ -31,7 +31,8 @@ _NETNSA_NSID, _NETNSA_FD = 1, 3
 def set_sent(device: int, size_bytes: int) -> None:
     """Limit the packets that come out of a veth here, at its other end, which is in another namespace.
 
-    A limit that is neither `USUAL_BYTES` nor `LARGE_BYTES` is somebody else's, and stays. Raises OSError.
+    A limit that is neither `USUAL_BYTES` nor `LARGE_BYTES` was set by another program, and stays. Raises
+    OSError.
     """
     here = _link(device)
     if _IFLA_LINK_NETNSID not in here:

@@ -1,10 +1,10 @@
-"""The packet sockets by which the userspace datapath reads devices, set as they do best.
+"""The packet sockets by which the userspace datapath reads devices, tuned for throughput.
 
 Open vSwitch opens one for every device, and has no options for them. But any process may set a socket's
 options once pidfd_getfd(2) has lent it the socket. Two are worth it: see docs/design/open-vswitch.md.
 
-- Room: the kernel gives 208 KiB by default (`net.core.rmem_default`), some 90 full frames, where a single TCP
-  stream has a thousand under way.
+- Buffer: the kernel gives 208 KiB by default (`net.core.rmem_default`), some 90 full frames, where a single
+  TCP stream has a thousand under way.
 - Own frames: a frame that the switch sends by a device comes back on the socket, to be dropped by its filter.
 
 Where packets come from other hosts, a filter leaves out those that go past the switch (see fastpath/): the
@@ -40,7 +40,7 @@ _NONE: Filters = {}
 
 
 def tune(control: Path, known: Set[str] = frozenset(), filters: Filters = _NONE) -> frozenset[str]:
-    """Set the packet sockets of the daemon that listens at `control`; one with more room keeps it.
+    """Set the packet sockets of the daemon that listens at `control`; a larger buffer is kept.
 
     Returns the names of all its sockets; those that are `known` from the last time are left alone. Raises
     OSError.

@@ -24,7 +24,7 @@ class PrivateNamespace:
         self.path = ""
 
     async def open(self) -> None:
-        """Make the namespace. Raises OSError."""
+        """Create the namespace. Raises OSError."""
         self.path = await self._run(_leave_host)
 
     async def socket(self, family: int, kind: int, protocol: int = 0) -> socket.socket:

@@ -1,4 +1,4 @@
-"""A process known by pid *and* start time, so that a number used again is never taken for it."""
+"""A process identified by pid *and* start time, so that a reused pid is never mistaken for it."""
 
 import os
 import select
@@ -16,7 +16,7 @@ class ProcessId:
 
     @classmethod
     def of(cls, pid: int) -> "ProcessId | None":
-        """The process that has `pid` now; None if there is none, or only what is left of it (a zombie)."""
+        """The process that has `pid` now; None if there is none, or if it is a zombie."""
         fields = _stat(pid)
         return None if not fields or fields[0] in (b"Z", b"X") else cls(pid, int(fields[19]))
 

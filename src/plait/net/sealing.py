@@ -1,4 +1,4 @@
-"""Devices of endpoints, sealed against the host's own kernel.
+"""Isolate (seal) endpoints' devices from the host's own kernel.
 
 The userspace datapath reads a device's frames by a packet socket, and the kernel gets every one of them, too.
 So that no endpoint reaches the host itself by writing the device's MAC into a frame, the kernel takes no IPv4
@@ -24,11 +24,10 @@ def is_sealed(device: str) -> bool:
 
 
 def seal(devices: Iterable[str]) -> dict[str, str]:
-    """Seal the devices of this network namespace that exist; returns those that could not be sealed, with the
-    reason.
+    """Isolate the existing devices in this network namespace; return the failures with their reasons.
 
-    A device that does not exist yet is no error: it is sealed when it appears. Blocks for some 50
-    microseconds a device.
+    A device that does not exist yet is not an error, because it is isolated when it appears. Blocks for some
+    50 microseconds per device.
     """
     open_devices: dict[str, str] = {}
     for device in devices:

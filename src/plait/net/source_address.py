@@ -5,7 +5,7 @@ from contextlib import suppress
 from ipaddress import ip_address
 
 ANY_HOST = ("192.0.2.1", "2001:db8::1")
-"""Destinations that only a default route leads to (RFC 5737, RFC 3849)."""
+"""Destinations that only a default route matches (RFC 5737, RFC 3849)."""
 
 _DISCARD_PORT = 9
 _OF_ADDRESSES = 0x10 | 0x100  # RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR: rtnetlink(7)
@@ -25,7 +25,7 @@ def source_towards(host: str) -> str | None:
 
 
 def subscribe() -> socket.socket:
-    """Return a socket that receives a message when an address comes or goes. Raises OSError."""
+    """Return a socket that receives a message when an address is added or removed. Raises OSError."""
     kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
     changes = socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE)
     changes.bind((0, _OF_ADDRESSES))

@@ -20,7 +20,7 @@ _FORMS = "unix:/path/to/socket, tcp:host:port or ssl:host:port"
 
 
 class Unreachable(Exception):
-    """Nothing answers at `target`; `reason` says why and what to do."""
+    """Nothing answers at `target`. `reason` has the cause and the remedy."""
 
     def __init__(self, target: str, reason: str) -> None:
         super().__init__(f"cannot connect to {target}: {reason}")
@@ -120,7 +120,7 @@ def hand_over(transport: asyncio.Transport, protocol: asyncio.Protocol) -> None:
 
 
 def notice_silence(transport: asyncio.BaseTransport) -> None:
-    """Have the kernel end a TCP connection whose other side is gone without a word."""
+    """Enable TCP keepalive, so that the kernel closes a connection whose peer has vanished."""
     connection = transport.get_extra_info("socket")
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in _SILENCE.items():

@@ -13,7 +13,7 @@ _EVERYWHERE = ("0.0.0.0", "::")
 
 
 class UdpPorts:
-    """Holds a socket for each port, bound to the underlay address; nobody reads them."""
+    """Holds a socket for each port, bound to the underlay address. The sockets are never read."""
 
     def __init__(self, address: str) -> None:
         self._address = address

@@ -17,7 +17,7 @@ _LONGEST_SOCKET_PATH = 107
 
 
 class SocketUnusable(Exception):
-    """No process can listen at this path; the message says why and what to do."""
+    """No process can listen at this path. The message has the reason and the remedy."""
 
 
 @contextmanager

@@ -29,7 +29,7 @@ _TIMEOUT_S = 30
 
 
 class WireguardUnusable(Exception):
-    """A device can't be made or set; the text says why, and what to do."""
+    """A device can't be created or configured. The message has the reason and the remedy."""
 
 
 class Peer(msgspec.Struct, frozen=True):
@@ -67,7 +67,7 @@ def is_kernels() -> bool:
 def mtu_bytes_within(path_bytes: int, *, is_ipv4: bool, is_kernel: bool) -> int:
     """Return the MTU of a device whose packets cross a path; `is_ipv4`: to all peers.
 
-    It leaves room for an outer header of IPv6, unless endpoints need that room for their own IPv6.
+    It reserves space for an outer IPv6 header, unless endpoints need that space for their own IPv6.
     """
     usual = path_bytes - OVERHEAD_BYTES
     # Packets are padded to 16 bytes, up to the MTU. wireguard-go can't read that in another namespace.
@@ -77,7 +77,7 @@ def mtu_bytes_within(path_bytes: int, *, is_ipv4: bool, is_kernel: bool) -> int:
 
 
 def make(device: str) -> None:
-    """Make the device, without keys and peers. Raises WireguardUnusable."""
+    """Create the device, without keys and peers. Raises WireguardUnusable."""
     made = _run("ip", "link", "add", device, "type", "wireguard", may_fail=True)
     if not made.returncode:
         return

@@ -1,1 +1,1 @@
-"""The agent's socket (calls.py), and the calls that need nothing but the agent: frontends add their own."""
+"""The agent's socket (calls.py) and its built-in calls. Frontends add their own calls."""

@@ -1,12 +1,11 @@
-"""The agent's socket, for this host's command line: a request is one line with a JSON object, so is the
-answer.
+"""The agent's socket, for this host's command line. Each request and response is one line of JSON.
 
     {"call": "status"}                     ->  {"ok": ...}
     {"call": "flows", "network": "web"}    ->  {"error": "..."}
 
 Rule 1: the file's mode decides which users may connect: it is 0600.
 Rule 2: a client's input costs bounded work and memory, and an error ends only that client's connection.
-Rule 3: a second agent with the same socket is refused. A living agent holds a lock beside the socket. The
+Rule 3: a second agent with the same socket is refused. A running agent holds a lock beside the socket. The
 kernel releases it with the process, so a socket without a lock is a leftover and is replaced.
 """
 
@@ -24,11 +23,11 @@ from plait.net.unix_socket import bound_at, sole_owner
 log = structlog.get_logger("plait.api")
 
 MAX_REQUEST_BYTES = 2 * 1024 * 1024
-"""Room for CNI's GC, which names all containers of a host."""
+"""Large enough for CNI's GC, which names all containers of a host."""
 MAX_REPLY_BYTES = 64 * 1024 * 1024
-"""Room for the flows of 50,000 ports."""
+"""Large enough for the flows of 50,000 ports."""
 MAX_CONNECTIONS = 256
-"""As many containers as a host that starts may plug in at once."""
+"""The number of containers that a booting host may plug in at once."""
 IDLE_TIMEOUT_S = 60.0
 CALL_TIMEOUT_S = 30.0
 
@@ -36,11 +35,11 @@ Handler = Callable[[dict[str, Any]], Awaitable[object]]
 
 
 class NotNow(Exception):
-    """Raised by a handler that can't answer; the client gets the text as it is."""
+    """Raised by a handler that can't answer. The client gets the message unchanged."""
 
 
 class CallFailed(Exception):
-    """A call has no answer; the message is one line with the way out."""
+    """A call has failed. The message is one line and includes the remedy."""
 
 
 class NoAgent(CallFailed):
@@ -144,7 +143,7 @@ class _Clients:
             else:
                 await self._converse(reader, writer)
         except (OSError, TimeoutError):
-            pass  # The client went away or fell asleep: it is its own concern.
+            pass  # The client has disconnected or timed out.
         except asyncio.CancelledError:
             pass  # The agent stops; asyncio's streams log a cancelled handler as an error.
         finally:

@@ -40,8 +40,8 @@ REASONS = (*_OF_PORT, *_OF_POLICY, "too_fast", _CROWDED, _FLOODING)
 async def dropped(engine: Engine, connection: OpenFlowConnection, station: Station) -> dict[str, Any]:
     """The packets of a port of this host that were dropped, by reason.
 
-    Packets that no rule allows are counted for all ports in the same groups together: `denied_for_ports` is
-    the number of these ports.
+    Packets that no rule allows are counted for all ports in the same security groups together:
+    `denied_for_ports` is the number of these ports.
     """
     ofport = station.ofport
     assert ofport is not None
@@ -94,7 +94,7 @@ async def _of_port(connection: OpenFlowConnection, ofport: int) -> dict[str, int
 async def _of_restraint(
     connection: OpenFlowConnection, restraint: Restraint, ofport: int, meters: Sequence[MeterStats]
 ) -> dict[str, int]:
-    """Return the drops of a port's present restraints."""
+    """Return the packets that the current throttling of a port has dropped."""
     flows: list[FlowStats] = []
     for flow in no_new_connections(ofport) if restraint.is_crowded else ():
         flows += await connection.dump_flows(table=flow.table, match=flow.match)

@@ -27,7 +27,7 @@ from plait.wire.openflow.text import instructions_text, match_text
 
 _PATIENT_ATTEMPTS = 3
 _TRACKERS_MAX = 8
-"""Looks at connection tracking that a trace may come to: more than the pipeline has."""
+"""The maximum number of conntrack lookups in a trace, which is more than the pipeline has."""
 
 Answer = dict[str, Any]
 
@@ -162,7 +162,7 @@ class Inspection:
         return {"host": self._engine.view.host, "limits": limits}
 
     async def drop_counters(self, request: Answer) -> Answer:
-        """Return the dropped packets of a port, by reason (`drops.py`), and what went past the switch.
+        """Return a port's dropped packets by reason (`drops.py`), and its fast path counters.
 
         Both are None if the port is not here.
         """
@@ -179,7 +179,7 @@ class Inspection:
         return {"host": self._engine.view.host, "dropped": drops, "past_switch": past}
 
     async def peers(self, request: Answer) -> Answer:
-        """Which of the hosts that this one watches live, and whether its own uplinks have a carrier."""
+        """Return which monitored hosts are alive, and whether this host's uplinks have a carrier."""
         states = self._engine.view.get(PeerStates, "") or PeerStates()
         return {"host": self._engine.view.host, "up": states.up, "leads_out": states.leads_out}
 
@@ -237,7 +237,7 @@ class Inspection:
         }
 
     async def _compiled_afresh(self) -> Compiler:
-        """Compile by portions, so that the agent keeps working; in one turn if the view keeps changing."""
+        """Compile in portions so that the agent keeps working, or in one turn if the view keeps changing."""
         view = self._engine.view
         for _ in range(_PATIENT_ATTEMPTS):
             changes = self._engine.changes

@@ -1,13 +1,13 @@
-"""Hints between hosts, by which the receiver's host asks for a sender while the sender's host still compiles.
+"""Hints, which let the receiver's host look up a sender while the sender's host is still compiling.
 
     a packet waits for an endpoint in groups --that is read--> a hint with the sender's port, to its host
     a hint from a tunnel --> the port is followed
 
-A hint is a frame to a MAC that nobody has (`apps/ask.py`), with a port's id. Only the port's record in
+A hint is a frame to a reserved MAC (`apps/ask.py`), with a port's id. Only the port's record in
 `reach/` decides, so a hint that is lost costs time, and a forged one a watch.
 
-A hint with the whole record would save a read. But tunnels are not authenticated, so anybody on the underlay
-could then place an endpoint.
+A hint with the whole record would save a read. But tunnels are not authenticated, so any machine on the
+underlay could then forge an endpoint's location.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ MAX_UNFOUND = 64
 
 
 class Hints:
-    """See the module's docstring. `senders_to` returns the ports whose packets wait for an endpoint."""
+    """Sends and receives hints. `senders_to` returns the ports whose packets wait for an endpoint."""
 
     def __init__(
         self,

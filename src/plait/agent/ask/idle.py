@@ -1,6 +1,6 @@
-"""Forget the endpoints, services and open questions whose flows have counted no packet for a while.
+"""Expire the endpoints, services and open lookups whose flows have counted no packet for a while.
 
-Nothing is forgotten while the store is away, because it could not be asked for again.
+Nothing expires while the store is unavailable, because it could not be looked up again.
 
 Use is read from counters, because idle timeouts would let the switch remove flows that the agent wants.
 Connections on the fast path pass the switch again within 20 s, which is often enough.
@@ -37,7 +37,7 @@ Guests keep a neighbour's MAC for up to 50 s (RFC 4861, section 10), and learn o
 
 
 class Idle:
-    """See the module's docstring. `idle_s`: how long an unused endpoint or service is followed."""
+    """The task that expires idle lookups. `idle_s` is how long an unused endpoint or service is watched."""
 
     def __init__(
         self,

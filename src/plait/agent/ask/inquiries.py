@@ -1,11 +1,11 @@
-"""Answer questions about endpoints, and follow the answers.
+"""Answer on-demand lookups of endpoints (questions), and watch the answers.
 
     a question --> its ports are followed --an endpoint has the subject--> the question ends, the port stays
-                                          --nobody has it--> the question stays open: its keys are watched
+                                          --no port has it--> the question stays open: its keys are watched
 
 An open question enters the view only when it is repeated, so a scan changes few flows.
 
-Each change of flows would empty the switch's cache. The address of a removed endpoint is asked for at once,
+Each change of flows would empty the switch's cache. The address of a removed endpoint is looked up at once,
 so that guests learn the MAC of its next holder.
 """
 
@@ -34,7 +34,7 @@ from plait.store.api import StoreError
 log = structlog.get_logger("plait.ask")
 
 MAX_OPEN = 512
-"""Questions that stay open although nobody has their subject. Further ones are answered, and forgotten."""
+"""The limit of open questions that match no endpoint. Further ones are answered and then forgotten."""
 
 
 @dataclass(slots=True)
@@ -54,7 +54,7 @@ class Inquiry:
 
 
 class Inquiries:
-    """See the module's docstring. Call its methods only once `run` has begun."""
+    """The lookups in progress and the open ones. Call the methods only after `run` has started."""
 
     def __init__(self, engine: Engine, store: KnownStore, reach: ReachFeed) -> None:
         self._engine = engine
@@ -80,7 +80,7 @@ class Inquiries:
             await self.locations.run()
 
     async def answer(self, question: Question) -> list[Key] | None:
-        """Return the keys of the view that answer a question, once it has them; None: the store is away."""
+        """Wait for a question's answer, and return its keys in the view; None if the store is unavailable."""
         if question.about is not About.SERVICE and not self.locations.owns(question.network):
             if self._reach.follows(question.network):
                 await self._reach.complete(question.network)
@@ -117,7 +117,7 @@ class Inquiries:
             self._inquire(question)
 
     async def settled(self) -> None:
-        """Return when the view has all present answers and ports, or the store is away."""
+        """Return when the view has all current answers and ports, or the store is unavailable."""
         for inquiry in list(self._inquiries.values()):
             await inquiry.settled.wait()
         await self.locations.read(self.locations.used_at)
@@ -152,7 +152,7 @@ class Inquiries:
         return [flows[key].owner for key in of_subject if key in flows and flows[key].owner.kind == "station"]
 
     def _ask_for_heir(self, network: str, address: str) -> None:
-        """Ask for an address that has lost its holder: guests have to learn the next holder's MAC."""
+        """Look up an address whose endpoint was removed, because guests must learn its next holder's MAC."""
         if len(self._inquiries) < MAX_OPEN + len(self.standing.questions):
             self._inquire(Question(network, About.ADDRESS, address))
 

@@ -27,11 +27,11 @@ from plait.store.moving.records import commits
 log = structlog.get_logger("plait.ask")
 
 _RENEWED_EVERY_S = 30.0
-"""At least so often, because a store that has lost the lease has lost the keys."""
+"""The longest interval between renewals, because a store that has lost the lease has lost the keys."""
 
 
 class Listing:
-    """See the module's docstring. `ttl_s`: how long the host counts as alive without its agent."""
+    """The task that writes these keys. `ttl_s` is how long the host counts as alive without its agent."""
 
     def __init__(self, engine: Engine, store: Store, *, ttl_s: float) -> None:
         self._engine = engine
@@ -82,7 +82,7 @@ class Listing:
 
 
 def listed_keys(view: View) -> set[str]:
-    """Return the keys that list this host's endpoints in networks whose hosts ask."""
+    """Return the keys that list this host's endpoints in networks with on-demand lookup."""
     networks = view.members("reach", ReachMode.ASK)
     stations = (each for network in networks for each in view.members("plugged in", network).values())
     return {

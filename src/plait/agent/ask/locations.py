@@ -1,7 +1,8 @@
 """The locations of single ports, followed in the store and passed to the view: one watch for each.
 
-Rule 1: the record with the highest rank among those of living hosts counts, as in every reach plane.
-Rule 2: a port's endpoint in the view stays as it is until its records are read, and while the store is away.
+Rule 1: the record with the highest rank among those of live hosts counts, as in every reach plane.
+Rule 2: a port's endpoint in the view stays as it is until its records are read, and while the store is
+unavailable.
 """
 
 import asyncio
@@ -34,7 +35,7 @@ class _Followed:
 
 
 class Locations:
-    """See the module's docstring.
+    """The watched ports, whose locations are passed to the view.
 
     `used_at`: the followed ports, and when each was used last. `on_lost` gets the network and each address
     that an endpoint has no longer. `on_found` gets an endpoint that was read, before it is compiled.
@@ -60,7 +61,7 @@ class Locations:
         return self._engine.view.get(Asking, network) is not None and not self._reach.follows(network)
 
     def use(self, places: Iterable[Place]) -> frozenset[Place]:
-        """Follow those of the ports that are in asked networks, and return them."""
+        """Watch those ports that are in networks with on-demand lookup, and return them."""
         asked = frozenset(place for place in places if self._engine.view.get(Asking, place[0]) is not None)
         for place in asked:
             self.used_at[place] = monotonic()
@@ -71,7 +72,7 @@ class Locations:
         return asked
 
     async def read(self, places: Iterable[Place]) -> bool:
-        """Return when the view has these followed ports; False if the store is away."""
+        """Return when the view has these followed ports; False if the store is unavailable."""
         followed = [self._followed[place] for place in places if place in self._followed]
         for each in followed:
             await each.settled.wait()

@@ -1,4 +1,4 @@
-"""Answer the resolver's questions for names and addresses (`dns/asking.py`).
+"""Answer the resolver's lookups of names and addresses (`dns/asking.py`).
 
 Names are not watched, because any name may be an alias, `example.org` too. Each is looked up at most once a
 second, so a new endpoint with a name that was just looked up is found a second later.
@@ -25,7 +25,7 @@ _TASKS = f"{TASKS.decode()}."
 
 
 class Names:
-    """The resolver parses packets of strangers, so its questions are checked like theirs."""
+    """Validates the resolver's lookups, because the resolver parses untrusted packets."""
 
     def __init__(self, engine: Engine, inquiries: Inquiries) -> None:
         self._engine = engine

@@ -1,8 +1,8 @@
-"""The networks that this host asks about: it takes them over from the reach planes, and gives them back.
+"""The handover of networks between the reach planes and on-demand lookup.
 
-Rule 1: a network gets its facet `Asking` in the turn in which it enters the view, so rules never judge its
-packets without asking.
-Rule 2: a network changes hands only once the new side has all that it needs.
+Rule 1: a network gets its facet `Asking` in the turn in which it enters the view, so rules are never applied
+to its packets without a lookup.
+Rule 2: a network is handed over only once the new side has all that it needs.
 Rule 3: the endpoints of the last view are followed again, so a restart changes no flow.
 """
 
@@ -22,7 +22,7 @@ SOURCE = "endpoints that were asked for"
 
 
 class AskedNetworks:
-    """See the module's docstring. `may_ask` False: the host follows all networks whole."""
+    """The networks with on-demand lookup. If `may_ask` is False, the host watches all networks in full."""
 
     def __init__(self, engine: Engine, inquiries: Inquiries, reach: ReachFeed, *, may_ask: bool) -> None:
         self._engine = engine
@@ -77,7 +77,7 @@ class AskedNetworks:
         self._wake.set()
 
     def _mark(self) -> None:
-        """Give the wanted networks their facet; take it from those that are gone, or are followed whole."""
+        """Add the facet to the wanted networks, and remove it from deleted or fully watched ones."""
         view, wanted = self._engine.view, self.wanted()
         marked = {each.network for each in view.all(Asking)}
         gone = {id for id in marked - wanted if view.get(Network, id) is None}

@@ -1,6 +1,6 @@
-"""Ask again for all that a switch has flows for, before its flows are compared with the desired ones.
+"""Repeat the lookups that a switch has flows for, before its flows are compared with the desired ones.
 
-An agent without a last view, or one that takes a switch over, keeps the host's conversations that way.
+This keeps the host's connections alive when an agent starts without a state cache, or takes a switch over.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ async def recall(engine: Engine, inquiries: Inquiries, switch: OpenFlowConnectio
     for network in networks:
         here = match(**NETWORK.is_(network.vni))
         ways = await switch.dump_flows(table=Table.L2, match=here)
-        # A switch that did not ask yet has the whole network.
+        # A switch that has not used on-demand lookup yet has the flows of the whole network.
         if any(ASKED.field in decode_match(each.match) for each in ways):
             marks, mask = cookies_of(OPEN_QUESTIONS.number)
             spared = await switch.dump_flows(cookie=marks, cookie_mask=mask, match=here)

@@ -1,4 +1,4 @@
-"""The networks that a host asks about, and the endpoints there that it needs before any packet asks. Pure."""
+"""The networks with on-demand lookup, and the endpoints that a host needs before any packet. Pure."""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -30,9 +30,10 @@ class Standing(NamedTuple):
 
 
 def asked_networks(view: View) -> frozenset[str]:
-    """Return the networks whose endpoints the host should ask for.
+    """Return the networks whose endpoints the host should look up on demand.
 
-    A gateway host follows its routers' networks whole, because it has to watch every host that leaves by it.
+    A gateway host watches its routers' networks in full, because it must monitor every host that uses it for
+    egress.
     """
     marked = frozenset(view.members("reach", ReachMode.ASK))
     own = (router for router in view.all(Router) if marked and view.host in gateway_hosts(router))

@@ -2,12 +2,13 @@
 
     a paused packet --> its question --> the answer is in the view --> the switch has its flows --> resumed
 
-Rule 1: packets of one question go on in the order in which they came.
-Rule 2: a packet without an answer is dropped, because rules would judge it by groups that are not known.
+Rule 1: packets of one question are resumed in the order of their arrival.
+Rule 2: a packet without an answer is dropped, because rules would evaluate it without knowing its security
+groups.
 
 A packet is resumed only after the barrier: directly behind a bundle that the switch refuses, it would meet
 rules without its groups. Packets that arrive after the flows may overtake those that wait. The kernel's
-tracker joins fragments and forgets their size at a pause, so the agent splits the datagram again.
+tracker reassembles fragments and forgets their size at a pause, so the agent splits the datagram again.
 """
 
 import asyncio
@@ -48,7 +49,7 @@ class _Paused(NamedTuple):
 
 
 class WaitingPackets:
-    """See the module's docstring. `resumed` and `dropped` count packets."""
+    """The paused packets. `resumed` and `dropped` count packets."""
 
     def __init__(self, engine: Engine, inquiries: Inquiries, hints: Hints) -> None:
         self._engine = engine
@@ -119,9 +120,10 @@ class WaitingPackets:
 
 
 def as_sent(view: View, punted: Punted) -> tuple[bytes, ...]:
-    """Return a packet that waits, or its fragments if the kernel's connection tracker has joined them.
+    """Return a packet that waits, or its fragments if the kernel's connection tracker has reassembled them.
 
-    The kernel parts them again at the output, but not after a pause: it would drop the packet as too large.
+    The kernel fragments the packet again at the output, but not after a pause: it would drop the packet as
+    too large.
     """
     here, frame = view.get(LiveHost, view.host), punted.frame
     if here is None or here.datapath == USERSPACE or not may_fragment(frame):

@@ -1,4 +1,4 @@
-"""The parts that ask for endpoints, joined."""
+"""The wiring of the parts for on-demand lookup."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -22,7 +22,7 @@ from plait.reach.opening import Plane
 
 
 class Ask:
-    """`parts` have to begin in their order. `abilities` belong into the host's record."""
+    """`parts` must start in their order. `abilities` belong in the host's record."""
 
     def __init__(
         self,

@@ -1,1 +1,1 @@
-"""The transport `direct`, as far as flows can't do it. All of it works by OpenFlow alone."""
+"""The parts of the transport `direct` that flows alone can't do. They need only OpenFlow."""

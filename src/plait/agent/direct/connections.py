@@ -46,7 +46,7 @@ Dump = Callable[[int, int], Awaitable[list[FlowStats] | None]]
 
 
 class NumberedConnections:
-    """See the module's docstring. `is_wanted` False: this host has no link, and keeps no connection."""
+    """This host's numbered connections. If `is_wanted` is False, the host has no link and keeps none."""
 
     def __init__(self, engine: Engine, send: Send, dump: Dump, *, is_wanted: bool) -> None:
         self._engine = engine
@@ -74,7 +74,7 @@ class NumberedConnections:
         }
 
     def confirmed(self) -> None:
-        """The switch confirmed flows: packets that waited may go on."""
+        """Resume the waiting packets, because the switch has confirmed flows."""
         if self._held:
             self._wake.set()
 
@@ -124,7 +124,7 @@ class NumberedConnections:
         self._wake.set()
 
     def _take_offer(self, host: str, offer: Offer, datagram: Datagram) -> None:
-        """Ignore an offer about endpoints that are not where it says: a repeated one may find them there."""
+        """Ignore an offer whose endpoints the view has elsewhere. A repeated offer may match."""
         view, version = self._engine.view, 4 if len(datagram.source) == 4 else 6
         client, server, link = (
             view.station(offer.client),
@@ -189,7 +189,7 @@ class NumberedConnections:
         await self._send(encode_datagram(datagram), output(here.uplink))
 
     async def _forward(self, forward: Forward) -> None:
-        """Do to a packet what its flow does. It has passed all tables before that one."""
+        """Apply its flow's actions to a packet, which has already passed all earlier tables."""
         view, connection = self._engine.view, forward.connection
         ways, host = ways_of(Lens(view), connection), view.get(LiveHost, connection.host)
         if ways is None or host is None:

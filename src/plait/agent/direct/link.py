@@ -1,11 +1,11 @@
-"""This host on the link of its direct ranges: it shows its MAC there, and learns those of the gateways.
+"""This host on the link of its direct ranges: it announces its MAC there, and learns those of the gateways.
 
     options --> DirectHere --> ARP, ND out of the uplink --> the gateway's answer --> DirectHere
 
-Other hosts take the MAC from this host's record and never ask for it. So it is announced now and then: a
-switch that has forgotten it would send endpoints' packets to all its ports.
+Other hosts take the MAC from this host's record and never resolve it. So it is announced periodically,
+because a switch that has aged it out would flood endpoints' packets to all its ports.
 
-The ranges have a MAC of their own, because the host's MAC leads to its kernel.
+The ranges have a MAC of their own, because frames to the host's MAC reach its kernel.
 """
 
 import asyncio
@@ -37,9 +37,10 @@ _RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"direct here", "direct link", "
 
 
 class LinkPresence:
-    """See the module's docstring. `link` None: this host takes no part, whatever its last view says.
+    """Announces this host on the link, and resolves its gateways.
 
-    `on_state` gets "ok" or the problem.
+    If `link` is None, this host takes no part, regardless of its state cache. `on_state` gets "ok" or the
+    problem.
     """
 
     def __init__(
@@ -94,13 +95,13 @@ class LinkPresence:
             self._wake.set()
 
     async def _announce(self, here: Here) -> None:
-        """Ask for the gateway; a question for the own address announces it (RFC 5227, section 3)."""
+        """Resolve the gateway. A request for the host's own address announces it (RFC 5227, section 3)."""
         for each in here.link.ranges:
             question = encode_question(Sender(here.link.mac, each.own), each.gateway or each.own)
             await self._send(question, output(here.uplink))
 
     def _problem(self, link: DirectLink, here: Here | None) -> str:
-        """Return why packets stay in tunnels, and the way out; "" if they don't."""
+        """Return why packets still use tunnels, and the remedy; "" if they don't."""
         view = self._engine.view
         if here is None:
             others = (other for name, other in conflicts(list(view.all(LiveHost))) if name == view.host)

@@ -1,4 +1,4 @@
-"""Ports of this host whose records below `bound/` are gone, though the ports are not.
+"""Ports of this host that still exist, although their records below `bound/` were removed.
 
 Plait writes a port and its copy below its host in one commit. So if only the copy is removed, another tool
 did it. The port's own record decides: the port stays plugged in, and its copy is written again.

@@ -1,4 +1,4 @@
-"""Telling a burst of events from single ones, so that it enters the view in few changes. Pure.
+"""Detect a burst of events, so that it enters the view in few changes. Pure.
 
 Each change costs a bundle, a write to disk and a call of every watcher. etcd sends a message for each
 network that a commit touches, so a burst may arrive one endpoint at a time.
@@ -12,7 +12,7 @@ import math
 
 CALM_PER_S = 200
 FREE_EVENTS = 40
-"""Events are a burst once they are so many ahead of that rate. It is over 0.2 s after its last event."""
+"""Events are a burst once they are this many ahead of that rate. It ends 0.2 s after its last event."""
 DELAY_S = 0.05
 """How long the events of a burst are collected at most."""
 

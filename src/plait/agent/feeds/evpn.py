@@ -52,7 +52,7 @@ def _segment(network: Network, routed: list[RoutedSubnet]) -> Segment:
 
 
 def _routed(router: Router, interface: RouterInterface) -> RoutedSubnet:
-    """With the routes that lead out by this interface."""
+    """Include the routes whose egress is this interface."""
     subnet = span(interface.prefix)
     return RoutedSubnet(
         prefix=interface.prefix,

@@ -14,7 +14,7 @@ from plait.store import keys
 
 
 class GatewaysSource(Source):
-    """The routers whose packets go out by this host, or may."""
+    """The routers that use this host for egress, or may do so."""
 
     kind = "gateways of host"
 

@@ -1,6 +1,6 @@
-"""Read intent from the store: this host's ports, all living hosts, and the objects that its ports need.
+"""Read intent from the store: this host's ports, all live hosts, and the objects that its ports need.
 
-    own ports --> their networks, and their groups
+    own ports --> their networks, and their security groups
     networks --> routers --> joined routers and networks (model/view/needs.py)
     groups --> rules --> address groups
     groups, and own networks with a function --> chains --> the networks of their functions
@@ -51,7 +51,7 @@ class IntentFeed:
     `on_store` gets "" when the store answers, or the reason of an outage. `living`: see `reach/hosts.py`;
     None: by leases. `reaches`: whether a host's encryption fits this one's. Other hosts count as
     dead, because packets to them would be lost, or leave unencrypted; `on_strangers` gets their names.
-    `asked` returns the networks whose endpoints are not followed, because the host asks for them.
+    `asked` returns the networks whose endpoints are looked up on demand instead of being watched.
     `can_have_host_uplink`: the host uplink is followed, although the switch has no port to it yet.
     """
 
@@ -102,7 +102,7 @@ class IntentFeed:
         return self._follower.records.refused
 
     def is_group_complete(self, group: str) -> bool:
-        """Whether the group is in the view with all its rules, or known not to exist."""
+        """Whether the security group is in the view with all its rules, or is known not to exist."""
         return self._follower.is_complete(GroupSource.named(group))
 
     async def run(self) -> None:
@@ -113,7 +113,7 @@ class IntentFeed:
             tasks.create_task(self._follow_hosts(), name="hosts")
             tasks.create_task(self._take_in_later_hosts(), name="hosts taken in")
 
-    # -- what is to be followed
+    # -- the sources to follow
 
     def _wanted(self) -> Iterator[SourceId]:
         view = self._engine.view
@@ -179,14 +179,14 @@ class IntentFeed:
             self._follow_endpoints(self._joined)
 
     def _follow_endpoints(self, joined: frozenset[str]) -> None:
-        """Follow the endpoints of a network only once its record is read: that may say to ask for them."""
+        """Watch a network's endpoints only after its record is read, which may select on-demand lookup."""
         self._joined = joined
         networks = frozenset(id for id in joined - self._asked() if self._engine.view.get(Network, id))
         self._engine.gate.wait_for(*map(reach_of, networks))
         self._interest.set(networks)
 
     def _recheck_ports(self, complete: list[Source]) -> None:
-        """Report the states of ports again that waited for these groups, or for one that does not exist."""
+        """Report the states of ports again that waited for these security groups, or for a missing one."""
         members = self._engine.view.members
         groups = [source.id for source in complete if isinstance(source, GroupSource)]
         self._engine.notify_watchers(
@@ -237,7 +237,7 @@ class IntentFeed:
                     self._have_hosts_changed.set()
 
     async def _take_in_later_hosts(self) -> None:
-        """Make one change of all hosts that are at hand, because each has several parts read all hosts."""
+        """Batch host updates, because each update makes several parts rescan all hosts."""
         while await self._have_hosts_changed.wait():
             self._take_in_hosts()
 

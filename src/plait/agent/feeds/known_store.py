@@ -1,18 +1,18 @@
-"""The store as this host's agent has it: the one that the last view came from, or none.
+"""The agent's guard around the store, which admits only the store that its state cache came from.
 
-An empty answer is not an order: by a new or emptied store, another cluster's, or an older backup the agent
-would remove the flows of running endpoints. Every part of the agent uses the store through this class. It
-treats an unknown store like an unreachable one: flows stay, container engines get an error with the reason,
-and nothing is written.
+If the agent obeyed a new or emptied store, another cluster's store or an older backup, it would remove the
+flows of running endpoints. Every part of the agent uses the store through this class. It treats an unknown
+store like an unreachable one: flows stay, container engines get an error with the reason, and nothing is
+written.
 
-Rule 1: an answer counts once the store was seen to be the known one after it (`store/identity.py`).
-Rule 2: a removal that a watch reports counts likewise. Other changes take nothing away, and wait for nothing;
+Rule 1: a response counts only after a later check has confirmed the store's identity (`store/identity.py`).
+Rule 2: a removal that a watch reports counts likewise. Other changes remove nothing, and wait for nothing;
 nor do keys that are found under a prefix for the first time.
-Rule 3: every commit is fenced by the store's identity and by this host's last write, which it renews;
-and by its epoch (`late_writes.py`).
+Rule 3: every commit is fenced by the store's identity and by this host's last write, which it renews; and by
+its epoch (`late_writes.py`).
 Rule 4: a store that was found to be unknown stays closed to this process, since revisions of two histories
-can't be compared. `store_acceptance.py` looks whether it is known again, or accepted; then the agent begins
-anew.
+can't be compared. `store_acceptance.py` checks whether it is known again or accepted, and then the agent
+restarts.
 
 The checks cost no request of their own, except that a removal waits for one read of two keys. Marks left by
 each removal would be missing from older frontends, and would have to be removed in turn. A store without an
@@ -58,9 +58,9 @@ log = structlog.get_logger("plait.store")
 
 
 class KnownStore:
-    """The store contract over `store`, for the agent of `host`. See the module's docstring.
+    """The store contract over `store`, for the agent of `host`. It fails all calls to an unknown store.
 
-    `known` is what the last view remembers (None: nothing, or an older version saved it). `needed_keys`
+    `known` is the identity in the state cache (None: nothing, or an older version saved it). `needed_keys`
     returns the keys of records that the view needs: without any, there is nothing to lose, and any store will
     do.
     `on_written` is called when `known` has to be saved, `on_closed` with the reason for an unknown store.
@@ -101,7 +101,7 @@ class KnownStore:
 
     @property
     def refusal(self) -> str:
-        """Why the store is closed, with the way out; empty while it is not."""
+        """Why the store is closed, with the remedy; empty while it is open."""
         if self.difference is None:
             return ""
         if self.difference.is_seal:
@@ -141,7 +141,7 @@ class KnownStore:
         return found
 
     async def additions(self, prefixes: Sequence[str]) -> list[Snapshot]:
-        """As `snapshots`, for prefixes of which the view has nothing yet; see rule 2."""
+        """Like `snapshots`, for prefixes of which the view has nothing yet; see rule 2."""
         known = await self._known_identity()
         found = await self._store.snapshots(prefixes)
         if not all(each.items and each.revision >= known.seen for each in found):
@@ -175,7 +175,7 @@ class KnownStore:
             )
             guarded = [*compares, *self._claims, *fences]
             if len(guarded) == MAX_COMMIT_OPS + FENCE_OPS + 1:
-                guarded.pop()  # A controller's largest commit has no room for the epoch.
+                guarded.pop()  # A controller's largest commit has no space for the epoch.
             try:
                 with self._timed("commit"):
                     outcome = await self._store.commit(guarded, renewed)
@@ -198,7 +198,8 @@ class KnownStore:
                 if any(change.value is None for change in batch.changes):
                     await self._checks.after_now()
                 self._refuse_unknown()
-                # Not `known` yet: a connection may have led to another cluster since the last check.
+                # The identity is not `known` yet, because a connection may have reached another cluster since
+                # the last check.
                 self._reported = max(self._reported, batch.revision)
                 yield batch
 
@@ -320,7 +321,7 @@ class KnownStore:
 
 
 class _Shared:
-    """Work shared by all callers that ask before it begins; later callers wait for the next turn."""
+    """Work shared by all callers that request it before it begins. Later callers wait for the next run."""
 
     def __init__(self, work: Callable[[], Awaitable[None]]) -> None:
         self._work = work

@@ -1,14 +1,14 @@
-"""A commit without an answer may still be carried out, much later: a paused server of the store had it.
+"""Fence unanswered commits, which a paused server of the store may still apply much later.
 
-It would then undo what the agent has written, or found right, meanwhile.
+Such a commit would undo what the agent has written or verified in the meantime.
 
     no answer --> write the host's epoch, which all its commits compare --> read its records again
 
-Writers go on meanwhile, because a full store would refuse the epoch and still take removals.
+Writers continue meanwhile, because a full store would refuse the epoch and still take removals.
 
 Comparing the record itself would not help, because an announcement that finds it unchanged writes nothing.
 Limits: a commit stays unfenced if the agent is killed before it writes the epoch, if it is over an hour late,
-or if it is a controller's with 120 compares, which has no room for the epoch.
+or if it is a controller's with 120 compares, which has no space for the epoch.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ from plait.store.api import Put, StoreError
 log = structlog.get_logger("plait.store")
 
 EPOCH_TTL_S = 3600
-"""The key goes after this time, so that none is left behind. A commit that is still later would count."""
+"""The key expires after this time, so that none is left behind. A still later commit would be applied."""
 
 
 class LateWrites:

@@ -114,7 +114,7 @@ class PrefixFollower:
         self.recompute()
 
     def _released(self) -> list[Change]:
-        """Return the changes that sources with news release; ask those that still wait again next time."""
+        """Return the changes that the updated sources release. Those that still wait are polled next time."""
         fresh = sorted(self._fresh.values(), key=lambda source: source.rank)
         changes = [change for source in fresh for change in source.release(self.is_complete)]
         self._fresh = {source.name: source for source in fresh if source.is_waiting}
@@ -176,7 +176,7 @@ class PrefixFollower:
     async def _take(self, source: Source, items: Items, *, is_full: bool) -> None:
         named = {key.removeprefix(source.prefix): value for key, value in items.items()}
         rests = await self._checked(source, named, is_full=is_full)
-        # A task that was cancelled may have news in its hands.
+        # A cancelled task may still hold changes.
         if self._sources.get(source.name) is source:
             source.take(rests, is_full=is_full)
             self._fresh[source.name] = source

@@ -33,9 +33,9 @@ PORTION = 200
 
 
 class ReachFeed:
-    """Passes a plane's events to the engine. Endpoints stay while the plane is lost.
+    """Passes a plane's events to the engine. Endpoints stay while the plane is unavailable.
 
-    Endpoints of networks that the host asks about are left to `agent/ask`. `on_handover` is called when the
+    Endpoints of networks with on-demand lookup are left to `agent/ask`. `on_handover` is called when the
     view has a whole network from the plane, and when the plane has left one.
     """
 
@@ -157,7 +157,7 @@ class ReachFeed:
         return network in self._in_sync or network in self._excused
 
     def _go_on_without(self) -> None:
-        """Let the gate open without the networks of a lost plane, if the last run left a view."""
+        """Open the gate without the networks of an unavailable plane, if there is a state cache."""
         if self._has_last_view:
             late = self._interest.networks - self._in_sync
             self._excused |= late
@@ -165,7 +165,7 @@ class ReachFeed:
             self._live.set()
 
     async def _take_in_live(self) -> None:
-        """Apply the collected events whenever the plane has no more at hand; in a burst, less often."""
+        """Apply the collected events whenever the plane has none pending, or less often during a burst."""
         while True:
             await self._live.wait()
             if self._bursts.is_on(monotonic()):

@@ -8,13 +8,14 @@
     address group        addresses/<a>/entry/    AddressEntry
     service              service/<s>/            Service, Backend, BackendHealth
     chain                chain/<c>/              Chain, Step, MemberHealth
-    exits of this host   exit/<host>/            Exit
+    SNAT addresses       exit/<host>/            Exit
     external networks    external/               which networks are outside, and where
     metadata of a port   metadata/<port>/        Metadata
 
 Rule 1: one source for each facet.
-Rule 2: groups enter the view whole: a group waits until its chains and the address groups of its rules were
-read. A port that moves to groups that were not read yet waits, too, and keeps its present rules.
+Rule 2: security groups enter the view whole. A security group waits until its chains and the address groups
+of its rules were read. A port that moves to groups that were not read yet waits, too, and keeps its present
+rules.
 Rule 3: an empty snapshot counts as read, so nothing waits for an object that does not exist.
 Rule 4: a port leaves this host when its own record is removed or names another host, not when only the copy
 below this host is missing.
@@ -46,7 +47,7 @@ Items = Mapping[str, bytes | None]
 """Values by their keys without the prefix; None: removed."""
 
 Subject = tuple[type[Recorded], str]
-"""Which facet a record is."""
+"""The facet that a record becomes."""
 
 SourceId = tuple[type["Source"], str]
 """The identity of a source: its kind, and the id of its object."""
@@ -110,7 +111,7 @@ class Source(ABC):
 
     @property
     def is_waiting(self) -> bool:
-        """Whether there is something that `release` did not hand out."""
+        """Whether `release` has held back any changes."""
         return bool(self._kept)
 
     @property
@@ -162,7 +163,7 @@ class PortsSource(Source):
         return [change for change in last.values() if change.id not in waiting]
 
     def groups_waited_for(self) -> set[str]:
-        """The groups of ports whose records in the store have not entered the view yet."""
+        """The security groups of ports whose records in the store have not entered the view yet."""
         ports = [change.value for change in self._kept]
         return {group for port in ports if isinstance(port, Port) for group in port.groups}
 
@@ -278,7 +279,7 @@ class RouterSource(Source):
 
 
 class GroupSource(Source):
-    """A group with its rules."""
+    """A security group with its rules."""
 
     rank = 1
     kind = "group"
@@ -333,7 +334,7 @@ class AddressesSource(Source):
 
 
 class ServiceSource(Source):
-    """A service with its backends, and how they are."""
+    """A load-balanced service with its backends and their health."""
 
     kind = "service"
 
@@ -387,7 +388,7 @@ class ChainSource(Source):
 
 
 class ExitsSource(Source):
-    """A host's own addresses on external networks."""
+    """A host's SNAT addresses on external networks."""
 
     kind = "exits of host"
 
@@ -403,7 +404,7 @@ class ExitsSource(Source):
 
 
 class ExternalSource(Source):
-    """Which networks are outside, by the physical network that they are on."""
+    """The external networks, by their physical network."""
 
     kind = "external networks"
 
@@ -460,7 +461,7 @@ class MetadataSource(Source):
 
 
 def of_view(view: View) -> set[SourceId]:
-    """The sources of what is in the view, but for the host's ports."""
+    """Return the sources of the facets in the view, except for the host's ports."""
     networks = {network.id for network in view.all(Network)}.union(
         view.sets("subnets"),
         view.sets("floating of network"),
@@ -489,7 +490,7 @@ def interfaces_known(view: View, network: str) -> list[Place]:
 
 
 def _place(place: str, value: bytes) -> Place:
-    """Read a router's place from its record at a network. The router's own source reports what is wrong."""
+    """Read a router's place from its record at a network. The router's own source reports errors."""
     router, _, _ = place.partition("/")
     try:
         return Place(router, decode(RouterInterface, value).address)

@@ -1,12 +1,12 @@
-"""A host that does not follow its store (`known_store.py`) declares it there, and looks whether it may again.
+"""A host that refuses its store (`known_store.py`) records that there, and waits until it is accepted.
 
 Rule 1: the host writes one record of its own, under a lease, which no agent reads. It writes nothing where
-nothing was ever written: only a command makes a store for a host that knows another one.
+nothing was ever written: only a command creates a store for a host that knows another one.
 Rule 2: a store that lost writes of this host gets a new identity. Hosts that can't detect the loss themselves
-would go on with that store, and remove the ways to this host.
+would continue with that store, and remove their flows to this host.
 
-The record of `plait store accept` holds the store's identity, so it is an order for that store alone. An
-agent creates a store only if its last view has no network, so the agent and the first command may start in
+The record of `plait store accept` holds the store's identity, so it applies only to that store. An
+agent creates a store only if its state cache has no network, so the agent and the first command may start in
 any order.
 """
 
@@ -27,12 +27,12 @@ from plait.store.identity import Difference, HeldHost, StoreIdentity, identity_i
 log = structlog.get_logger("plait.store")
 
 CHECK_EVERY_S = 2.0
-"""How soon an agent goes on after its store was accepted, or is back."""
+"""How soon an agent continues after its store was accepted, or has returned."""
 LEASE_TTL_S = 15.0
 
 
 class StoreAcceptance:
-    """Waits until `known` is closed, then looks at the store until it may be followed.
+    """Waits until `known` is closed, then polls the store until it may be followed.
 
     `ports` are this host's ports in the view; `restart` starts the agent again.
     """
@@ -72,7 +72,7 @@ class StoreAcceptance:
         store = self._open_store()
         try:
             found, different = await self._known.examine(store)
-            # Others may have written as much by now as was lost.
+            # Other clients may by now have written as many revisions as were lost.
             different = self._rollback or different
             if different is None:
                 await self._withdraw(store)

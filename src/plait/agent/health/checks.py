@@ -35,15 +35,15 @@ log = structlog.get_logger("plait.health")
 T = TypeVar("T")
 
 AT_ONCE = 512
-"""Checks under way at most; of endpoints that don't answer each takes as long as its timeout."""
+"""The maximum number of concurrent checks. A check without an answer takes its whole timeout."""
 FIRST_WITHIN_S = 0.1
-"""The first checks of backends that came together."""
+"""The period in which backends that were added together get their first checks."""
 NOT_READY_S = 0.05
-"""Until it is looked again whether the switch leads to an endpoint."""
+"""The delay before checking again whether the switch has the flows to an endpoint."""
 
 
 class Place(Protocol):
-    """Where the host's own services live. `repairs` counts what `ensure` made because it was missing."""
+    """The namespace of the host's own services. `repairs` counts the missing parts that `ensure` created."""
 
     @property
     def repairs(self) -> int: ...
@@ -54,7 +54,7 @@ class Place(Protocol):
 
 
 class _Watched:
-    """A backend, and the course of its checks."""
+    """A backend and the state of its checks."""
 
     def __init__(self, checked: Checked, course: Course) -> None:
         self.checked = checked
@@ -62,7 +62,7 @@ class _Watched:
 
 
 class HealthChecks:
-    """See the module's docstring. `switch` is the connection by which flows are sent; None: there is none."""
+    """The scheduler of health checks. `switch` is the connection for flows, or None if there is none."""
 
     def __init__(
         self, engine: Engine, store: Store, place: Place, *, switch: Callable[[], object | None]
@@ -97,7 +97,7 @@ class HealthChecks:
     # -- the backends to check
 
     def _on_dirty(self, dirty: set[Key]) -> None:
-        """Ports of this host whose checks may be others now; `ViewCache` knows whether they are."""
+        """Note the ports whose checks may have changed. `ViewCache` knows whether they have."""
         view = self._engine.view
         for kind, id in dirty:
             match kind:
@@ -149,7 +149,7 @@ class HealthChecks:
         if stored is not None:
             self._set_verdict(checked, course)
 
-    # -- when
+    # -- scheduling
 
     def _enqueue(self, watched: _Watched) -> None:
         heappush(self._queue, (watched.course.next_at, next(self._turns), watched))
@@ -168,7 +168,7 @@ class HealthChecks:
                 self._enqueue(each)
 
     async def _pause(self) -> None:
-        """Until the next check is due, or something has changed."""
+        """Wait until the next check is due, or something has changed."""
         until = self._queue[0][0] if self._queue and self._under_way < AT_ONCE else None
         with suppress(TimeoutError):
             async with asyncio.timeout_at(until):
@@ -226,11 +226,11 @@ class HealthChecks:
         )
 
     def _way(self) -> tuple[object, int]:
-        """Return a value that identifies the way of checks: it changes with a restart or a repair."""
+        """Return a value that identifies the checks' path, and changes with a restart or a repair."""
         return self._switch(), self._place.repairs
 
     def _is_reached(self, checked: Checked) -> bool:
-        """Whether the switch has confirmed all that leads there and back."""
+        """Whether the switch has confirmed all flows to the backend and back."""
         owner = Key("station", checked.port)
         engine = self._engine
         if not checked.probes or self._switch() is None or engine.view.get(Attachment, checked.port) is None:
@@ -239,7 +239,7 @@ class HealthChecks:
 
 
 def _together(probes: Sequence[Probe], answers: list[Answer]) -> Answer:
-    """Combine the answers of both families: well if all are, unknown if one can't be asked."""
+    """Combine the results of both IP versions: healthy if all are, unknown if one can't be checked."""
     good = [probe for probe, (finding, _) in zip(probes, answers, strict=True) if finding is Finding.GOOD]
     for worst in (Finding.BAD, Finding.UNKNOWN, Finding.SILENT):
         for finding, reason in answers:

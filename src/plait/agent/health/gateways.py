@@ -38,7 +38,7 @@ class _Probe(NamedTuple):
 
 
 class GatewayProbes:
-    """See the module's docstring. `is_connected`: whether the agent has a connection to the switch."""
+    """Probes the gateways. `is_connected` returns whether the agent is connected to the switch."""
 
     def __init__(self, engine: Engine, send: Send, is_connected: Callable[[], bool]) -> None:
         self._engine = engine
@@ -46,7 +46,7 @@ class GatewayProbes:
         self._is_connected = is_connected
         self._probes = UnansweredProbes[_Gateway](ROUNDS)
         self._macs: dict[_Gateway, str | None] = {}
-        """The MACs of gateways that answered the last probe: the next one is no broadcast."""
+        """The MACs of gateways that answered the last probe, so that the next probe is unicast."""
 
     def receive(self, punted: Punted) -> None:
         """Take a neighbour's answer. Raises MalformedMessage."""

@@ -1,4 +1,4 @@
-"""The living hosts that gossip does not hear, for the verdict of health."""
+"""The live hosts that gossip can't reach, which are reported in the host's health."""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -16,7 +16,8 @@ ROUNDS = 3
 class UnheardHosts:
     """`inspect` returns the members as `plait gossip members` shows them.
 
-    `leased` returns the hosts that live by the store: the view may lack one that gossip has declared dead.
+    `leased` returns the hosts that are alive according to the store: the view may lack one that gossip has
+    declared dead.
     """
 
     def __init__(

@@ -1,9 +1,10 @@
-"""Probes of other hosts' switches, so that a lost host is withdrawn before its lease ends.
+"""Probes of other hosts' switches, so that an unreachable host is withdrawn before its lease expires.
 
 `echoes.py` sends them, `protocols/host_probes.py` chooses the hosts and counts their silence, and
 `model/losses.py` has the verdict. Nothing is written while all answer.
 
-This host denies whenever another one misses it: while its agent reaches the store, its lease decides.
+This host objects whenever another host reports it unreachable, so its lease decides as long as its agent
+reaches the store.
 """
 
 import asyncio
@@ -24,7 +25,7 @@ Testify = Callable[[tuple[str, ...], tuple[str, ...]], None]
 
 
 class HostProbes:
-    """See the module's docstring. `reaches` returns whether tunnels may lead to a host."""
+    """Probes other hosts and reports unreachable ones. `reaches` returns whether a host may get tunnels."""
 
     def __init__(
         self,
@@ -44,7 +45,7 @@ class HostProbes:
         self._lost: set[str] = set()
 
     def note_losses(self, losses: Losses, touched: Set[str]) -> None:
-        """Take the records of hosts (`OnLosses`), because the view has neither lost hosts nor testimony."""
+        """Take the hosts' records (`OnLosses`), because the view lacks unreachable hosts and reports."""
         self._losses = losses
         self._is_ring_stale = True
         self._log_verdicts(touched)

@@ -63,7 +63,7 @@ class _Probed(NamedTuple):
 
 
 class MemberProbes:
-    """See the module's docstring. `switch` returns the connection that `put_out` sends by, if any."""
+    """Probes the members on this host. `switch` returns the connection that `put_out` uses, if any."""
 
     def __init__(
         self,
@@ -144,7 +144,7 @@ class MemberProbes:
                 self.verdicts.put(of, is_alive=course.is_alive, reason=course.reason)
 
     def _way(self, of: _Probed) -> object | None:
-        """Return a value that changes when probes take another way; None while the switch has none."""
+        """Return a value that changes when the probes' path changes; None while the switch has no path."""
         stations = [self._engine.view.station(port) for port in of.member.ports]
         ofports = [each.ofport for each in stations if each is not None and each.ofport is not None]
         if len(ofports) < len(stations) or not self._engine.is_in_force(Key("step", of.step)):

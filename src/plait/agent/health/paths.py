@@ -38,7 +38,7 @@ class _Echo(NamedTuple):
 
 
 class PathProbes:
-    """See the module's docstring. `switch` returns the connection by which flows are sent, if any."""
+    """Probes the paths to other hosts. `switch` returns the connection for flows, if any."""
 
     def __init__(self, engine: Engine, switch: Callable[[], OpenFlowConnection | None]) -> None:
         self._engine = engine

@@ -1,4 +1,4 @@
-"""Asking one endpoint once how it is: by a TCP connection, an HTTP request or a datagram.
+"""One health check of one endpoint: a TCP connection, an HTTP request or a datagram.
 
 The socket is opened in the namespace of the host's services, bound to the address that the endpoint knows,
 and connects to the endpoint's alias. The answer may be endless or malformed: reading it is bounded.
@@ -22,7 +22,7 @@ from plait.wire.errors import MalformedMessage
 from plait.wire.http_status import MAX_STATUS_LINE_BYTES, decode_status, encode_request
 
 _IP_RECVERR, _IPV6_RECVERR = 11, 25  # ip(7), ipv6(7): also of a socket that is not connected
-_IP_BIND_ADDRESS_NO_PORT = 24  # ip(7): the port is chosen when it is known where to
+_IP_BIND_ADDRESS_NO_PORT = 24  # ip(7): the source port is chosen once the destination is known
 _OUR_FAULTS = frozenset(
     getattr(errno, name)
     for name in ("EADDRINUSE", "EADDRNOTAVAIL", "ENETUNREACH", "ENETDOWN", "EMFILE", "ENFILE", "ENOBUFS")
@@ -46,12 +46,12 @@ class Probe(msgspec.Struct, frozen=True):
 
     @property
     def at(self) -> str:
-        """For people."""
+        """The target, as shown in messages."""
         return f"[{self.address}]:{self.port}" if ":" in self.address else f"{self.address}:{self.port}"
 
 
 def open_sockets(probes: Sequence[Probe]) -> list[socket.socket | None]:
-    """One for each, in the namespace of the calling thread; None where it can't be had."""
+    """Open one socket for each probe in the calling thread's namespace; None where that fails."""
     return [_open(probe) for probe in probes]
 
 

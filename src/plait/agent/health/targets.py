@@ -15,8 +15,8 @@ from plait.model.view.lens import Lens
 class Checked(msgspec.Struct, frozen=True):
     """A backend of this host that is checked: at one address of each family that its service serves.
 
-    It is well when it is well at all of them, for clients of each family are led to it. Without `probes` it
-    can't be asked now: its port is not plugged in.
+    It is healthy only if all these checks pass, because it gets clients of each family. Without `probes` it
+    can't be checked now, because its port is not plugged in.
     """
 
     service: str

@@ -1,4 +1,4 @@
-"""Hosts that stay in use after their lease has ended, because their switches still forward.
+"""Unattended hosts: their agent is down, but they stay in use because their switches still forward.
 
     the lease ends --> on purpose? --no--> an echo comes back --> unattended <--> silent
                            |                    | none                 |
@@ -7,12 +7,13 @@
 Each host decides by its own echoes, because an agent can't renew another host's lease.
 
 Rule 1: a host that was stopped, shut down, shut out or deleted is not kept. The store has that as a state, so
-an agent that was away learns it, too.
+an agent that was down learns it, too.
 Rule 2: this agent's option bounds the time, because the other host's flows grow outdated.
 Rule 3: a host that does not answer at first is not probed again.
 
-Limits: an agent that restarts begins the time anew. Dead backends of such a host go unnoticed, because its
-agent made the health checks. While the store is away, gossip gives a killed agent only the time of a lease.
+Limits: the timer is reset when this agent starts. Dead backends of such a host go unnoticed, because its
+agent made the health checks. While the store is unavailable, gossip gives a killed agent only the time of a
+lease.
 """
 
 import asyncio
@@ -36,14 +37,14 @@ log = structlog.get_logger("plait.hosts")
 MAX_KEPT = 100
 """The echoes of more hosts could fill the meter that they share with those of the ring."""
 RESTS_PER_READ = 10
-"""The store is asked again after so many pauses, about 5 s."""
+"""The store is read again after this many pauses, about 5 s."""
 READ_TIMEOUT_S = 1.0
 
 
 class UnattendedHosts:
-    """Stands between the events of leases and their readers, who get them by `publish`.
+    """Filters the lease events before their readers get them through `publish`.
 
-    `is_candidate` returns whether tunnels may lead to a dead host, and its lease has ended.
+    `is_candidate` returns whether a dead host may get tunnels, and its lease has expired.
     """
 
     def __init__(
@@ -64,7 +65,7 @@ class UnattendedHosts:
         self._publish = publish
         self._leased: dict[str, LiveHost] = {}
         self._kept: dict[str, LiveHost] = {}
-        """A host is kept for as long as it has here the very record with which that began."""
+        """A host is kept as long as its entry here is the very record with which that began."""
         self._new: asyncio.Queue[LiveHost] = asyncio.Queue()
 
     def take(self, event: HostEvent) -> None:
@@ -119,7 +120,7 @@ class UnattendedHosts:
         self._publish(HostUp(host) if is_up else HostDown(host.name))
 
     async def _is_dismissed(self, name: str) -> bool:
-        """Without the store no host is."""
+        """Whether the host has left on purpose. False while the store is unavailable."""
         with suppress(StoreError, TimeoutError):
             async with asyncio.timeout(READ_TIMEOUT_S):
                 return await has_ended_on_purpose(self._store, name)

@@ -3,9 +3,9 @@
     verdicts --differ from the stored records?--> one commit, if the port is still bound here and a backend
 
 State, not history: this host corrects every record of its backends that differs from its verdict, also after
-the store was restored from a backup. While the store is away, the stored records go on to count.
+the store was restored from a backup. While the store is unavailable, the stored records stay in force.
 
-If a port has moved, its new host judges it: the move changed the binding, on which our commit depends.
+If a port has moved, its new host checks it: the move changed the binding, on which our commit depends.
 """
 
 from collections.abc import Mapping
@@ -26,7 +26,7 @@ log = structlog.get_logger("plait.health")
 
 
 class Verdicts(OwnRecords[BackendHealth]):
-    """See the module's docstring."""
+    """The writer of the backends' health records."""
 
     WHAT = "health of backends"
 

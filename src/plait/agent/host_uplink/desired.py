@@ -35,7 +35,7 @@ class HostPort:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Desired:
-    """`exits`: the switch's addresses by IP version; `forwarded`: the versions that endpoints use.
+    """`exits`: the switch's SNAT addresses by IP version; `forwarded`: the versions that endpoints use.
 
     `mtu_bytes`: the largest packet that reaches every endpoint.
     """

@@ -1,6 +1,6 @@
 """Give the host's kernel the desired state of the host uplink, or remove all of it.
 
-The order is that of safety: the ruleset guards the host before forwarding is on.
+For safety, the ruleset is installed before forwarding is switched on.
 """
 
 import re
@@ -17,7 +17,7 @@ from plait.net.links import LinkUnusable
 from plait.net.namespaces import NamespaceUnusable
 
 UNUSABLE = (LinkUnusable, NamespaceUnusable, OSError)
-"""All that is raised if the host refuses a part."""
+"""The exceptions that are raised if the host refuses a part."""
 
 _ENGINES_BRIDGE = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman[0-9]+")
 
@@ -36,7 +36,7 @@ class Kernel:
         self._ruleset: Ruleset | None = None
 
     def ensure_link(self, desired: Desired, *, is_userspace: bool) -> None:
-        """Make the link, with its addresses and routes. Raises `UNUSABLE`."""
+        """Create the link, with its addresses and routes. Raises `UNUSABLE`."""
         link.ensure(self._owner, desired.exits, mtu_bytes=desired.mtu_bytes, is_userspace=is_userspace)
         self.addresses = link.public_addresses()
 

@@ -1,8 +1,8 @@
 """The published ports that this host holds, by the process of `net/host_uplink/relay.py`.
 
-Rule 1: NAT leads only held ports to endpoints, so a published port never takes a program's clients.
-Rule 2: a port that a program had is taken only after it was free for `FREE_FOR_S`, also after a reboot.
-Otherwise a published port 22 would lock the operator out when sshd restarts.
+Rule 1: DNAT applies only to held ports, so a published port never takes a program's clients.
+Rule 2: a port that a program was using is taken only after it has been free for `FREE_FOR_S`, also after a
+reboot. Otherwise a published port 22 would lock the operator out when sshd restarts.
 Rule 3: podman holds its containers' ports itself, and fails if it can't: before Plait's turn, or after it.
 """
 
@@ -31,7 +31,7 @@ Refusal = tuple[str, str]
 
 
 class HeldPorts:
-    """See the module's docstring. Calls block, and raise OSError.
+    """The client of the process that holds published ports. Calls block, and raise OSError.
 
     `control`: the process's socket. `own_ports`: the remedies for UDP ports that Plait has itself.
     """
@@ -94,7 +94,7 @@ class HeldPorts:
         return False
 
     def _waits(self, port: HostPort, now: float, contested: dict[str, float | None]) -> Refusal | None:
-        """Return why a port that a program had is not taken yet, and note it in `contested` (rule 2)."""
+        """Return why a recently used port is not taken yet, and note it in `contested` (rule 2)."""
         key = _key(port)
         if key not in self._free_since:
             return None

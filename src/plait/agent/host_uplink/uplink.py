@@ -36,7 +36,7 @@ from plait.net.vswitch import Vswitch
 log = structlog.get_logger("plait.uplink")
 
 CHECK_S = 2.0
-"""Between checks of what sends no notice: iptables-legacy, the process that holds ports, refused ports."""
+"""The polling interval for iptables-legacy, the process that holds ports, and refused ports."""
 QUIET_S = 0.2
 """The shortest time between two passes that notices cause: a busy engine changes links all the time."""
 IN_FORCE_WITHIN_S = 15.0
@@ -65,7 +65,7 @@ def leave(config: Config) -> None:
 
 
 class HostUplink:
-    """See the module's docstring. `on_state` gets "ok" or the problems, once there is a host uplink.
+    """The host uplink's reconciler. `on_state` gets "ok" or the problems, once there is a host uplink.
 
     `on_addresses` is called when `addresses` has changed.
     """
@@ -95,7 +95,7 @@ class HostUplink:
         self._progress = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    # -- frontends ask
+    # -- calls from frontends
 
     async def refuse_taken(self, listeners: Iterable[Listener], *, engine: str | None = None) -> None:
         """As `HostPorts.refuse_taken`."""
@@ -122,7 +122,7 @@ class HostUplink:
             id in applied and self._engine.is_in_force(Key("publication", id)) for id in publications
         )
 
-    # -- the agent reports
+    # -- calls from the agent
 
     def confirmed(self) -> None:
         """Wake the frontends that wait for flows."""

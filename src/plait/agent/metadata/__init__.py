@@ -1,6 +1,6 @@
 """Metadata for the guests of this host, by HTTP.
 
 server.py   connections of guests, each with one request
-guests.py   who asks, and what the view knows of it
+guests.py   the requesting guest, and its data in the view
 nova.py     requests that OpenStack's Nova answers
 """

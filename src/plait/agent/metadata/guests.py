@@ -1,4 +1,4 @@
-"""The guest that asks, found by the alias that flows give to its packets, and all that it may read."""
+"""The requesting guest and its metadata. Flows give the guest's packets an alias, which identifies it."""
 
 import asyncio
 from collections.abc import Iterable, Iterator
@@ -39,7 +39,7 @@ class Guests:
         engine.on_dirty(self._on_dirty, endpoints=False)
 
     async def asking(self, alias: str) -> Asker | None:
-        """Return who has this alias; None if there is no such port, or it has no metadata."""
+        """Return the guest with this alias; None if there is no such port, or it has no metadata."""
         with suppress(TimeoutError):
             async with asyncio.timeout(self._arrives_within_s):
                 while (port := self._port(alias)) is not None and port.has_metadata:
@@ -50,7 +50,7 @@ class Guests:
         return None
 
     def of(self, asker: Asker) -> Guest:
-        """Return what the guest may read."""
+        """Return the metadata that the guest may read."""
         port, metadata = asker.port, asker.metadata
         lens = Lens(self._engine.view)
         return Guest(

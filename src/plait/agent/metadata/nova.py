@@ -1,4 +1,4 @@
-"""Requests for metadata that OpenStack's Nova answers: signed, so that it believes who asks.
+"""Metadata requests that are proxied to OpenStack's Nova, signed so that Nova trusts the instance id.
 
 Nothing of the guest's own headers is passed on: Nova trusts those that name the instance.
 Source: nova/api/metadata/handler.py, `_handle_instance_id_request`.
@@ -68,7 +68,7 @@ class Nova:
         on_state(self._state)
 
     async def ask(self, method: bytes, target: bytes, body: bytes, instance: Instance) -> Answer:
-        """Return Nova's answer to a guest's request, or one that says why there is none."""
+        """Return Nova's response to a guest's request, or an error response with the reason."""
         try:
             async with asyncio.timeout(self._answers_within_s):
                 answer = await self._exchange(method, target, body, instance)

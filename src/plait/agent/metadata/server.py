@@ -1,8 +1,8 @@
 """The HTTP server from which guests read their metadata, in the namespace of the host's own services.
 
-Rule 1: a connection carries one request. So the meters on the way there bound requests as well as packets.
-Rule 2: a guest has a few connections, each for a bounded time. One that sends or reads slowly takes only from
-its own.
+Rule 1: a connection carries one request. So the meters on the path limit requests as well as packets.
+Rule 2: a guest has a few connections, each for a bounded time. One that sends or reads slowly uses up only
+its own connections.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ _BACKLOG = 256
 
 
 class Place(Protocol):
-    """The namespace of the host's own services. `next_repair` is set when it is made anew, or repaired."""
+    """The namespace of the host's own services. `next_repair` is set when it is recreated or repaired."""
 
     next_repair: asyncio.Event
 
@@ -47,7 +47,7 @@ class Place(Protocol):
 
 
 class MetadataServer:
-    """See the module's docstring. `nova` answers for guests that have an id there; None: this host does."""
+    """The metadata server. `nova` answers for guests that have an id there; if None, this host answers."""
 
     def __init__(
         self,
@@ -105,7 +105,7 @@ class MetadataServer:
                 writer.close()
                 await writer.wait_closed()
         except (OSError, TimeoutError, h11.ProtocolError):
-            pass  # The guest went away, or fell asleep: its own concern.
+            pass  # The guest has disconnected or timed out.
         except asyncio.CancelledError:
             pass  # The agent ends; asyncio logs a cancelled handler as an error.
         finally:

@@ -1,4 +1,4 @@
-"""Every metric. Labels take only words of Plait's own, so no name that a user gives adds a series."""
+"""All metrics. Labels have only fixed values, so a name that a user chooses never adds a series."""
 
 from plait.agent.metrics.exposition import Metric
 

@@ -60,7 +60,7 @@ class Histogram:
 
 
 def text(samples: Iterable[Sample]) -> str:
-    """Return the samples as text; those of one metric stand together, as the format demands."""
+    """Return the samples as text, grouped by metric as the format requires."""
     lines: dict[Metric, list[str]] = {}
     for metric, value, labels, suffix in samples:
         head = [f"# HELP {metric.name} {metric.meaning}", f"# TYPE {metric.name} {metric.kind}"]

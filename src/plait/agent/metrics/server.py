@@ -1,7 +1,8 @@
 """The HTTP server that Prometheus scrapes.
 
 Rule 1: a connection carries one request, within a bounded time, and only a few connections are open at once.
-Rule 2: a port that can't be opened is a problem of this component alone: the agent goes on, and tries again.
+Rule 2: a port that can't be opened is a problem of this component alone: the agent keeps running, and
+retries.
 """
 
 import asyncio
@@ -64,7 +65,7 @@ class MetricsServer:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections += 1
         try:
-            # The client's failures are its own concern, and asyncio logs a cancelled handler as an error.
+            # A client's failure is not the agent's problem, and asyncio logs a cancelled handler as an error.
             with suppress(OSError, TimeoutError, h11.ProtocolError, asyncio.CancelledError):
                 if self._connections <= MAX_CONNECTIONS:
                     async with asyncio.timeout(ENDS_WITHIN_S):

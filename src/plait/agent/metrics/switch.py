@@ -25,7 +25,7 @@ _PUNTS = {
 }
 """The label of each meter that bounds packets for the agent, or for the host's services."""
 _RANGES = {"health_check": punt.CHECK_METERS, "log": punt.LOG_METERS}
-"""The same for meters that come and go."""
+"""The labels of meters that are created and removed at run time."""
 
 Readings = Mapping[tuple[str, Hashable], int]
 """Counters of flows or meters, each by its label and its identity."""
@@ -36,7 +36,7 @@ def _label(meter_id: int) -> str | None:
 
 
 class Totals:
-    """Sums of counters that come and go with their flows.
+    """Sums of counters that are created and removed with their flows.
 
     A plain sum would fall when a port leaves, and Prometheus would take the whole rest for new. For the same
     reason the sums begin at 0 with the first readings: the switch's counters outlive an agent.
@@ -63,7 +63,7 @@ class SwitchCounters:
         self._dropped, self._punted, self._punts_dropped = Totals(), Totals(), Totals()
 
     async def samples(self, connection: OpenFlowConnection) -> list[Sample]:
-        """Read the switch. Raises what `connection` raises."""
+        """Read the switch's counters. Raises the errors of `connection`."""
         meters = await connection.dump_meter_stats()
         dropped = self._dropped.after(await dropped_on_host(self._engine, connection, meters))
         of_punts = {(label, each.meter_id): each for each in meters if (label := _label(each.meter_id))}

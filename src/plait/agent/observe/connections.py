@@ -1,8 +1,8 @@
 """Connections that an observer has been shown, so that each is shown once, and its answers are not.
 
-Ports without stateful groups pass no connection tracker, and an observation adds none, because a tracker
-would change what passes. So answers are recognised here: by their flags, by an earlier packet in the other
-direction, or else by their ports.
+Ports without stateful security groups pass no connection tracker, and an observation adds none, because a
+tracker would change what passes. So answers are recognised here: by their flags, by an earlier packet in the
+other direction, or else by their ports.
 """
 
 from collections import OrderedDict

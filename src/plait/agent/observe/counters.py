@@ -50,7 +50,7 @@ def _packets(meter: MeterStats | None, cause: Cause) -> int:
 def _limits(view: View, of: Observation) -> Iterator[tuple[int, Cause]]:
     """Yield the meters of rate limits all of whose packets the observation selects.
 
-    No flow sees a packet that a meter drops, so these can't be told apart by their other end.
+    No flow sees a packet that a meter drops, so these can't be filtered by their other endpoint.
     """
     for number in view.numbers(METER):
         kind, id, way = number.owner.split("/")

@@ -3,7 +3,8 @@
     observation/ --> Watch --> the view --> taps and meters --samples, counts--> Watch --> observed/<host>/
 
 Rule 1: without an observation there is no flow, no timer and no lease: only the watch of an empty prefix.
-Rule 2: observations end while the store is away, because the death of their observers would go unnoticed.
+Rule 2: observations end while the store is unavailable, because the death of their observers would go
+unnoticed.
 Rule 3: the first report is written when the switch counts, so no drop after that report is missed.
 """
 
@@ -146,7 +147,7 @@ class Observations:
         await self._store.revoke(lease)
 
     async def _report(self, watch: Watch, lease: LeaseId) -> float:
-        """Write the news of a watch, if it has any. Return the seconds until its next turn."""
+        """Write a watch's new results, if it has any. Return the seconds until its next report."""
         of, problem = watch.observation, _NO_SWITCH
         with suppress(SwitchUnavailable, SwitchRefused):
             problem = await self._visit_switch(watch)

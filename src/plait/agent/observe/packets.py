@@ -56,7 +56,7 @@ class Endpoints:
                 self._elsewhere.pop(key.id, None)
 
     def sample(self, packet: Tapped, cause: Cause) -> Sample | None:
-        """Return the sample of a packet; None if it only repeats the verdict of the receiver's groups."""
+        """Return a packet's sample; None if it only repeats the receiver's security group verdict."""
         headers, fields = packet.headers, packet.fields
         sender = self._view.port_at(fields.get("in_port", 0))
         receiver = self._view.port_at(fields.get(OUT_PORT.field, 0)) if packet.tap & Tap.AT_RECEIVER else None

@@ -66,7 +66,7 @@ class Watch:
         yield from ((cause_of(rule), rule.action) for rule in self._view.all(Rule) if rule.group in groups)
 
     def receive(self, packet: Tapped, lane: int, now: float) -> None:
-        """Keep the sample of a packet for the next report, if it is news. `now`: seconds since 1970."""
+        """Keep the sample of a packet for the next report, if it is new. `now`: seconds since 1970."""
         of = self.observation
         unknown = Cause(Reason.OTHER if of.probe is None else Reason.OTHER_PROJECT)
         sample = self._endpoints.sample(packet, self._causes.get(packet.cause, unknown))
@@ -90,7 +90,7 @@ class Watch:
             return False
         if cause.direction is Direction.INGRESS or cause.reason is Reason.RULE:
             return True
-        # No rule let it out, and the receiver's verdict follows: one line is enough.
+        # No egress rule matched, and the receiver's verdict follows, so one line is enough.
         return not self._endpoints.reports_to(self.observation.project, sample.destination.port)
 
     def _keep(self, sample: Sample, now: float) -> None:

@@ -1,1 +1,1 @@
-"""The agent's options by what they concern; `config.py` puts them together."""
+"""The agent's options by topic. `config.py` combines them."""

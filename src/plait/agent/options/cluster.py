@@ -13,7 +13,7 @@ _LEAST_SILENCE_S = 0.5
 
 @dataclass(frozen=True, kw_only=True)
 class ClusterOptions:
-    """The options of this file."""
+    """Options for leases, reach planes and timeouts."""
 
     lease_ttl_s: Annotated[
         float,

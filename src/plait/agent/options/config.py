@@ -29,7 +29,7 @@ from plait.reach.opening import Plane
 
 DEFAULT_FILE = Path("/etc/plait/plait.toml")
 CLUSTER_FILE = Path("/etc/plait/cluster.toml")
-"""What `plait cluster` decides on a member: it comes before `DEFAULT_FILE`."""
+"""The options that `plait cluster` sets on a member. They override those in `DEFAULT_FILE`."""
 FILE_VARIABLE = "PLAIT_CONFIG"
 OF_THE_COMMAND_LINE = ("project", "vni_first", "vni_last")
 """Settings that the other commands read from the same file."""
@@ -51,7 +51,7 @@ class LogFormat(StrEnum):
     JSON = "json"
 
 
-# A dataclass takes over the fields of its last base first: so people read of the host first.
+# A dataclass takes the fields of its last base first, so the host's options are listed first.
 @dataclass(frozen=True, kw_only=True)
 class Config(
     MetricsOptions,
@@ -92,7 +92,10 @@ class Config(
 
     @property
     def direct_link(self) -> DirectLink | None:
-        """This host's link for the transport `direct`. With encryption it has none: all takes the mesh."""
+        """This host's link for the transport `direct`.
+
+        With encryption there is none, because all uses the mesh.
+        """
         return self.link_of(self.host) if self.encryption is Encryption.OFF else None
 
     @property
@@ -152,7 +155,7 @@ def load(
 
     `file` None: that of $PLAIT_CONFIG, else `DEFAULT_FILE` and `CLUSTER_FILE`, if there are such; a file that
     was named has to exist. Raises ConfigError with one line that names the option, its value, its source and
-    what would do.
+    the valid values.
     """
     return resolve(
         Config,

@@ -11,7 +11,7 @@ from plait.model.segments import DirectLink, DirectRange
 
 @dataclass(frozen=True, kw_only=True)
 class DirectOptions:
-    """The options of this file."""
+    """Options for the transport `direct`."""
 
     direct_ranges: Annotated[
         tuple[str, ...],

@@ -13,7 +13,7 @@ SHORTEST_PREFIX, LONGEST_PREFIX = 8, 28
 
 @dataclass(frozen=True, kw_only=True)
 class EncryptionOptions:
-    """The options of this file."""
+    """Options for the WireGuard mesh."""
 
     encryption: Annotated[
         Encryption,

@@ -10,7 +10,7 @@ from plait.model import checks
 
 @dataclass(frozen=True, kw_only=True)
 class HostOptions:
-    """The options of this file."""
+    """Options for the host's name, store and state."""
 
     host: Annotated[
         str,

@@ -1,4 +1,4 @@
-"""Metadata for guests: where they ask for it, and who else answers."""
+"""Metadata for guests: the addresses at which it is served, and the proxy to Nova."""
 
 from dataclasses import dataclass
 from typing import Annotated
@@ -10,7 +10,7 @@ from plait.model import checks
 
 @dataclass(frozen=True, kw_only=True)
 class MetadataOptions:
-    """The options of this file."""
+    """Options for the metadata service."""
 
     metadata_addresses: Annotated[
         tuple[str, ...],

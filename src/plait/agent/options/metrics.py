@@ -13,7 +13,7 @@ MIN_TOKEN_CHARACTERS = 16
 
 @dataclass(frozen=True, kw_only=True)
 class MetricsOptions:
-    """The options of this file."""
+    """Options for the metrics endpoint."""
 
     metrics_listen: Annotated[
         str | None,

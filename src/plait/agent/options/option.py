@@ -24,7 +24,7 @@ _TYPOGRAPHIC = dict.fromkeys("“”„«»‘’‚", "a straight quote") | {"\
 
 
 class ConfigError(ValueError):
-    """An option is wrong: the message names it, its value, where that came from, and what would do."""
+    """An option is invalid. The message names the option, its value, its source and the valid values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,7 +183,7 @@ def _read(file: Path, options: Mapping[str, Declared], others: Collection[str]) 
 def _from_environment(
     environment: Mapping[str, str], options: Mapping[str, Declared]
 ) -> dict[str, tuple[str, str]]:
-    """Foreign variables with our prefix are let be, as orchestrators set them for services; a slip is not."""
+    """Read the environment. Typos are refused, but orchestrators' variables with our prefix are ignored."""
     by_variable = {one.variable: one for one in options.values()}
     found: dict[str, tuple[str, str]] = {}
     for variable, value in environment.items():
@@ -197,7 +197,8 @@ def _from_environment(
 
 
 def _nearest(name: str, known: Collection[str], cutoff: float) -> str | None:
-    from difflib import get_close_matches  # Every command starts here, and few have a slip.
+    # Imported late, because every command runs this module and few have a typo.
+    from difflib import get_close_matches
 
     return next(iter(get_close_matches(name, known, n=1, cutoff=cutoff)), None)
 
@@ -237,7 +238,7 @@ def _parse(one: Declared, value: Any, source: str) -> Any:
 
 
 def _scalar(one: Declared, kind: Any, value: Any) -> Any:
-    """Raises ValueError with what the option takes."""
+    """Parse one value. Raises ValueError with a description of the valid values."""
     if issubclass(kind, Enum):
         choice = value.strip().lower() if isinstance(value, str) else value
         if choice not in one.choices:

@@ -13,7 +13,7 @@ from plait.wire.membership_query import INTERVAL_S
 
 @dataclass(frozen=True, kw_only=True)
 class ServiceOptions:
-    """The options of this file."""
+    """Options for tunnels, DNS, health checks and container engines."""
 
     host_services: Annotated[
         bool,

@@ -1,4 +1,4 @@
-"""How much of its host one port, or one project, may take."""
+"""The limits on the host resources that one port, or one project, may use."""
 
 from dataclasses import dataclass
 from typing import Annotated
@@ -8,7 +8,7 @@ from plait.agent.options.option import Option
 
 @dataclass(frozen=True, kw_only=True)
 class ShareOptions:
-    """The options of this file."""
+    """Options for per-port and per-project limits."""
 
     port_first_packets_per_s: Annotated[
         int,

@@ -1,4 +1,4 @@
-"""The switch of this host: how it is reached, which bridge is the agent's, and where that leads."""
+"""This host's switch: its connections, the agent's bridge, and the uplinks to physical networks."""
 
 from dataclasses import dataclass
 from enum import StrEnum
@@ -21,14 +21,14 @@ class Datapath(StrEnum):
 
 
 class FastPathMode(StrEnum):
-    """Whether connections may go past the userspace datapath."""
+    """Whether connections may bypass the userspace datapath."""
 
     AUTO = "auto"
     OFF = "off"
 
 
 class BridgeMapping(str):
-    """`physical:bridge`: the physical network, and the bridge of this host that leads there."""
+    """`physical:bridge`: a physical network, and this host's bridge that is connected to it."""
 
     def __new__(cls, value: str) -> Self:
         physical, _, bridge = value.partition(":")
@@ -50,7 +50,7 @@ class BridgeMapping(str):
 
 @dataclass(frozen=True, kw_only=True)
 class SwitchOptions:
-    """The options of this file."""
+    """Options for Open vSwitch."""
 
     ovs_rundir: Annotated[
         Path,

@@ -2,7 +2,7 @@
 
 ports.py        the state of each port, which port_state.py judges: to other hosts, then to statuses.py
 own_records.py  the rules by which statuses.py, and the health of backends, get into the store
-presence.py     the host itself, alive under a lease; host_record.py says how it is reached
-exits.py        the host's addresses on external networks
+presence.py     the host itself, alive under a lease; host_record.py has its addresses
+exits.py        the host's SNAT addresses on external networks
 deaths.py       when agents of other hosts died
 """

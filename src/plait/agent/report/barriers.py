@@ -1,4 +1,4 @@
-"""Confirm the barriers of groups, for commands that wait; see intent/policy/barriers.py.
+"""Confirm the barriers of security groups, for commands that wait; see intent/policy/barriers.py.
 
     a group's barrier enters the view --> the switch has all flows --> its cache follows --> `Health.barriers`
 
@@ -44,7 +44,7 @@ class BarrierReport:
         self._is_switch_ready = is_switch_ready
         self._on_confirmed = on_confirmed
         self._early = {group.id: group for group in engine.view.all(Group) if group.barrier}
-        """The groups whose barriers rule 2 holds back."""
+        """The security groups whose barriers rule 2 holds back."""
         self._wanted: dict[str, int] = {}
         self._admit()
         self._confirmed: dict[str, int] = {}

@@ -1,16 +1,15 @@
-"""This host's own addresses on external networks: claimed when needed, released when the uplink is
-unconfigured.
+"""This host's SNAT addresses (exits) on external networks, which it claims and releases in the store.
 
     uplinks, routers' gateways, published ports --> wanted networks --> claims in the store --> Exit
 
-Rule 1: an exit is wanted where this host has an uplink and a router leads, or a port is published. It needs
-no address if all routers there leave by gateway hosts, with addresses of their own, and none of IPv4 if no
-router there translates.
+Rule 1: an exit is wanted where this host has an uplink and a router has its gateway, or a port is published.
+It needs no address if all routers there use gateway hosts for egress, with addresses of their own, and none
+of IPv4 if no router there translates.
 Rule 2: it is released when no uplink to its network is configured here any more, and not before: firewalls
 outside may have the address in their rules, and a missing bridge may return.
 Rule 3: after every failure the store is read again: its records count, not this host's last action.
 Rule 4: an address that another machine has (`punts/address_conflicts.py`) is exchanged, if the pool has one
-more. Every conflict that stays is reported, also those of floating addresses, routers and endpoints.
+more. Every conflict that stays is reported, also those of floating IPs, routers and endpoints.
 """
 
 import asyncio
@@ -40,7 +39,7 @@ from plait.store.api import Store, StoreError
 log = structlog.get_logger("plait.exits")
 
 AGAIN_S = 30.0
-"""Until a network that had no address left is tried again."""
+"""The delay before a network with an exhausted pool is tried again."""
 MAX_CONFLICTS = 10
 """Addresses that are exchanged in `AGAIN_S`, because a proxy may answer for all (RFC 5227, section 2.1.1)."""
 
@@ -49,7 +48,7 @@ _OF_NETWORKS: frozenset[KeyKind] = frozenset({"network", "subnets"})
 
 
 class Exits:
-    """See the module's docstring; `physicals` are those that an uplink is configured to.
+    """Claims and releases the SNAT addresses. `physicals` are the physical networks with an uplink.
 
     `on_state` gets "ok" or the problem, if there are any uplinks.
     """
@@ -64,13 +63,14 @@ class Exits:
         self._problems: list[str] = []
         self._conflicts: list[Withheld] = []
         self._foreign: dict[Withheld, float] = {}
-        """Recent conflicts of this host's exits, and when each was found."""
+        """Recent conflicts of this host's SNAT addresses, and when each was found."""
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
     async def run(self) -> None:
         """Run for ever."""
-        # Before the gate opens, another agent may have this host's name, and the needed exits are not known.
+        # Before the gate opens, another agent may have this host's name, and the needed SNAT addresses are
+        # not known.
         await self._engine.gate.opened()
         retry = Retry()
         while True:
@@ -102,7 +102,7 @@ class Exits:
                 return
 
     async def _settle(self) -> list[str]:
-        """Bring the store to what is wanted; returns what is wrong. Raises StoreError."""
+        """Reconcile the claims in the store, and return the problems. Raises StoreError."""
         host = self._engine.view.host
         problems: list[str] = []
         self._conflicts = _conflicts(self._engine.view)
@@ -123,7 +123,7 @@ class Exits:
         return [*problems, *(_conflict_text(self._engine.view, each) for each in self._conflicts)]
 
     def _foreign_addresses(self, network: str) -> set[str]:
-        """Return the addresses of a network that this host's exit has to avoid."""
+        """Return the addresses of a network that this host must not use for SNAT."""
         now, view = monotonic(), self._engine.view
         self._foreign = {each: found for each, found in self._foreign.items() if now - found < AGAIN_S}
         for each in self._conflicts:
@@ -158,7 +158,7 @@ class Exits:
                 yield network.id, () if all(each.hosts for each in gateways) else (6,)
 
     async def _is_mapped(self, network: str) -> bool:
-        """Whether an uplink to it is configured here, as the network stands in the store."""
+        """Whether this host has an uplink for the network, according to its record in the store."""
         key = keys.network(network)
         item = (await self._store.get([key])).items.get(key)
         segments = () if item is None else decode(Network, item.value).segments

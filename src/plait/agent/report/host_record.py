@@ -18,7 +18,7 @@ from plait.model.view.facets import Key
 
 
 class HostRecord:
-    """See the module's docstring. Nothing is published until `appear` and `arrive` were called."""
+    """Builds and publishes the host's record. Nothing is published before `appear` and `arrive`."""
 
     def __init__(self, engine: Engine, publish: Callable[[LiveHost], None]) -> None:
         self._engine = engine

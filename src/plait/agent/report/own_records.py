@@ -7,7 +7,7 @@ the store has another one.
 Rule 2: nothing is written while another agent has this host's name (`allow_writes`).
 Rule 3: a commit fails if a key that its records depend on has changed since it was read; then these records
 are compared again. So a port that was deleted or moved in the meantime leaves no record behind.
-Rule 4: while the store is away, records wait, and newer ones replace them.
+Rule 4: while the store is unavailable, records wait, and newer ones replace them.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ R = TypeVar("R")
 
 
 class OwnRecords(ABC, Generic[R]):
-    """See the module's docstring. A subclass decides which records are due, and by which keys."""
+    """The writer of one kind of records. A subclass decides which are due, and which keys they depend on."""
 
     WHAT: ClassVar[str]
     """The records' name in the log."""
@@ -46,7 +46,7 @@ class OwnRecords(ABC, Generic[R]):
             self._may_write.clear()
 
     def set(self, id: str, record: R | None) -> None:
-        """Let the store have `record`; None: no record."""
+        """Set the desired record, or None to remove it."""
         self._waiting[id] = record
         self._wake.set()
 
@@ -100,7 +100,7 @@ class OwnRecords(ABC, Generic[R]):
         self._settled(id, self._writing.pop(id), write)
 
     def _compare_again(self) -> None:
-        """Let the records wait that are not settled; those that were set meanwhile replace them."""
+        """Queue the unsettled records again. Records that were set in the meantime replace them."""
         if self._writing:
             self._waiting = {**self._writing, **self._waiting}
             self._writing = {}
@@ -118,8 +118,8 @@ class OwnRecords(ABC, Generic[R]):
 
     @abstractmethod
     def _due(self, id: str, record: R | None, found: Mapping[str, Item]) -> Write | None:
-        """Return what to write, by what the keys have; None: nothing."""
+        """Return the write that the keys' values require; None if there is none."""
 
     @abstractmethod
     def _settled(self, id: str, record: R | None, write: Write | None) -> None:
-        """The store has what is due. `write`: what was written for it, if anything."""
+        """Note that the store has the desired record. `write` is what was written for it, if anything."""

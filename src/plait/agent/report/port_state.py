@@ -38,7 +38,7 @@ GONE = Verdict(None, None)
 
 
 class Judge:
-    """`is_group_complete`: whether a group is read completely. `reported`: the status reported before."""
+    """`is_group_complete`: whether a security group is fully read. `reported`: the last reported status."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class Judge:
         if port is None:
             return GONE
         if disabled := self._disabled(port):
-            # Not before the switch has let go of the flows by which packets passed.
+            # Wait until the switch has removed the flows that let the port's packets pass.
             is_behind = self._engine.switch.pending or self._engine.behind
             return None if is_behind else self._not_up(port, PortState.DOWN, disabled)
         reason = self._devices.problem(port)
@@ -128,7 +128,7 @@ class Judge:
     # -- flows
 
     def _refused(self, owners: Iterable[Key]) -> list[str]:
-        """Why the switch does not take flows of these, a reason for each flow."""
+        """Return why the switch refuses these owners' flows, with one reason for each flow."""
         refusals = self._engine.switch.refusals
         if not refusals:
             return []
@@ -167,8 +167,7 @@ class Judge:
         return self._of_policies[policy]
 
     def _cut_off(self, port: Port, network: Network, uplinks: Uplinks) -> str:
-        """Return why packets on a physical network don't find a port by the segment that this host uses, and
-        the way out; "" if they do."""
+        """Return why a port is unreachable on this host's physical segment, and the remedy; else ""."""
         segment = uplinks.segment(network)
         if segment is None or physical_of(segment) not in dict(uplinks.ofports):
             known = " or ".join(repr(physical_of(each)) for each in network.segments)
@@ -183,7 +182,7 @@ class Judge:
         return ""
 
     def _disabled(self, port: Port) -> str:
-        """Return who keeps packets from a port by intent, and the way out; "" if nobody does."""
+        """Return whether the port or its network is disabled, as a message with the remedy; else ""."""
         network = self._engine.view.get(Network, port.network)
         if not port.enabled:
             return f"disabled: 'plait port set {port.name} --enabled' lets packets pass"

@@ -26,7 +26,7 @@ log = structlog.get_logger("plait.ports")
 
 
 class Reporting:
-    """See the module's docstring."""
+    """The task that announces endpoints and writes the ports' statuses."""
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class Reporting:
         self._may_report.set()
 
     def assert_again(self) -> None:
-        """Read this host's records again, because the store was away and may come from a backup."""
+        """Read this host's records again, because the store was unavailable and may have been restored."""
         self._must_read_endpoints = True
         self._wake.set()
         self.statuses.read_again()
@@ -232,7 +232,7 @@ class Reporting:
                 del self._maybe_announced[gone.port]
 
     def _doubt(self, endpoints: Iterable[Endpoint]) -> None:
-        """Note that the planes may have these or not: a call that fails may have been carried out in part."""
+        """Note that the planes may or may not have these, because a failed call may be partly applied."""
         for endpoint in endpoints:
             self._announced.pop(endpoint.port, None)
             self._maybe_announced[endpoint.port] = endpoint

@@ -1,9 +1,9 @@
 """The host in the store: known in `inventory/`, alive in `host/` under a lease, its state in `health/`.
 
-If the lease is lost (the store was away, this process was stopped for long), the host takes a new one and
-writes all records under it again. It also restores a record that another client removed or replaced.
-A clean stop leaves the host alive for `stopped_ttl_s`, because its traffic goes on; a host that shuts down
-leaves at once.
+If the lease is lost (the store was unavailable, this process was stopped for long), the host takes a new one
+and writes all records under it again. It also restores a record that another client removed or replaced. A
+clean stop leaves the host alive for `stopped_ttl_s`, because its switch still forwards; a host that shuts
+down leaves at once.
 
 A name belongs to one agent. The store shows that it is taken: by a live record with another underlay address,
 and a health record, which only a running agent has. A second agent with the name logs this, waits, and writes
@@ -107,7 +107,7 @@ class Presence:
 
     @property
     def contacts(self) -> tuple[Contact, ...]:
-        """How this host speaks to others, if it encrypts."""
+        """This host's contacts with other hosts in the mesh, if it encrypts."""
         return self._contacts
 
     def appear(self, live: LiveHost) -> None:
@@ -121,7 +121,7 @@ class Presence:
         self._wake.set()
 
     def component(self, name: str, state: str) -> None:
-        """A part of the agent is "ok", or this is wrong with it."""
+        """Set the state of a part of the agent: "ok", or its problem."""
         if self._components.get(name) != state:
             self._components[name] = state
             self._wake.set()
@@ -132,12 +132,12 @@ class Presence:
         self._wake.set()
 
     def speak(self, contacts: tuple[Contact, ...]) -> None:
-        """Set how this host speaks to others."""
+        """Set this host's contacts with other hosts in the mesh."""
         self._contacts = contacts
         self._wake.set()
 
     def confirm(self, barriers: Barriers) -> None:
-        """Set the barriers of groups whose rules are in force here."""
+        """Set the barriers of security groups whose rules are in force here."""
         self._barriers = barriers
         self._wake.set()
 
@@ -193,7 +193,7 @@ class Presence:
             await self._store.commit([KeyAt(key, item.revision)], [Put(key, codec.encode(live), lease)])
 
     async def _enter(self) -> None:
-        """Known for good, the only one of this name, and a lease."""
+        """Register the host in the inventory, check that its name is unique, and get a lease."""
         found = (await self._store.get(self._keys)).items
         live, health = found.get(keys.host(self._host)), found.get(keys.health(self._host))
         if keys.agentless(self._host) in found and self._tenure is None:

@@ -1,7 +1,7 @@
 """The states of this host's ports in the store, where frontends read them.
 
-All of this host's records are read back once, and again after the store was away: an earlier agent may have
-written them, or a backup may have brought them back. Then their ports are judged again.
+All of this host's records are read back once, and again after a store outage, because an earlier agent may
+have written them, or a backup may have restored them. Then their ports are judged again.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -22,7 +22,7 @@ log = structlog.get_logger("plait.ports")
 
 
 class Statuses(OwnRecords[PortStatus]):
-    """See the module's docstring; `judge_again` gets the ids of ports.
+    """The writer of the ports' statuses. `judge_again` gets the ids of ports.
 
     `not_up_since`: for ports that are down or in error, when they arrived or were last up (`monotonic`).
     """

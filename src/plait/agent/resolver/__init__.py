@@ -3,8 +3,8 @@
 agent:      entries.py      the view as entries
             supervisor.py  one resolver runs, and knows them
 resolver:   process.py      `plait resolver`, put together
-            udp.py          questions of endpoints, by UDP
-            tcp.py          and by TCP
-            upstream_sockets.py     questions to others
+            udp.py          endpoints' queries over UDP
+            tcp.py          and over TCP
+            upstream_sockets.py     queries to upstream servers
             agent_link.py   records from the agent
 """

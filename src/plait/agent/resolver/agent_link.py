@@ -1,7 +1,7 @@
 """The resolver's connection to the agent: receives names and settings, and sends its own state
 (dns/protocol.py).
 
-Without an agent the resolver goes on with the last names and settings. It ends on request, and when its
+Without an agent the resolver continues with the last names and settings. It ends on request, and when its
 socket is removed or replaced by another process: then no agent could reach it any more.
 """
 
@@ -28,7 +28,7 @@ _READ_BYTES = 1 << 18
 
 
 class AgentLink:
-    """See the module's docstring. `on_turn` is called after each message."""
+    """The server side of the agent's connection. `on_turn` is called after each message."""
 
     def __init__(self, resolver: Resolver, hello: Hello, on_turn: Callable[[], None]) -> None:
         self._resolver = resolver
@@ -72,7 +72,7 @@ class AgentLink:
         return reported
 
     def _log_silence(self) -> None:
-        """Log servers that do not answer; the host's own state is as good without them."""
+        """Log upstream servers that do not answer. They do not affect the host's health."""
         silent = frozenset(self._resolver.forwarding.silent)
         for server in sorted(silent - self._silent):
             log.warning("upstream server is silent, others are asked before it", server=server)
@@ -105,7 +105,7 @@ class AgentLink:
                 self._on_turn()
                 await asyncio.sleep(0)
         except (OSError, asyncio.CancelledError):
-            pass  # The agent went away, or we end.
+            pass  # The agent has disconnected, or this process is exiting.
         except MalformedMessage as error:
             log.warning("malformed message from the agent, closing the connection", reason=str(error))
         finally:
@@ -147,4 +147,4 @@ def _is(path: Path, inode: int) -> bool:
     except FileNotFoundError:
         return False
     except OSError:
-        return True  # It may be there; we may not look.
+        return True  # The socket may exist, but this process has no permission to check.

@@ -1,4 +1,4 @@
-"""Drop root's capabilities (capabilities(7)), for a process that parses packets from strangers."""
+"""Drop root's capabilities (capabilities(7)), for a process that parses untrusted packets."""
 
 import ctypes
 
@@ -11,9 +11,9 @@ class _Header(ctypes.Structure):
 
 
 def drop_capabilities() -> bool:
-    """Give up all capabilities of the calling thread and of those that it starts, for good.
+    """Permanently drop all capabilities of the calling thread and of the threads that it starts.
 
-    False if the kernel does not let us. Files of its own user stay its own. Source: capset(2).
+    Returns False if the kernel refuses. The user still owns its files. Source: capset(2).
     """
     header, nothing = _Header(_VERSION_3, 0), (ctypes.c_uint32 * 6)()
     return bool(_libc.capset(ctypes.byref(header), nothing) == 0)

@@ -15,7 +15,7 @@ PORTION = 200
 
 
 class EntryFeed:
-    """See the module's docstring. `on_stale` is called when there are entries to derive again."""
+    """The feed of the resolver's entries. `on_stale` is called when entries must be derived again."""
 
     def __init__(self, engine: Engine, on_stale: Callable[[], None]) -> None:
         self._engine = engine

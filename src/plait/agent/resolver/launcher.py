@@ -1,4 +1,4 @@
-"""The resolver's process where none answers: one at a time at a socket, whichever agent started it.
+"""Start a resolver process if none answers. A socket has one at a time, whichever agent started it.
 
 the one that this agent started lives --> it still starts, on a busy host: wait for it
 another one lives                     --> it ends, or hangs: see that it is gone, then start one
@@ -22,7 +22,7 @@ from plait.own_modules import environment
 log = structlog.get_logger("plait.names")
 
 PATIENCE_S = 20.0
-"""The time after which a start counts as a problem; the process goes on."""
+"""The time after which a slow start is reported as a problem. The process keeps running."""
 STARTS_WITHIN_S = 300.0
 """No host is that busy: a process that does not answer by then hangs, and is ended."""
 ENDS_WITHIN_S = 5.0
@@ -33,7 +33,7 @@ class NoResolver(Exception):
 
 
 class ResolverLauncher:
-    """See the module's docstring. `command` starts a resolver that listens at `socket`."""
+    """The launcher of the resolver process. `command` starts a resolver that listens at `socket`."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class ResolverLauncher:
         return await self._started(self._child)
 
     def reap(self) -> None:
-        """Let go of a child that has ended."""
+        """Reap a child that has exited."""
         if self._child is not None:
             self._child.poll()
 
@@ -95,12 +95,12 @@ class ResolverLauncher:
 
 
 def pid_file_of(socket: Path) -> Path:
-    """Where the resolver of a socket writes its process id, and when it began."""
+    """Return the file in which a socket's resolver writes its pid and start time."""
     return socket.with_name(socket.name + ".pid")
 
 
 async def end_process(socket: Path, within_s: float = ENDS_WITHIN_S) -> None:
-    """See that a resolver which does not answer any more is gone: it would keep the socket and the ports."""
+    """Stop a resolver that no longer answers, because it would keep the socket and the ports."""
     try:
         pid, start = map(int, pid_file_of(socket).read_text().split())
     except (OSError, ValueError):

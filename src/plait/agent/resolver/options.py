@@ -8,7 +8,7 @@ from plait.net import host_dns
 
 
 def settings_of(config: Config) -> Settings:
-    """Read anew each time, since the host's servers may change."""
+    """Return the resolver's settings. They are read each time, because the host's servers may change."""
     zone = config.dns_zone.lower()
     if config.dns_upstreams:
         return Settings(zone, config.dns_ttl_s, config.dns_upstreams)
@@ -16,5 +16,5 @@ def settings_of(config: Config) -> Settings:
 
 
 def socket_of(config: Config) -> Path:
-    """Where the agent speaks to its resolver: beside its own socket."""
+    """Return the path of the resolver's socket, which is beside the agent's own."""
     return config.socket.with_name(f"{config.socket.stem}.resolver.sock")

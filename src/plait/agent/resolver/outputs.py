@@ -1,4 +1,4 @@
-"""The resolver's outputs, carried out: questions to upstream servers, late answers, and its timer."""
+"""Carry out the resolver's outputs: queries to upstream servers, late answers, and its timer."""
 
 import asyncio
 import math
@@ -31,7 +31,7 @@ class Outputs:
         self.turn()
 
     def turn(self) -> None:
-        """Carry out all that the resolver wants done; call it after each of its turns."""
+        """Carry out the resolver's pending outputs. Call it after each of its turns."""
         for output in self._resolver.take_output():
             match output:
                 case Open():
@@ -49,7 +49,7 @@ class Outputs:
             self._timer = asyncio.get_running_loop().call_later(max(0.0, due - monotonic()), self.tick)
 
     def end(self) -> None:
-        """Give up all questions that are under way."""
+        """Abandon all queries in progress."""
         self._cancel_timer()
         self._upstream_sockets.end()
 

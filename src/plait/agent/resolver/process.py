@@ -1,7 +1,7 @@
-"""`plait resolver`: the process that answers questions for names on this host. The agent starts it.
+"""`plait resolver`: the process that answers DNS queries on this host. The agent starts it.
 
 It listens in the namespace of the host's services, and queries other servers from the host's own. It parses
-packets from strangers, so it drops all capabilities once its sockets are open.
+untrusted packets, so it drops all capabilities once its sockets are open.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ def resolver(namespace: str, path: Path, log_level: str, log_format: str) -> Non
     logging.configure(level=log_level, format=log_format)
     _allow_many_files()
     if not path.parent.is_dir():
-        # The agent that started it is gone, with all that it had: nothing of it comes back.
+        # The agent that started this process is gone for good, with all its resources.
         return
     try:
         with sole_owner(path), bound_at(path) as bound:
@@ -91,7 +91,7 @@ async def _run(
 
 
 class _Parts:
-    """The resolver and its shells: after each turn what it wants done is done."""
+    """The resolver and its I/O shells. Its outputs are carried out after each turn."""
 
     def __init__(self, hello: Hello, udp: list[socket.socket]) -> None:
         self._resolver = Resolver(SystemRandom().getrandbits)
@@ -121,7 +121,7 @@ def _has_ipv6() -> bool:
 
 
 def _allow_many_files() -> None:
-    """Every question under way has a socket."""
+    """Raise the limit of open files, because every query in progress has a socket."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     with suppress(OSError, ValueError):
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))

@@ -1,4 +1,4 @@
-"""One resolver runs on this host, of this version, in the namespace as it is now, and knows all names.
+"""Keep one resolver running on this host, with this version, the current namespace and all names.
 
 no resolver answers        --> start one
 one of another version     --> end it, start one
@@ -38,7 +38,7 @@ _CHECK_EVERY_S = 5.0
 
 
 class ResolverSupervisor:
-    """See the module's docstring. `on_state` gets "ok" or the problem; `report` is the last one.
+    """Starts and feeds the resolver. `on_state` gets "ok" or the problem; `report` is the last one.
 
     `ask` returns when the view has the endpoints that the resolver asks for, or False. `on_queries` gets the
     rates of its busy clients.
@@ -141,7 +141,7 @@ class ResolverSupervisor:
     def _mismatch(self, hello: Hello) -> str | None:
         if (hello.version, hello.format) != (__version__, FORMAT):
             return f"the one that runs is of version {hello.version}, build {hello.format}"
-        # One whose name alone is gone lives as long as somebody is in it.
+        # A namespace whose name was deleted exists as long as a process is in it.
         if self._inode() not in (None, hello.namespace):
             return "the one that runs listens in a namespace that is gone"
         return None
@@ -165,7 +165,7 @@ class ResolverSupervisor:
                 continue
             next_check = monotonic() + _CHECK_EVERY_S
             if (reason := self._mismatch(hello)) is not None:
-                # Its sockets would keep the namespace, and what leads there, half alive.
+                # Its sockets would keep the namespace and its veth half alive.
                 writer.write(encode(End()))
                 await writer.drain()
                 # The resolver ends the connection, which `_receive` notices before this is over.

@@ -1,6 +1,6 @@
-"""Questions of endpoints by TCP (RFC 7766): several at once on a connection, each with its length before it.
+"""Endpoints' DNS queries over TCP (RFC 7766): pipelined on a connection, each with a length prefix.
 
-Rule: a client has a few connections, each with a few questions under way, and none for ever.
+Rule: a client's connections, their open queries and their duration are all limited.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ _LIMIT_BYTES = 1 << 16
 
 
 class Connection:
-    """One client's connection: questions are read as long as few are unanswered."""
+    """One client's connection. Queries are read as long as few are unanswered."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader = reader
@@ -34,7 +34,7 @@ class Connection:
 
 
 class TcpServer:
-    """See the module's docstring. `on_turn` is called after each question: there may be something to do."""
+    """The DNS server for TCP. `on_turn` is called after each query, which may have caused output."""
 
     def __init__(self, resolver: Resolver, on_turn: Callable[[], None]) -> None:
         self._resolver = resolver
@@ -42,7 +42,7 @@ class TcpServer:
         self._of_client: Counter[int] = Counter()
 
     async def serve(self, opened: socket.socket) -> None:
-        """Answer what comes by this socket, until cancelled."""
+        """Serve this socket until cancelled."""
         server = await asyncio.start_server(self._converse, sock=opened, limit=_LIMIT_BYTES)
         try:
             await asyncio.Event().wait()
@@ -51,7 +51,7 @@ class TcpServer:
             server.close()
 
     def reply(self, token: Connection, data: bytes) -> None:
-        """Answer a question whose answer was not there at once."""
+        """Send an answer that was not available immediately."""
         token.answer(data)
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -64,7 +64,7 @@ class TcpServer:
         try:
             await self._answer_all(client, connection)
         except (OSError, TimeoutError):
-            pass  # It went away, or fell asleep: its own concern.
+            pass  # The client has disconnected or timed out.
         except asyncio.CancelledError:
             pass  # The resolver ends; asyncio logs a cancelled handler as an error.
         finally:
@@ -92,7 +92,7 @@ class TcpServer:
 
 
 async def _question(connection: Connection) -> bytes | None:
-    """The next one; None: there will be no more. Raises TimeoutError."""
+    """Return the next query; None if there will be no more. Raises TimeoutError."""
     async with asyncio.timeout(IDLE_S):
         await connection.room.acquire()
         try:
@@ -104,7 +104,7 @@ async def _question(connection: Connection) -> bytes | None:
 
 
 async def _finished(connection: Connection) -> None:
-    """Wait until all that was asked is answered, and sent. Raises TimeoutError."""
+    """Wait until all queries are answered and the answers are sent. Raises TimeoutError."""
     async with asyncio.timeout(IDLE_S):
         for _ in range(MAX_PIPELINED):
             await connection.room.acquire()

@@ -1,4 +1,4 @@
-"""Questions of endpoints by UDP: from the socket to the resolver, and back from the address that was asked.
+"""Endpoints' DNS queries over UDP, which are answered from the address that they were sent to.
 
 The source address is the endpoint's alias (flows/alias.py), which identifies its port. The endpoint may have
 asked any address: the answer is sent from the same one, by the kernel's IP_PKTINFO. Answers of an
@@ -16,7 +16,7 @@ from plait.flows.alias import port_of
 from plait.wire.dns import PORT
 
 AT_ONCE = 64
-"""Questions taken in one turn, so that TCP, the agent and upstream servers get their turn, too."""
+"""Queries read in one turn, so that TCP, the agent and upstream servers also get their turn."""
 MAX_QUESTION_BYTES = 2048
 _ROOM = 128
 _KNOWN_MAX = 16384
@@ -31,7 +31,7 @@ Token = tuple[socket.socket, Ways, Asker]
 
 
 def open_udp(family: int, port: int) -> socket.socket:
-    """A socket for questions to every address. Raises OSError."""
+    """Open a socket that receives queries to every address. Raises OSError."""
     opened = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     if family == socket.AF_INET6:
         opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
@@ -44,7 +44,7 @@ def open_udp(family: int, port: int) -> socket.socket:
 
 
 def open_tcp(family: int) -> socket.socket:
-    """The same for connections. Raises OSError."""
+    """Open a socket that accepts connections to every address. Raises OSError."""
     opened = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     if family == socket.AF_INET6:
@@ -55,7 +55,7 @@ def open_tcp(family: int) -> socket.socket:
 
 
 class UdpServer:
-    """See the module's docstring. `on_turn` is called after each turn: there may be something to do."""
+    """The DNS server for UDP. `on_turn` is called after each turn, which may have caused output."""
 
     def __init__(self, resolver: Resolver, on_turn: Callable[[], None]) -> None:
         self._resolver = resolver
@@ -63,11 +63,11 @@ class UdpServer:
         self._ports: dict[str, int | None] = {}
 
     def serve(self, opened: socket.socket) -> None:
-        """Answer what comes by this socket, from now on."""
+        """Start to serve this socket."""
         asyncio.get_running_loop().add_reader(opened, self._take, opened, opened.getsockname()[1] == PORT)
 
     def reply(self, token: Token, data: bytes) -> None:
-        """Answer a question whose answer was not there at once."""
+        """Send an answer that was not available immediately."""
         opened, ways, asker = token
         _send(opened, data, ways, asker)
 
@@ -103,7 +103,7 @@ class UdpServer:
 
 
 def _send(opened: socket.socket, data: bytes, ways: Ways, asker: Asker) -> None:
-    """An answer that can't leave is lost, as any datagram may be."""
+    """Send an answer. If that fails, the answer is lost like any other datagram."""
     try:
         opened.sendmsg((data,), ways, 0, asker)
     except OSError:

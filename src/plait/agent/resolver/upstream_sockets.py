@@ -1,4 +1,4 @@
-"""Questions to upstream servers: each from a socket of its own, so that each has a port of its own.
+"""Queries to upstream servers. Each has its own socket, and so its own source port.
 
 A forger has to guess the port besides the id, and the kernel drops packets from any other address. The
 sockets are opened in the host's own namespace, not in that of endpoints.
@@ -15,7 +15,7 @@ from plait.wire.dns import MAX_MESSAGE_BYTES, PORT
 
 
 class UpstreamSockets:
-    """See the module's docstring. `on_turn` is called after each answer, because it may cause more work."""
+    """The sockets of open queries. `on_turn` is called after each answer, which may cause more work."""
 
     def __init__(self, forwarding: Forwarding, on_turn: Callable[[], None]) -> None:
         self._forwarding = forwarding
@@ -24,7 +24,7 @@ class UpstreamSockets:
         self._tasks: dict[int, asyncio.Task[None]] = {}
 
     def open(self, wanted: Open) -> None:
-        """Send a question; `forwarding` gets the answer or the failure."""
+        """Send a query. `forwarding` gets the answer or the failure."""
         if wanted.by_tcp:
             self._tasks[wanted.attempt] = asyncio.create_task(self._ask_by_tcp(wanted))
             return
@@ -49,7 +49,7 @@ class UpstreamSockets:
             task.cancel()
 
     def end(self) -> None:
-        """Close all."""
+        """Close all sockets."""
         for attempt in [*self._sockets, *self._tasks]:
             self.close(attempt)
 
@@ -84,7 +84,7 @@ class UpstreamSockets:
         self._tasks.pop(wanted.attempt, None)
         if data is not None:
             self._forwarding.received(wanted.attempt, data, monotonic())
-            # One message was asked for; if it was no answer, none will come.
+            # Only one message is expected, so if it was not the answer, none will come.
             self._forwarding.failed(wanted.attempt, monotonic())
         self._on_turn()
 

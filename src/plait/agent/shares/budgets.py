@@ -1,7 +1,7 @@
-"""The budgets of frames follow the view: each port's project, and the addresses that it may send from.
+"""Keep the frame rate limits in step with the view: each port's project and allowed source addresses.
 
 Rule 1: the frames of subports count against their parent, whose device they share.
-Rule 2: a function of a chain has no budget, because it forwards the frames of others.
+Rule 2: a function of a chain has no limit, because it forwards the frames of others.
 """
 
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ _OF_PORTS = "station", "port", "subports", "steps of port"
 
 
 class Budgets:
-    """The budgets of this host's ports: none until there are `shares`. A device is named by its index."""
+    """The frame rate limits of this host's ports, inactive until `shares` is set. Devices are indexes."""
 
     def __init__(self, engine: Engine) -> None:
         self.shares: Shares | None = None
@@ -35,26 +35,26 @@ class Budgets:
         self._running.add(port)
 
     def bound(self, port: str, device: int) -> None:
-        """Bound the frames that come from a port's own device."""
+        """Limit the frames that come from a port's own device."""
         if self._devices.get(port) != device:
             self.release(port)
             self._devices[port] = device
             self._follow(port)
 
     def release(self, port: str) -> None:
-        """End a port's budgets, because it has left its device."""
+        """Remove a port's limits, because it has left its device."""
         device = self._devices.pop(port, None)
         if self.shares is not None and device is not None and device not in self._devices.values():
             self.shares.release(device)
 
     def dropped(self, port: str) -> dict[str, int]:
-        """Return a port's frames that were beyond its share, by the reasons that have some."""
+        """Return a port's frames that exceeded its limits, for each reason that has any."""
         if self.shares is None or port not in self._devices:
             return {}
         return {reason: count for reason, count in self.shares.dropped(self._devices[port]).items() if count}
 
     def dropped_of_all(self) -> dict[str, int]:
-        """Return the frames of all ports that were beyond their shares, by reason."""
+        """Return the frames of all ports that exceeded their limits, by reason."""
         return {} if self.shares is None else self.shares.dropped_of_all()
 
     def _on_dirty(self, dirty: set[Key]) -> None:

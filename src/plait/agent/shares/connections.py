@@ -1,13 +1,13 @@
-"""Ports and projects that hold too much of the connection tracker open no more connections.
+"""Connection limits: ports and projects with too many conntrack entries can't open new connections.
 
     each second: how full is the tracker? --full enough--> how many has each zone? --> the crowded ports
 
 Rule 1: the datapaths' own limits of zones refuse nothing; flows do (see docs/design/port-limits.md).
-Rule 2: while the tracker can't be read, restraints stay as they are.
+Rule 2: while the tracker can't be read, throttled ports stay throttled.
 
-While the tracker has room, only its total is read. From 7.5 % on, the zones of the userspace tracker get
-limits that are never reached, because only limited zones are counted; that replaces an operator's default
-limit. From 67.5 % on, the kernel's table is read, for at most a tenth of the time.
+While the tracker has spare capacity, only its total is read. From 7.5 % on, the zones of the userspace
+tracker get limits that are never reached, because only limited zones are counted; that replaces an operator's
+default limit. From 67.5 % on, the kernel's table is read, for at most a tenth of the time.
 """
 
 import asyncio
@@ -33,9 +33,9 @@ log = structlog.get_logger("plait.shares")
 
 TICK_S = 1.0
 COUNTED_FROM = 0.1
-"""The userspace tracker counts the connections of zones once this part of a share is in use."""
+"""The userspace tracker counts each zone's connections once this fraction of a limit is in use."""
 _PAUSE_FACTOR = 10
-"""The kernel's table is read whole, so the agent rests so many times as long as that took."""
+"""The kernel's table is read in full, so the agent then pauses this many times as long as that took."""
 
 _DATAPATH = "netdev@ovs-netdev"
 _NEVER_REACHED = 0xFFFFFFFF
@@ -43,7 +43,7 @@ _ZONE = re.compile(r"zone=(\d+),limit=\d+,count=(\d+)")
 
 
 class ConnectionShares:
-    """`rundir`: the switch's run directory. The shares: see `plait.protocols.shares.crowded`."""
+    """`rundir` is the switch's run directory. For the limits, see `plait.protocols.shares.crowded`."""
 
     def __init__(
         self, engine: Engine, restraints: Restraints, *, rundir: str, port_share: float, project_share: float
@@ -56,7 +56,7 @@ class ConnectionShares:
         self._smallest_share = min(port_share, project_share)
 
     async def run(self) -> None:
-        """Run for ever, unless no share is a limit."""
+        """Run until cancelled, unless all limits are disabled."""
         await self._engine.gate.opened()
         if self._smallest_share >= 1:
             self._close(set())
@@ -82,7 +82,7 @@ class ConnectionShares:
         if room is None:
             return
         total, limit = room
-        # No port is beyond its share of what is left before the tracker is as full as that share.
+        # No port can exceed its percentage of the free entries before the tracker is that full.
         plenty = self._smallest_share * limit * (COUNTED_FROM if is_userspace else OPENS_AGAIN)
         if not limit or total < plenty:
             self._close(set())

@@ -1,6 +1,6 @@
-"""Ports that fill a meter which they share with others get one of their own, for a minute.
+"""Throttling: ports that saturate a shared meter get their own meter for a minute.
 
-    a meter has passed nearly a second's packets within a second --> its busiest senders are slowed down
+    a meter has passed nearly a second's packets within a second --> its busiest senders are throttled
 
 A meter also has a second's packets as its burst, so other ports lose little until then.
 
@@ -27,14 +27,14 @@ log = structlog.get_logger("plait.shares")
 WINDOW_S = 1.0
 NEARLY_FULL = 0.9
 RESTRAINED_S = 60.0
-"""After it a flood that goes on is found again: the agent can't see how much its own meter drops."""
+"""How long a port is throttled. A continuing flood is detected again, as its meter's drops are not seen."""
 
 _Part = tuple[Pool, int]
 """One meter of a pool."""
 
 
 class Floods:
-    """`share`, 0 to 1: the part of a meter's rate that its flooders get together; 1 restrains no port."""
+    """`share` (0 to 1) is the fraction of a meter's rate for all flooding ports; 1 disables throttling."""
 
     def __init__(
         self, engine: Engine, restraints: Restraints, share: float, clock: Callable[[], float] = monotonic
@@ -76,7 +76,7 @@ class Floods:
             self._restrain((RESOLVER, 0), queries_per_s)
 
     async def run(self) -> None:
-        """Run for ever: end restraints."""
+        """Lift expired throttling until cancelled."""
         if self._restraints.has_recalled:
             await asyncio.sleep(RESTRAINED_S)
             self._restraints.forget_recalled()
@@ -86,7 +86,7 @@ class Floods:
             self.expire()
 
     def expire(self) -> None:
-        """End the restraints whose time is up."""
+        """Lift the throttling that has expired."""
         now = self._clock()
         self._until = {key: until for key, until in self._until.items() if until > now}
         if not self._until:
@@ -96,7 +96,8 @@ class Floods:
     def _restrain(self, part: _Part, sent: Mapping[int, int]) -> None:
         tenants = {tenant_at(self._engine.view, ofport): count for ofport, count in sent.items()}
         free = {each: count for each, count in tenants.items() if each and (part, each) not in self._until}
-        # Restrained ports and other hosts may have sent most: then the few packets of the rest are no flood.
+        # Throttled ports and other hosts may have sent most packets. Then the few packets of the other ports
+        # are not a flood.
         if self._share >= 1 or sum(free.values()) < (1 - self._share) * sum(sent.values()) / 2:
             return
         if not (found := flooders(free)):

@@ -1,10 +1,10 @@
-"""Ports without the fast path get their budgets from a guard at their device; see net/fastpath/guard.py.
+"""Ports without the fast path are rate-limited by an eBPF guard on their device; see net/fastpath/guard.py.
 
-    the switch has a port's device --> the device gets the guard, and the port its budgets
-    the device is made anew        --> the same: the kernel's datapath takes it without a word in its database
+    the switch has a port's device --> the device gets the guard, and the port its limits
+    the device is recreated        --> the same, because the kernel's datapath takes it without a notification
     the switch has it no more      --> both are removed
 
-Rule 1: no port waits for its guard, and one that can't have it works without; `state` says why.
+Rule 1: no port waits for its guard, and one that can't have it works without; `state` has the reason.
 Rule 2: with a rate of 0 no guard is loaded, and an earlier agent's is removed.
 """
 
@@ -60,7 +60,7 @@ class Guards:
         self._woken = asyncio.Event()
 
     def use(self, loaded: Guard | None, *, is_kernel: bool) -> None:
-        """Begin in a datapath, once. `loaded`: the fast path's guard, which has the same budgets."""
+        """Start once the datapath is known. `loaded` is the fast path's guard, which has the same limits."""
         if self._state:
             return
         self._state, self._is_kernel = "off", is_kernel
@@ -84,7 +84,7 @@ class Guards:
 
     @property
     def state(self) -> str:
-        """Whether frames have budgets, and why not, or not everywhere."""
+        """Whether frames are rate-limited, and the reason if they are not, or not everywhere."""
         return f"on, but not at {min(self._problems.values())}" if self._problems else self._state
 
     @property

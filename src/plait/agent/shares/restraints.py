@@ -1,4 +1,4 @@
-"""The restraints of this host's ports, in the view and in the last view: a restart changes no flow."""
+"""This host's throttled ports. They are also in the state cache, so a restart changes no flow."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Set
@@ -12,14 +12,14 @@ from plait.model.view.view import View
 from plait.protocols.shares import Tenant
 
 CONNECTIONS = "connections"
-"""The resource of crowded ports; the others are named after reasons of punts."""
+"""The resource of ports at their connection limit. The others are named after punt reasons."""
 
 Rates = Mapping[tuple[str, int], tuple[int, int]]
-"""Packets a second and at once, by port and reason."""
+"""The rate in packets a second and the burst size, by port and reason."""
 
 
 class Restraints:
-    """The only writer of the facet `Restraint`. It begins with those of the last view."""
+    """The only writer of the facet `Restraint`. It starts with those in the state cache."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -39,7 +39,7 @@ class Restraints:
         self._write()
 
     def close(self, ports: Set[str]) -> None:
-        """Let these ports, and no others, open no connection."""
+        """Block new connections of exactly these ports."""
         self.crowded = ports
         self._write()
 
@@ -73,7 +73,7 @@ def tenant_at(view: View, ofport: int) -> Tenant | None:
 
 
 def restrained(view: View) -> dict[str, list[str]]:
-    """Return the resources of which each restrained port (id) takes too much."""
+    """Return the resources whose limit each throttled port (id) exceeds."""
     return {
         each.port: [CONNECTIONS] * each.is_crowded + [Punt(own.reason).name.lower() for own in each.meters]
         for each in view.all(Restraint)

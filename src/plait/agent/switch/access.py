@@ -38,7 +38,7 @@ class SwitchAccess(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class LocalSwitch:
-    """The switch beside this process, dialled at the targets `ovsdb` and `openflow`."""
+    """The switch on this machine, which the agent connects to at `ovsdb` and `openflow`."""
 
     is_local: ClassVar[bool] = True
 

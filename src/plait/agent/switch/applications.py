@@ -15,7 +15,7 @@ from plait.net.vswitch.applications import Application
 
 
 class Applications:
-    """See the module's docstring."""
+    """The reconciler of the applications' bridges."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine

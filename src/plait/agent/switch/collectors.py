@@ -2,7 +2,7 @@
 
     mirrors of this host's ports --> collectors --ovsdb--> their ports --> CollectorPorts, for the flows
 
-Rule 1: a host that encrypts its tunnels has none, because copies would leave in the clear.
+Rule 1: a host that encrypts its tunnels has none, because copies would be sent unencrypted.
 Rule 2: the userspace datapath hands all GRE that arrives to one kind of port, the one that it had first. So
 it has ports for ERSPAN or the one for networks in GRE, never both; a network that needs GRE wins.
 """
@@ -69,7 +69,7 @@ class Collectors:
         await vswitch.make_collectors({each for each in existing_collectors(vswitch) if each.port})
 
     async def make(self, vswitch: Vswitch) -> Change:
-        """Make the ports, and return the change of the view."""
+        """Create the ports, and return the change of the view."""
         await vswitch.make_collectors(self.wanted)
         ports = vswitch.collector_ports()
         for each in list(self.wanted):

@@ -29,7 +29,8 @@ KERNEL_PAUSE_S = 0.05
 PASSES = 8
 """Open vSwitch 3.1 skips about every second connection that it is to delete, because it deletes them while it
 walks through them: of 300 there are 127, 63, 29, 11, 3 left. So many passes leave one of 256, which ages; no
-flow leads to it any more."""
+flow matches it any more.
+"""
 PORTION = 4
 """Flushes at once: for each the switch walks through all connections that it knows, and forwards nothing
 meanwhile. Then it has as long for its packets as it had for these."""

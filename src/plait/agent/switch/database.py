@@ -60,22 +60,22 @@ SwitchTrouble = (Unreachable, ConnectionLost, OvsdbError, SwitchMisconfigured, S
 
 
 class Services(Protocol):
-    """Where the host's own services are."""
+    """The namespace of the host's own services."""
 
     async def ensure(self) -> str | None:
-        """The device that leads there; None where there is none yet."""
+        """Return the device that connects to the namespace; None if there is none yet."""
         ...
 
     async def device(self) -> str:
-        """The same, as soon as there is one."""
+        """Return that device as soon as it exists."""
         ...
 
 
 class Mesh(Protocol):
-    """The way of encrypted tunnels to other hosts."""
+    """The path of encrypted tunnels to other hosts."""
 
     async def lead(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
-        """Make the way. Raises SwitchMisconfigured, and as `vswitch`."""
+        """Set up the path. Raises SwitchMisconfigured, and the errors of `vswitch`."""
         ...
 
 
@@ -91,11 +91,11 @@ class SwitchDatabase:
     """Keeps the database as desired, through its restarts. `on_state` gets "ok" or the problem.
 
     `on_stuck` gets a problem that only a change of the host solves; `on_uplinks` a problem of `uplinks`, if
-    there are any. `services` makes and names the device that leads to the host's own services; None: there
-    are none. `has_names`: these services answer DNS queries; `metadata`: where they serve metadata.
+    there are any. `services` creates and names the device that connects to the host's own services; None:
+    there are none. `has_names`: these services answer DNS queries; `metadata`: where they serve metadata.
     `tunnels`: the ports to other hosts. `peers`: the hosts watched by BFD. `switch`: the open connection that
-    flows are sent by, if any. `mesh` makes the way for encrypted tunnels, if they are.
-    `host_uplink` None: this host can't have one.
+    flows are sent by, if any. `mesh` sets up the path for encrypted tunnels, if they are. `host_uplink` None:
+    this host can't have one.
     """
 
     def __init__(
@@ -251,7 +251,7 @@ class SwitchDatabase:
         )
 
     async def _connect_services(self, vswitch: Vswitch) -> None:
-        """Run for ever: if the services' device could not be made at first, make it later."""
+        """Retry until the services' device is created, if that failed at first."""
         if self._services is not None:
             device = await self._services.device()
             self._unsealed.add(device)
@@ -372,11 +372,11 @@ class SwitchDatabase:
         self._engine.gate.mark_complete(SOURCE)
 
     def _judge_again(self, problems: Iterable[InterfaceProblem]) -> None:
-        """Have the ports of problems that begin or end judged again: the view shows neither."""
+        """Re-evaluate the ports whose problems begin or end, because the view shows neither."""
         self._engine.notify_watchers({Key("port", each.port_id) for each in problems if each.port_id})
 
     def _judge_namesakes(self, iface_ids: Iterable[str]) -> None:
-        """Have ports judged again that share the name by which an interface came or went."""
+        """Re-evaluate the ports that share the name of an interface that was added or removed."""
         named = (id for iface_id in iface_ids for id in self._engine.view.members("ports by name", iface_id))
         self._engine.notify_watchers({Key("port", id) for id in named})
 
@@ -479,9 +479,7 @@ class SwitchDatabase:
         return led, failures
 
     async def _seal(self) -> None:
-        """Before a device is plugged in, and when one has come by itself: the host's kernel takes nothing
-        from it.
-        """
+        """Isolate a device from the host's kernel, before it is plugged in or when it appears by itself."""
         devices, self._unsealed = self._unsealed, set()
         if not (devices and self._is_userspace and self._access.is_local):
             return
@@ -498,7 +496,7 @@ class SwitchDatabase:
             return None
         mtu_bytes = self._mtu_bytes(port)
         if mtu_bytes is not None:
-            # The device has room for the packets of all its ports.
+            # The device's MTU fits the packets of all its ports.
             subports = (each for each in view.members("subports", id).values() if isinstance(each, Port))
             mtu_bytes = max([mtu_bytes, *(self._mtu_bytes(each) or 0 for each in subports)])
         return PlugRequest(id, port.device, mtu_bytes, self._io)

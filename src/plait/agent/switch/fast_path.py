@@ -5,7 +5,7 @@
 
 Rule 1: nothing is learned while cached flows of the switch may be behind (see `cached_flows.py`), or while
 its connection tracker checks sequence numbers: it does not see the packets that go past it.
-Rule 2: where the kernel has no such programs, all packets pass the switch, and `state` says why.
+Rule 2: where the kernel has no such programs, all packets pass the switch, and `state` has the reason.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ from plait.net.vswitch import Underlay
 log = structlog.get_logger("plait.fastpath")
 
 GRACE_MS = 10.0
-"""The time that flows go on for while they ask the switch again, after changes that took nothing away."""
+"""How long flows keep forwarding while they are revalidated, after changes that removed nothing."""
 
 
 class FastPath:
@@ -134,12 +134,12 @@ class FastPath:
             return f"on, within this host only: {self.wires.problem}"
         return self._state
 
-    # -- what is learned
+    # -- learning
 
     def confirmed(self) -> None:
-        """Forget what followed from former flows. No packet that comes later takes a way of before.
+        """Invalidate the entries learned from former flows, so that no later packet uses an outdated one.
 
-        If flows were only added, connections go on for `GRACE_MS` while they ask again.
+        If flows were only added, connections continue for `GRACE_MS` while they are revalidated.
         """
         sent, replacements = self._sent(), self._engine.replacements
         if sent == self._confirmed[0]:
@@ -156,7 +156,7 @@ class FastPath:
             self.junctions.flows_settled()
 
     def connections_deleted(self) -> None:
-        """Forget connections that the tracker was told to forget, too."""
+        """Forget the connections that were deleted from conntrack."""
         self._forget(grace_ms=0)
 
     def _forget(self, *, grace_ms: float = GRACE_MS) -> None:
@@ -166,11 +166,11 @@ class FastPath:
                 self.junctions.programs.forget(learns=learns, grace_ms=grace_ms if learns else 0)
                 self.openings.flows_changed()
 
-    # -- what is reported
+    # -- reporting
 
     @property
     def report(self) -> dict[str, Any]:
-        """The state, and packets by what became of them."""
+        """Return the state, and the packet counts by outcome."""
         programs = self.junctions.programs
         return {"state": self.state, **({} if programs is None else programs.counts)}
 
@@ -201,7 +201,7 @@ class FastPath:
 
 @contextmanager
 def _logged() -> Iterator[None]:
-    """Log an error of the kernel, which is out of memory then; ways end by themselves after their lease."""
+    """Log a kernel error, which means that it is out of memory. Entries expire with their lease anyway."""
     try:
         yield
     except OSError as error:

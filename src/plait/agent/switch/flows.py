@@ -1,9 +1,8 @@
 """The switch's flows, groups and meters, kept as the compiler wants them.
 
-    gate open? --> connect --> monitor --> dump --> differences --> portions, of flows atomic bundles --> wait
-    for work
-                                  |                                                                         ^
-                                  +--> changed by another program ------------------------------------------+
+    gate open? --> connect --> monitor --> dump --> differences --> atomic bundles --> wait for work
+                                  |                                                        ^
+                                  +--> changed by another program -------------------------+
 
 Rule 1: only differences to the switch's state are sent: none after a restart with unchanged state.
 Rule 2: a portion is confirmed by the switch before it counts.
@@ -121,7 +120,7 @@ class FlowProgramming:
             await reconnect.wait()
 
     async def _leave_alone(self, connection: OpenFlowConnection, reason: str) -> None:
-        """Change nothing at this switch, until it ends: another version may come after it."""
+        """Change nothing on this switch until it exits, because another version may replace it."""
         log.error("switch can't be used", reason=reason)
         self._on_state(reason)
         self._on_stuck(reason)

@@ -1,9 +1,10 @@
-"""The namespace of this host's own services, kept as it has to be for as long as the agent lives.
+"""The namespace of this host's own services, which the agent repairs for as long as it runs.
 
     before the bridge --ensure--> its device, for the bridge to have as a port
-    something in it changes (netlink) --ensure--> what is missing is made again
+    something in it changes (netlink) --ensure--> missing parts are recreated
 
-The namespace stays when the agent ends: other processes in it go on, and the next agent uses it as it is.
+The namespace stays when the agent ends: other processes in it keep running, and the next agent uses it as it
+is.
 """
 
 import asyncio
@@ -26,11 +27,11 @@ log = structlog.get_logger("plait.services")
 T = TypeVar("T")
 
 RETRY_S = 3.0
-"""Between attempts to make what could not be made so far."""
+"""The delay between attempts to create the missing parts."""
 
 
 class HostServicesPlace:
-    """See the module's docstring. `on_state` gets "ok", or the problem and its remedy.
+    """The services' namespace. `on_state` gets "ok", or the problem and its remedy.
 
     `repairs` counts repairs of missing parts: packets under way may have been lost in each. `next_repair` is
     set at the next one: sockets that were opened before may be in a namespace that is gone.
@@ -46,7 +47,7 @@ class HostServicesPlace:
         self._entered: ThreadPoolExecutor | None = None
 
     async def ensure(self) -> str | None:
-        """The device that leads there, made if it was missing; None where it can't be."""
+        """Return the namespace's device, and create it if it is missing; None if that fails."""
         async with self._ensuring:
             try:
                 is_made = await to_its_end(partial(ensure, self._place))
@@ -67,7 +68,7 @@ class HostServicesPlace:
             return self._place.device
 
     async def device(self) -> str:
-        """The device that leads there, as soon as it does."""
+        """Return the namespace's device as soon as it is connected."""
         await self._is_there.wait()
         return self._place.device
 
@@ -98,7 +99,7 @@ class HostServicesPlace:
             self._leave()
 
     async def _arrive(self) -> None:
-        """Until it is there for the first time; what was missing may come, a right or a tool."""
+        """Retry until the namespace exists, because a missing permission or tool may be added later."""
         while not self._is_there.is_set():
             with suppress(TimeoutError):
                 async with asyncio.timeout(RETRY_S):
@@ -107,7 +108,7 @@ class HostServicesPlace:
             await self.ensure()
 
     async def _watch(self, reconnect: Reconnect) -> None:
-        """Until it is another namespace, or is not as it has to be."""
+        """Return when the namespace was replaced or is misconfigured."""
         loop = asyncio.get_running_loop()
         with await self.inside(netlink.subscribe) as changes:
             at = self._entered
@@ -121,7 +122,7 @@ class HostServicesPlace:
                     return
 
     def _leave(self) -> None:
-        """The next one enters anew."""
+        """Leave the namespace. The next call enters it again."""
         if self._entered is not None:
             self._entered.shutdown(wait=False)
             self._entered = None

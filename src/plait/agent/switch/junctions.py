@@ -1,13 +1,13 @@
-"""The devices by which endpoints lead to the switch where there is a fast path; see net/fastpath.
+"""Junctions: the veth pairs that connect endpoints to the switch with a fast path; see net/fastpath.
 
     a port is plugged in --> its device gets a junction, and the switch the junction's end
     the device comes or goes --> so does the junction
 
 Rule 1: the switch sees a junction come and go as it would see the device.
-Rule 2: an endpoint that has a junction keeps it, whatever the options say now: its packets may be larger than
-the switch could take.
+Rule 2: an endpoint that has a junction keeps it, regardless of the current options: its packets may be larger
+than the switch could take.
 Rule 3: the sources and targets of mirrors learn nothing, until the switch copies for them no more. The
-programs would take the way of a copy for that of the packet.
+programs would mistake the path of a copy for that of the packet.
 """
 
 import asyncio
@@ -79,7 +79,7 @@ class Junctions:
     def use(self, programs: Programs, *, is_on: bool) -> None:
         """Begin with the programs; `is_on`: whether connections may go past the switch. Raises OSError.
 
-        They replace those of an earlier agent at once, which would go on by flows of before.
+        They replace those of an earlier agent at once, which would keep forwarding by outdated flows.
         """
         self.programs, self._is_on = programs, is_on
         self._unclaimed = junction.existing(self._place)
@@ -115,7 +115,7 @@ class Junctions:
         """
         device, end = request.device, self._junction(request.device).to_switch
         if self.programs is None:
-            # An earlier agent's programs go on at the devices that have them.
+            # An earlier agent's programs keep running on their devices.
             return replace(request, device=end) if attached == end else request
         if request.io is not PortIo.PACKET or attached == device or not (self._is_on or attached == end):
             return request
@@ -163,7 +163,7 @@ class Junctions:
             await asyncio.sleep(retry.next_delay_s())
 
     async def _follow_all(self, changes: socket.socket) -> None:
-        """For ever. Raises OSError, too, if the kernel dropped notices for want of room."""
+        """Follow all devices. Also raises OSError if the kernel's notifications overflowed."""
         loop, changed = asyncio.get_running_loop(), dict[str, LinkState | None]()
         failed: list[OSError] = []
 
@@ -221,7 +221,7 @@ class Junctions:
                 self._engine.faults.set(f"junction {device}", text)
 
     async def _join(self, programs: Programs, device: str, state: LinkState) -> None:
-        """Make the junction as the device is; one that is there already is only corrected."""
+        """Create the junction to match the device, or correct an existing one."""
         if device not in self._indexes:
             indexes = await to_its_end(self._junction(device).make)
             programs.lead(*indexes)
@@ -235,7 +235,7 @@ class Junctions:
             self._budgets.release(port)
         await to_its_end(self._junction(device).remove)
 
-    # -- what may be learned
+    # -- learning
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if self._unclaimed and any(key.kind == "port" for key in dirty):
@@ -253,7 +253,7 @@ class Junctions:
             self._set_learning(port)
 
     def _set_learning(self, id: str) -> None:
-        """Learn the flows of a port, unless the switch measures its limits, or leads it through a chain."""
+        """Learn the flows of a port, unless the switch measures its limits, or steers it through a chain."""
         view, indexes = self._engine.view, self._indexes.get(self._devices[id])
         port, station = view.get(Port, id), view.station(id)
         network = None if port is None else view.get(Network, port.network)
@@ -274,7 +274,7 @@ class Junctions:
         )
         mark = None if station is None else dscp(lens, station)
         segment = (view.get(Uplinks, "") or Uplinks()).segment(network)
-        with suppress(OSError):  # Without room for it, the port learns nothing.
+        with suppress(OSError):  # If the map is full, the port learns nothing.
             self.programs.change_port(
                 indexes.device,
                 indexes.inner,

@@ -1,4 +1,4 @@
-"""Does Open vSwitch take the packets that the kernel's datapath has no cached flow for?
+"""Check that Open vSwitch receives upcalls, the packets that miss the kernel datapath's flow cache.
 
 Version 3.1.0 does not if it started within 10 s of the machine's boot: it counts no processor then, and gives
 the kernel no socket for them ("ovs-thread: Fix cpus not read for the first 10s", 3.1.1). Its ports and flows

@@ -84,7 +84,7 @@ class Mappings:
                 self._update()
 
     def _begin(self) -> None:
-        """Compare all that translates with what was kept, and watch the view from now on."""
+        """Compare all translations with the saved ones, and watch the view from now on."""
         self._engine.on_dirty(self._on_dirty)
         now = self._translations.update(owners(self._engine.view))
         kept = self._kept()
@@ -92,7 +92,7 @@ class Mappings:
         self._new = now - kept
 
     def _update(self) -> None:
-        """Note the translations that came or went."""
+        """Note the translations that were added or removed."""
         touched, self._touched = self._touched, set()
         changed = self._translations.update(touched)
         now = {each for each in changed if each in self._translations}

@@ -1,11 +1,11 @@
-"""Connections that open past the switch: its tracker gets to know those that last; see net/fastpath.
+"""Add long-lived connections that opened on the fast path to the switch's conntrack; see net/fastpath.
 
     every quarter of a second  --> those that have lasted for a while are introduced
     flows change               --> all are, because their packets ask the switch from now on
 
 Rule 1: connections open past the switch only while this runs.
-Rule 2: none does where a rule or a group logs connections, because the log would miss it, or where a group is
-not stateful, because its rules judge a client's port, too. None does while the host is observed.
+Rule 2: none does where a rule or a security group logs connections, because the log would miss it, or where a
+group is not stateful, because its rules judge a client's port, too. None does while the host is observed.
 """
 
 import asyncio
@@ -22,11 +22,11 @@ TICK_S = 0.25
 LASTS_S = 0.1
 """Most connections for one request are closed by then."""
 _HOLDS_S = 8 * TICK_S
-"""The time after which no more open if this has stopped: a busy agent may be late."""
+"""If this task stalls this long, no more connections open on the fast path. A busy agent may be late."""
 
 
 class Openings:
-    """`device`: what is sent there reaches the programs; see `Programs.opened`."""
+    """Packets that are sent to `device` reach the programs; see `Programs.opened`."""
 
     def __init__(self, engine: Engine, device: str) -> None:
         self._engine = engine
@@ -89,5 +89,5 @@ class Openings:
 
 
 def _judges_each(group: Group) -> bool:
-    """Whether a group has the switch see each connection open."""
+    """Whether a security group requires that the switch sees each new connection."""
     return not group.stateful or (group.log is not None and group.log.covers(Action.ALLOW))

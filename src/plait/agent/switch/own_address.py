@@ -21,7 +21,7 @@ SETTLES_S = 2.0
 
 
 class OwnAddress:
-    """Calls `restart` once an agent that starts would choose another address than `address`."""
+    """Calls `restart` once a newly started agent would choose another address than `address`."""
 
     def __init__(self, address: str, store: str, restart: Callable[[], None]) -> None:
         self._address = address

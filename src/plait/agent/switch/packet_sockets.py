@@ -2,7 +2,7 @@
 
     flows confirmed: there may be new devices --a moment later--> their sockets are set
 
-Nothing depends on it but how much the switch carries, and the budgets of ports without the fast path.
+This affects only the switch's throughput, and the frame rate limits of ports without the fast path.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from plait.net.stream import Unreachable
 log = structlog.get_logger("plait.switch")
 
 DELAY_S = 0.5
-"""Ports that come up go first; and sockets are not looked at more often than this, 3 us for each."""
+"""The delay lets new ports come up first. It is also the shortest interval; a socket takes 3 us."""
 
 _SWITCH_ENDED = (Unreachable, ConnectionError, FileNotFoundError, ProcessLookupError)
 """Errors that a switch causes while it ends, or after it has ended."""

@@ -6,7 +6,7 @@ from typing import Any
 
 
 async def until_one_ends(*works: Coroutine[Any, Any, None]) -> None:
-    """Run all of `works`; when one ends, end the others. Raises what the first of them that failed raised."""
+    """Run all `works`, and cancel the others when one ends. Raises the error of the first that failed."""
     tasks = [asyncio.create_task(work) for work in works]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

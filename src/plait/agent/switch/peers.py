@@ -28,7 +28,7 @@ _RELEVANT_KINDS: frozenset[KeyKind] = frozenset(
 
 
 class Peers:
-    """See the module's docstring."""
+    """The reconciler of the ports with BFD sessions."""
 
     def __init__(self, engine: Engine, *, interval_ms: int) -> None:
         self._engine = engine
@@ -44,7 +44,7 @@ class Peers:
         before, self._states = self._states, PeerStates(tuple(sorted(up)), leads_out)
         for host in sorted({*before.up} ^ {*up}):
             log.info("host lives" if host in up else "host does not answer any more", host=host)
-        self._wake.set()  # Make a port again that another program removed.
+        self._wake.set()  # Recreate a port that another program removed.
         ports = PeerPorts(tuple((host, *numbers) for host, numbers in sorted(ofports.items())))
         return [Change(PeerPorts, "", ports), Change(PeerStates, "", self._states)]
 

@@ -1,4 +1,4 @@
-"""Connecting to this host's switch again: soon at first, for without flows no packet goes."""
+"""Reconnect to this host's switch, quickly at first, because it forwards nothing without flows."""
 
 import asyncio
 
@@ -33,7 +33,7 @@ class Reconnect:
         return is_other
 
     async def wait(self) -> None:
-        """After a failed attempt or a lost connection."""
+        """Wait before the next attempt, after a failed attempt or a lost connection."""
         await asyncio.sleep(self.failed(self._clock()))
 
     def failed(self, now: float) -> float:

@@ -1,7 +1,7 @@
 """Flush clients' connections to dead or removed backends: see `apps/removed_backends.py`.
 
     a service or a backend's health changed --> find dead and removed backends
-    --the switch has removed the flows that lead there--> flush their connections
+    --the switch has removed the flows to them--> flush their connections
 
 An agent does not know the changes that it missed while it was stopped. So it flushes the connections to all
 dead backends when it starts.

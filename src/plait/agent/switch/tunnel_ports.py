@@ -40,7 +40,7 @@ _RECEIVES_NOTHING = "another program of this host has the port, too, and receive
 
 
 class TunnelPorts:
-    """See the module's docstring.
+    """The reconciler of the switch's tunnel ports.
 
     `configured`: UDP ports by transport; the others are chosen here. `on_state` gets "ok" or the problem;
     `on_arrival` the UDP ports at which this host receives tunnels from now on. `at_any_address`: tunnels may
@@ -96,7 +96,7 @@ class TunnelPorts:
 
     def update(self, ofports: Mapping[Tunnel, int]) -> list[Change]:
         """Return the changes of the view that follow from the switch's present tunnels."""
-        self._wake.set()  # Make a tunnel again that another program removed.
+        self._wake.set()  # Recreate a tunnel that another program removed.
         return self._changes(ofports)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
@@ -109,7 +109,7 @@ class TunnelPorts:
 
     @property
     def _own_record(self) -> LiveHost | None:
-        """This host as others know it, from before a restart or by now."""
+        """Return this host's published record, which may be from before a restart."""
         return self._engine.view.get(LiveHost, self._engine.view.host)
 
     @property
@@ -212,7 +212,7 @@ class TunnelPorts:
 
 
 def problem(refused: Mapping[Tunnel, str], own: Mapping[Transport, int], others: Collection[LiveHost]) -> str:
-    """Return what is wrong with tunnels, and the way out; "" if nothing is."""
+    """Return the problem with the tunnels, and its remedy; "" if there is none."""
     lines = []
     for tunnel, reason in sorted(refused.items()):
         transport, port = tunnel

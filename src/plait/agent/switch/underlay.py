@@ -27,7 +27,7 @@ log = structlog.get_logger("plait.underlay")
 
 DISCARD_PORT = 9
 REFRESH_S = 240.0
-"""Well below the 15 minutes, with room for probes that are lost."""
+"""Well below the 15 minutes, with a margin for lost probes."""
 
 
 class _Neighbour(msgspec.Struct):
@@ -81,7 +81,7 @@ class UnderlayNeighbours:
             self._wake.set()
 
     def _vteps(self) -> set[str]:
-        """Return the VTEPs that tunnels may lead to."""
+        """Return the VTEPs that tunnels may be sent to."""
         view = self._engine.view
         self._routers = {router.vtep for each in view.all(RemotePrefix) for router in each.via}
         others = self._routers | {each.address for each in collectors(view)}
@@ -154,7 +154,7 @@ def underlay_address(configured: str | None, store: str) -> str:
     """Return the address that other hosts send tunnels to: the configured one, or that used to reach the
     store.
 
-    A store on this machine leaves the default route. Raises OSError with the way out when there is none.
+    A store on this machine selects the default route. Raises OSError with the remedy if there is none.
     """
     if configured is not None:
         return configured

@@ -1,4 +1,4 @@
-"""Which Open vSwitch the agent works with."""
+"""The versions of Open vSwitch that the agent supports."""
 
 import re
 

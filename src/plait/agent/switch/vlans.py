@@ -1,4 +1,4 @@
-"""The VLANs of physical networks that this host needs a way into: each gets an uplink of its own.
+"""The VLANs of physical networks that this host needs. Each gets its own uplink.
 
     networks with a VLAN, ports, gateways, published ports --> needed here --ovsdb--> uplinks --> Uplinks
 
@@ -19,7 +19,7 @@ _RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"network", *_USES})
 
 
 class Vlans:
-    """See the module's docstring. `bridges`: the operator's bridge to each physical network."""
+    """The reconciler of VLAN uplinks. `bridges` has the operator's bridge for each physical network."""
 
     def __init__(self, engine: Engine, bridges: Mapping[str, str]) -> None:
         self._engine = engine

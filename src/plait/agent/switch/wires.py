@@ -1,10 +1,9 @@
-"""The devices that lead to other hosts and to physical networks, where packets go past the switch; see
-net/fastpath.
+"""Wires: the fast path's devices towards other hosts and physical networks; see net/fastpath.
 
     the underlay, the UDP port of tunnels, uplinks --> their devices get the programs
                                                    --> the switch's sockets of them get a filter
 
-Rule 1: what can't be repeated passes the switch, and `problem` says why.
+Rule 1: traffic that the fast path can't forward passes the switch, and `problem` has the reason.
 """
 
 import socket
@@ -39,8 +38,8 @@ _JOINED_BYTES = 60_000
 class Wires:
     """The wires of this host.
 
-    `on_filter` is called when a socket may lack its filter, and `on_changed` when learned ways may lead to
-    a device that is gone.
+    `on_filter` is called when a socket may lack its filter, and `on_changed` when learned entries may point
+    to a deleted device.
     """
 
     def __init__(
@@ -58,24 +57,24 @@ class Wires:
         engine.on_dirty(self._on_dirty, endpoints=False)
 
     def use(self, programs: Programs, underlay: Underlay) -> None:
-        """Begin, or go on with another underlay."""
+        """Start, or continue with another underlay."""
         self._programs, self._underlay = programs, underlay
         self.problem = _reason_against(underlay)
         self._note_mtus()
         self._repeat()
 
     def filters(self) -> dict[str, int]:
-        """Return what the switch's sockets of these devices get; the devices have their programs then."""
-        self._repeat()  # One may have been made anew.
+        """Return the filters for the switch's sockets of these devices, and attach the devices' programs."""
+        self._repeat()  # A device may have been recreated.
         return self._filters
 
     def use_uplinks(self, devices: Mapping[str, int]) -> None:
-        """Repeat what leaves to physical networks by these devices (with their MTUs)."""
+        """Use the fast path for egress to physical networks through these devices (with their MTUs)."""
         self._uplinks = devices
         self._repeat()
 
     def links_changed(self, names: Set[str]) -> None:
-        """Follow a wire that was made anew, or that the switch has opened again and made promiscuous."""
+        """Follow a wire that was recreated, or that the switch has opened again and made promiscuous."""
         if not self._filters.keys().isdisjoint(names):
             self._repeat()
             self._on_filter()
@@ -91,7 +90,7 @@ class Wires:
         if self._programs is not None:
             with suppress(OSError):  # Packets to networks without an MTU there pass the switch.
                 for network in view.all(Network):
-                    # The switch chooses between tunnel and direct way packet by packet.
+                    # The switch chooses between the tunnel and the direct path for each packet.
                     is_direct = network.is_direct and view.get(DirectHere, "") is not None
                     self._programs.set_mtu(network.vni, 0 if is_direct else view.mtu_bytes(network) or 0)
 
@@ -128,7 +127,7 @@ class Wires:
 
 
 def _reason_against(underlay: Underlay) -> str:
-    """Say why tunnels can't be repeated; "" if they can."""
+    """Return why tunnels can't use the fast path; "" if they can."""
     if underlay.version != 4:
         return "the underlay has IPv6"
     if len(underlay.links) != 1:
@@ -137,7 +136,7 @@ def _reason_against(underlay: Underlay) -> str:
 
 
 def leave(rundir: Path) -> None:
-    """Take away what an earlier agent left at these devices. Raises OSError."""
+    """Remove an earlier agent's programs from these devices. Raises OSError."""
     if links.exists(CUTTER):
         tune(control_socket(rundir))
         for index, _ in socket.if_nameindex():
@@ -147,7 +146,7 @@ def leave(rundir: Path) -> None:
 
 
 def _cutter(mtu_bytes: int) -> tuple[int, int]:
-    """Return the devices (indexes) that cut packets to frames; made if need be. Raises as `links`."""
+    """Return the devices (indexes) that segment packets, and create them if needed. Raises as `links`."""
     if not links.exists(CUTTER):
         links.make_veth(CUTTER, BEHIND_CUTTER, alias=_ALIAS)
         links.bring_up(BEHIND_CUTTER, _ALIAS)

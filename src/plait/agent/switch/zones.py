@@ -47,7 +47,7 @@ class Zones:
         return {each: self._held_by(each.port) == each.ofport for each in attachments}
 
     async def take_over(self, attachments: Iterable[Attachment]) -> dict[Attachment, str | None]:
-        """Make these numbers theirs: None when it is done, or why their zones can't be flushed."""
+        """Assign these numbers to the ports. Return None, or why their zones can't be flushed."""
         attachments = list(attachments)
         problems = await self._flush({each.ofport for each in attachments})
         numbers = {each.ofport: each.port for each in attachments if each.ofport not in problems}

@@ -1,8 +1,9 @@
 """The driver of one switch: all parts that work from anywhere, by the store, OVSDB and OpenFlow.
 
-Start: the last view, then the store. The gate opens when intent, reach and the switch's ports are complete; a
-store that can't be reached, or is not the one that the last view came from (`feeds/known_store.py`), is
-replaced by the last view. End: traffic goes on as it is.
+The driver starts from its state cache (the last view), and then reads the store. The gate opens when intent,
+reach and the switch's ports are complete; a store that can't be reached, or is not the one that the last view
+came from (`feeds/known_store.py`), is replaced by the last view. When the driver stops, the switch keeps
+forwarding.
 """
 
 import asyncio
@@ -85,7 +86,7 @@ class Driver:
 
     PacketServices  answer packets that the switch hands to FlowProgramming
     Ask             reads single endpoints when packets wait for them, in networks that are marked so
-    Floods          slows down ports that send the agent too much
+    Floods          throttles ports that send the agent too much
     Presence        keeps the host alive in the store, and shows the state of each part in `plait status`
     Machine         does all that takes more than OVSDB and OpenFlow
 
@@ -323,7 +324,7 @@ class Driver:
         )
 
     def _wire_questions(self, frontends: MakeFrontends) -> None:
-        """Questions: of observers by the store, of commands by a socket, and of frontends."""
+        """Wire the requests of observers (through the store), of commands (by socket) and of frontends."""
         machine = self._machine
         self._observations = Observations(
             self.engine,
@@ -430,7 +431,7 @@ class Driver:
         log.info("view complete", ports=self.engine.view.count(Port), flows=len(self.engine.compiler.flows))
 
     def _report_strangers(self, names: Set[str]) -> None:
-        """Name the hosts of which one side would take no packets."""
+        """Report the hosts whose encryption is incompatible with this host's."""
         problem = (
             f"{some('host', sorted(names))} can't be reached, with another value of option encryption than "
             f"{str(self.config.encryption)!r}: choose the same on all hosts"
@@ -488,7 +489,8 @@ class Driver:
 
     def _confirmed(self) -> None:
         self.ask.packets.confirmed()  # It only wakes tasks, which then run before those of other parts.
-        self._machine.confirmed()  # First: others are told of changes that hold for all packets.
+        # First, so that other parts learn only of changes that apply to all packets.
+        self._machine.confirmed()
         self._reporting.switch_ready(True)
         self._reporting.confirmed()
         self._record_of_host.confirmed()
@@ -500,7 +502,7 @@ class Driver:
     # -- the host's record
 
     def appear_again(self) -> None:
-        """Describe the host anew, because its machine has changed."""
+        """Publish the host's record again, because its machine has changed."""
         if self._leaves_by is not None:
             self._appear(*self._leaves_by)
 

@@ -74,7 +74,7 @@ class FollowedHosts:
         self.abilities = (PROBES_HOSTS,)
 
     def leased(self) -> list[LiveHost]:
-        """Return the hosts that have a record in the store, and are not lost."""
+        """Return the hosts that have a record in the store, and are not unreachable."""
         return [each for name, each in self._losses.records.items() if not self._losses.lost_by(name)]
 
     def _note_losses(self, losses: Losses, touched: Set[str]) -> None:

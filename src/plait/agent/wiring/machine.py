@@ -1,4 +1,4 @@
-"""The seam between a driver and the machine of its host."""
+"""The interface between a driver and its host's machine."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -16,10 +16,10 @@ from plait.net.vswitch import Underlay
 
 
 class Machine:
-    """All that a driver asks of its host's machine, and reports to it. This one can do nothing.
+    """A driver's interface to its host's machine. This base class does nothing.
 
     `rundir`: the folder of the switch's control socket; None: it is out of reach. `services`, `junctions`,
-    `mesh` and `host_uplink`: see `SwitchDatabase`. `budgets`: those of the ports' frames.
+    `mesh` and `host_uplink`: see `SwitchDatabase`. `budgets`: the ports' frame rate limits.
     """
 
     rundir: str | None = None

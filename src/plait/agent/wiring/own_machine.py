@@ -55,7 +55,7 @@ class OwnMachine(Machine):
     Guards       end floods of ports that have no fast path
     CachedFlows  flushes the userspace datapath's cache after changes
     Mesh         encrypts tunnels, if the host has `entered` it
-    HostUplink   leads endpoints out by the host's own routes, and clients in by its addresses
+    HostUplink   provides egress through the host's own routes, and ingress at its addresses
     names, health checks and metadata live in the namespace of `HostServicesPlace`
     """
 
@@ -311,7 +311,7 @@ class OwnMachine(Machine):
         self._report_ready()
 
     def _report_ready(self) -> None:
-        """Tell systemd once the switch has all flows, and names are answered or can't be.
+        """Notify systemd once the switch has all flows, and names are answered or can't be.
 
         A user who starts the agent then finds all well, and containers that start after it find names.
         """

@@ -42,7 +42,7 @@ def open_planes(
             keys_file=config.state_dir / "gossip-keys",
             identity_file=config.state_dir / "gossip-identity",
             grace_s=config.reach_grace_s,
-            # By then a host whose switch answers is known to be unattended.
+            # By then, a host whose switch answers is known to forward without its agent.
             agent_s=config.lease_ttl_s + (config.host_silence_s if config.unattended_ttl_s else 0),
             rests_s=lambda: 0.0 if host_is_shutting_down() else config.stopped_ttl_s,
         ),

@@ -22,7 +22,7 @@ log = structlog.get_logger("plait.agent")
 
 
 class LastView(Protocol):
-    """The place where a view's records outlive the process; see `last_view.py`."""
+    """The state cache, in which a view's records outlive the process; see `last_view.py`."""
 
     @property
     def problem(self) -> str | None:
@@ -70,7 +70,7 @@ class RecalledView:
         )
 
     def recall(self) -> bool:
-        """Bring the view to where the last run left it. True when that can stand in for the store."""
+        """Restore the view from the state cache. Return True if that can substitute for the store."""
         records = self._last_view.load()
         self.store.known = known_from_disk(records)
         changes = list(from_disk(records))
@@ -85,7 +85,7 @@ class RecalledView:
         return self._is_whole
 
     async def run(self) -> None:
-        """Run for ever: save what a full disk has refused, also if no further change comes."""
+        """Retry the saves that a full disk has refused, even without further changes, until cancelled."""
         while True:
             await self._is_unsaved.wait()
             self._is_unsaved.clear()

@@ -3,7 +3,7 @@
     frame   length (4) · MessagePack of a `_Call` or a `_Result`
 
 Rule 1: a frame that is too long or can't be read ends the connection, and so do too many open calls.
-Rule 2: once the connection has ended, every call raises ConnectionError, which is no answer to anything.
+Rule 2: once the connection has ended, every call raises ConnectionError, which is never a handler's result.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ Handlers = Mapping[str, Callable[..., Awaitable[object]]]
 """The calls that one side answers. Arguments are checked against the handler's annotations."""
 
 PROTOCOL = "plait-docker/1"
-"""The name by which a relay tells a controller's OVSDB port that it is no database (ALPN, RFC 7301)."""
+"""The ALPN name (RFC 7301) that identifies a relay, rather than a database, on the OVSDB port."""
 MAX_FRAME_BYTES = 2 * MAX_BODY_BYTES
 MAX_OPEN_CALLS = 1024
 _LENGTH_BYTES = 4

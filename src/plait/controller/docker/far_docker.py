@@ -1,4 +1,4 @@
-"""Docker's frontend for a host without an agent: its links and its engine are asked by the host's relay."""
+"""Docker's frontend for a host without an agent. It reaches the links and the engine through the relay."""
 
 import asyncio
 import dataclasses
@@ -25,7 +25,7 @@ COMPONENT = "docker"
 
 
 class _RelayedLinks(HostLinks):
-    """The links of the host on `line`. Every method raises OSError while its relay is away."""
+    """The links of the host on `line`. Every method raises OSError while its relay is disconnected."""
 
     def __init__(self, line: Line) -> None:
         self._line = line
@@ -55,12 +55,12 @@ class _RelayedLinks(HostLinks):
 
     @contextmanager
     def watching(self, on_removed: Callable[[list[str] | None], None]) -> Iterator[None]:
-        """Report nothing: leftovers are looked for whenever the relay or Docker begins."""
+        """Report nothing, because leftovers are searched for whenever the relay or Docker starts."""
         yield
 
 
 class FarDocker:
-    """Serves the relay of the host on `line`, each time that it calls."""
+    """Serves the relay of the host on `line`, each time that it connects."""
 
     def __init__(self, site: Site, line: Line) -> None:
         self._site = site = dataclasses.replace(site, links=_RelayedLinks(line), ask_docker=self._ask_engine)

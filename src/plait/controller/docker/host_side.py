@@ -1,4 +1,4 @@
-"""All that a controller may have done on a host for Docker. It can't run or read anything else there."""
+"""The operations that a controller may request on a host for Docker. It can't run or read anything else."""
 
 import asyncio
 import re
@@ -48,7 +48,7 @@ class HostSide:
         return await self._links.exists(device)
 
     async def make_veth(self, device: str, interface: str, alias: str, offload: bool) -> None:
-        """Make a link, and seal the host's end before anything can be sent by the other."""
+        """Create a veth pair, and isolate the host's end before the other end can send anything."""
         await self._links.make_veth(_ours(device), _ours(interface), alias, None, offload)
         for reason in (await asyncio.to_thread(seal, [device])).values():
             await self._links.remove(device)

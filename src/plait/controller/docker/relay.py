@@ -1,7 +1,7 @@
-"""`plait docker relay`: Docker's plugin on a host without an agent. It knows nothing, and asks the pool.
+"""`plait docker relay`: Docker's plugin on a host without an agent, which forwards calls to the pool.
 
-It calls the controllers that the host's Open vSwitch calls, with the same certificate. The one that drives
-the host says so, and gets Docker's calls from then on.
+It connects to the same controllers as the host's Open vSwitch, with the same certificate. The controller that
+drives the host announces itself, and gets Docker's calls from then on.
 """
 
 import asyncio
@@ -104,7 +104,7 @@ class Relay:
 
 
 async def _pools(ovsdb: str) -> AsyncGenerator[set[tuple[str, TlsFiles]], None]:
-    """Yield the controllers that the switch calls, with its files for TLS, now and after each change."""
+    """Yield the switch's controllers and its TLS files, now and after each change."""
     redial, clock, reason = Redial(0.1, 4.0), asyncio.get_running_loop().time, ""
     while True:
         try:

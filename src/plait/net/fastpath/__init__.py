@@ -1,14 +1,14 @@
 """The fast path beside the userspace datapath: Open vSwitch decides, eBPF repeats.
 
 fastpath.bpf.c  the programs, and how they work
-shares.bpf.h    their part that ends an endpoint's floods, also without the fast path
+shares.bpf.h    their part that rate-limits an endpoint's frames, also without the fast path
 fastpath.bpf.o  both, compiled by scripts/fastpath for Linux 5.12 and newer
 libbpf          loads programs, attaches them to devices, and reads and writes their maps
 programs        these programs and their maps, as the agent uses them
 entries         entries of their maps
-shares          the maps with endpoints' and projects' budgets
-guard           the programs for budgets alone, in either datapath
-introduction    the beginning of a connection, made anew for the switch
+shares          the maps with endpoints' and projects' rate limits
+guard           the programs for rate limits alone, in either datapath
+introduction    a connection's SYN, rebuilt for the switch
 junction        the pair of devices between an endpoint's device and the switch
 
     container eth0 ==== device --from_endpoint--> fk... ==== fs... -- Open vSwitch

@@ -9,11 +9,11 @@ WIRE = 1 << 31
 OUTER_BYTES = 50
 """The bytes of a tunnel's headers."""
 ANY_PORT = bytes(2)
-"""The port in the ways by which new connections open."""
+"""The wildcard port in the entries through which new connections open."""
 
 _MAPPED = bytes(10) + b"\xff\xff"
 _FLOW, _WAY = Struct("=I16s16s2s2sI"), Struct("=QQQQQ44sIIIIIBBBBB3x64s")
-_BEGINNING = Struct("=QQQQQ")  # of a way, up to its MAC
+_BEGINNING = Struct("=QQQQQ")  # the fields of a `Way` up to its MAC
 _OPENING, _KIND, _TOTAL = Struct("=QIBB2x"), Struct("=QI4x"), Struct("=QQI4x")
 
 
@@ -35,7 +35,7 @@ class Flow(NamedTuple):
         return _FLOW.pack(*self)
 
     def answers(self, at: int) -> "Flow":
-        """Return the flow the other way round, which comes in at `at`."""
+        """Return the reverse flow, which enters at `at`."""
         ports = self.destination_port, self.source_port
         return Flow(at, self.destination, self.source, *ports, self.protocol)
 
@@ -67,7 +67,7 @@ class Way(NamedTuple):
 
 
 def ended(way: bytes) -> bytes:
-    """Return a way that no packet takes any more."""
+    """Return an expired copy of the entry, which no packet matches."""
     *counted, _, mac = _BEGINNING.unpack_from(way)
     return _BEGINNING.pack(*counted, 0, mac) + way[_BEGINNING.size :]
 

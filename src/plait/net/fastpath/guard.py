@@ -1,4 +1,4 @@
-"""The guard: budgets for an endpoint whose own device the switch has. See the end of shares.bpf.h.
+"""The guard, which rate-limits an endpoint whose own device is on the switch. See shares.bpf.h.
 
 A device is named by its index. Calls raise OSError; those for a device take the kernel's lock of all devices.
 """
@@ -15,7 +15,7 @@ from plait.net.fastpath.libbpf import OBJECT, PRIORITY, BpfObject, Direction, Pa
 from plait.net.fastpath.shares import Shares
 
 LEASE_S = 60
-"""The guard drops frames for so long after an agent has last renewed it."""
+"""The guard drops frames for this long after an agent has last renewed it."""
 
 _FRAMES = Direction.INGRESS, PRIORITY + 1
 _ANSWERS = Direction.EGRESS, PRIORITY + 2
@@ -41,7 +41,7 @@ class Guard:
         return cls(BpfObject(OBJECT, _IN_KERNEL if is_kernel else _IN_USERSPACE))
 
     def renew(self, lease_s: float = LEASE_S) -> None:
-        """Let it drop frames for so long."""
+        """Renew the lease during which the guard drops frames."""
         self._lease.put(_ONLY, _UNTIL.pack(time.monotonic_ns() + int(lease_s * 1e9)))
 
     @property
@@ -60,7 +60,7 @@ class Guard:
 
 
 def remove(device: int) -> None:
-    """Take any agent's guard away from a device; a missing one is no error."""
+    """Remove any agent's guard from a device. A missing guard is not an error."""
     detach(device, *_FRAMES)
     detach(device, *_ANSWERS)
 

@@ -1,4 +1,4 @@
-"""SYNs of connections that opened past the switch, made anew for its connection tracker."""
+"""SYNs of connections that opened on the fast path, rebuilt for the switch's connection tracker."""
 
 from plait.net.fastpath.entries import OUTER_BYTES, WIRE, Flow, Way, unmapped
 from plait.wire.datagram import Datagram, encode_datagram, encode_opening
@@ -33,7 +33,7 @@ def opening_frame(flow: Flow, way: Way, back: Way | None, tunnel_port: int) -> b
 
 
 def _tunnelled(frame: bytes, vni: int, back: bytes, port: int) -> bytes:
-    """Return a frame in a tunnel, which comes from where the headers `back` lead."""
+    """Return a frame in a tunnel, in the reverse direction of the headers `back`."""
     return encode_datagram(
         Datagram(
             source_mac=back[:6],

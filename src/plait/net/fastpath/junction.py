@@ -1,4 +1,4 @@
-"""The pair of devices that leads from an endpoint's own device to the switch; see the package's docstring.
+"""The veth pair that connects an endpoint's own device to the switch; see the package's docstring.
 
 Its ends are named after the device, so that nothing has to be remembered. Calls block; use a thread.
 """
@@ -12,7 +12,7 @@ from typing import NamedTuple
 from plait.net import links
 
 KINDS = ("veth", "tun")
-"""The kinds of devices that lead to an endpoint, and may have its programs."""
+"""The kinds of endpoint devices that may get the programs."""
 _PREFIX = "fs"
 _LARGEST_MTU = 65535
 
@@ -37,10 +37,11 @@ class Junction:
         self._alias = _alias(place) + device
 
     def make(self) -> Indexes:
-        """Make it, if it does not exist; the device has to. Raises LinkUnusable, OSError."""
+        """Create the junction if it is missing. The device must exist. Raises LinkUnusable, OSError."""
         device = socket.if_nametoindex(self._device)
         if not links.exists(self.to_switch):
-            # Packets have no offloads on the way to the switch: the kernel cuts and completes them there.
+            # Packets to the switch have no offloads, so the kernel segments them and fills in their
+            # checksums.
             links.make_veth(self.to_switch, self.inner, alias=self._alias)
             links.bring_up(self.inner, self._alias)
             links.set_mtu(self.inner, _LARGEST_MTU)

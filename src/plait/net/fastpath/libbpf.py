@@ -17,7 +17,7 @@ _REPLACE = 1  # BPF_TC_F_REPLACE
 _ANY_ALIGNMENT = 2  # BPF_F_ANY_ALIGNMENT
 _MAPS_MAX = 64
 PRIORITY, _HANDLE = 0x504C, 1
-"""They mark our filter on a device. Filters of other programs keep theirs, and are asked before ours."""
+"""They identify our filter on a device. Other programs' filters keep theirs, and run before ours."""
 
 
 class Direction(IntEnum):
@@ -112,7 +112,7 @@ class Map:
         return bool(self._library.bpf_map_get_next_key(self._descriptor, None, first))
 
     def items(self, most: int = 1 << 20) -> Iterator[tuple[bytes, bytes]]:
-        """Yield what is there, at most so many; what changes meanwhile may be left out, or come twice."""
+        """Yield a limited number of entries. Entries that change meanwhile may be skipped or repeated."""
         key, following = None, ctypes.create_string_buffer(self._key_bytes)
         for _ in range(most):
             if self._library.bpf_map_get_next_key(self._descriptor, key, following) != 0:
@@ -122,7 +122,7 @@ class Map:
                 yield key, value
 
     def close(self) -> None:
-        """Give up one that `left_maps` returned."""
+        """Close a map that `left_maps` returned."""
         os.close(self._descriptor)
 
 
@@ -171,11 +171,11 @@ class BpfObject:
             yield getattr(self._library, f"bpf_{kind}__name")(found).decode(), found
 
     def close(self) -> None:
-        """Give up what no device has."""
+        """Release the programs and maps that no device uses."""
         self._library.bpf_object__close(self._opened)
 
     def map(self, name: str) -> Map:
-        """Return the map of that name, which is there."""
+        """Return the map of that name, which must exist."""
         found = dict(self._all("map"))[name]
         sizes = self._library.bpf_map__key_size(found), self._library.bpf_map__value_size(found)
         return Map(self._library, self._library.bpf_map__fd(found), *sizes)
@@ -200,7 +200,7 @@ class BpfObject:
 def left_maps(
     ifindex: int, direction: Direction = Direction.INGRESS, priority: int = PRIORITY
 ) -> dict[str, Map]:
-    """Return the maps of our program at a device, by name, whoever loaded it. They are to be closed.
+    """Return the maps of our program at a device, by name, from any process. The caller closes them.
 
     Raises OSError (ENOENT: there is none).
     """
@@ -229,7 +229,7 @@ def _describe(library: ctypes.CDLL, descriptor: int, info: ctypes.Structure) -> 
 
 
 def detach(ifindex: int, direction: Direction, priority: int = PRIORITY) -> bool:
-    """Take our program away from a device, whichever it is; return whether it had one. Raises OSError."""
+    """Detach any version of our program from a device; return whether it had one. Raises OSError."""
     hook = _Hook(ctypes.sizeof(_Hook), ifindex, direction, 0)
     options = _Filter(ctypes.sizeof(_Filter), 0, 0, 0, _HANDLE, priority)
     library = ctypes.CDLL(LIBRARY)

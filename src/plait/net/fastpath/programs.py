@@ -21,7 +21,7 @@ from plait.net.fastpath.introduction import opening_frame
 from plait.net.fastpath.libbpf import OBJECT, BpfObject, Direction, Map, left_maps
 
 LEASE_MS = 20_000
-"""The time for which a way holds without an answer of the switch; after half of it, one packet asks."""
+"""How long an entry is valid without the switch. After half of it, one packet revalidates the entry."""
 PAST_SWITCH = 0xF000
 """The first UDP source port of packets that went past the switch."""
 
@@ -37,10 +37,10 @@ _SETTINGS = struct.Struct("=QQIIIII4s2sB5x")
 _NUMBER, _COUNT, _BULK = struct.Struct("=I"), struct.Struct("=Q"), struct.Struct("=QQ")
 _COUNTS = ("numbers", "sent", "received", "slow", "learned", "cut", "copied")
 _GIVEN_UP_S = 10.0
-"""After it a connection is given up that nobody answers, or that the switch does not let in."""
+"""The timeout for a connection that gets no answer, or that the switch does not admit."""
 _OPENINGS_AT_ONCE = 2500
 _KINDS = 16384
-"""So many kinds of connections are counted."""
+"""The maximum number of kinds of connections that are counted."""
 _PROTOCOLS = {6: "tcp", 17: "udp"}
 
 
@@ -48,7 +48,7 @@ class Way(msgspec.Struct, frozen=True, kw_only=True):
     """A flow that goes past the switch, with what was counted.
 
     `source` and `destination` are "ADDRESS PORT". `to`: the other host's address; None: it ends here.
-    `devices`: those of this host's endpoints that it leads from and to. `sender`: the first, if it is here.
+    `devices`: those of this host's endpoints at its two ends. `sender`: the first, if it is here.
     """
 
     protocol: str
@@ -73,7 +73,7 @@ def too_old(release: str) -> str:
 
 
 class Programs:
-    """The programs, loaded anew: an earlier agent's go on until their devices get these."""
+    """Newly loaded programs. An earlier agent's programs keep running until their devices get these."""
 
     def __init__(self, path: Path = OBJECT) -> None:
         try:
@@ -94,13 +94,13 @@ class Programs:
         self._write_settings()
 
     def close(self) -> None:
-        """Give up what no device has."""
+        """Release the programs and maps that no device uses."""
         self._object.close()
 
-    # -- where packets pass
+    # -- devices
 
     def lead(self, device: int, to_switch: int) -> None:
-        """Join an endpoint's device and the one that leads to the switch; nothing is learned yet."""
+        """Pair an endpoint's device with the one towards the switch. Nothing is learned yet."""
         for this, other in ((device, to_switch), (to_switch, device)):
             self._change(this, other=other)
         self._object.attach(to_switch, "to_endpoint")
@@ -145,14 +145,14 @@ class Programs:
         self._object.attach(cutter, "introduce")
 
     def use_underlay(self, underlay: int, address: str, vxlan_port: int) -> None:
-        """Repeat tunnels that leave from `address` by a device. Others arrive there, at `vxlan_port`."""
+        """Forward tunnels from `address` through a device. Other hosts' tunnels arrive, at `vxlan_port`."""
         self._underlay, self._address = underlay, ipaddress.IPv4Address(address).packed
         self._vxlan_port = vxlan_port.to_bytes(2, "big")
         self._write_settings()
         self._follow(underlay)
 
     def use_uplink(self, device: int, mtu_bytes: int) -> None:
-        """Repeat what leaves to a physical network by `device`."""
+        """Use the fast path for egress to a physical network through `device`."""
         self._change(device, mtu=mtu_bytes, learns=True)
         self._follow(device)
 
@@ -166,16 +166,17 @@ class Programs:
         return self._object.descriptor("for_switch")
 
     def set_mtu(self, vni: int, mtu_bytes: int) -> None:
-        """Note the MTU of a network that tunnels may lead to."""
+        """Note the MTU of a network that may use tunnels."""
         self._mtus.put(_NUMBER.pack(vni), _NUMBER.pack(mtu_bytes))
 
-    # -- what is learned
+    # -- learning
 
     def forget(self, *, learns: bool, grace_ms: float = 0) -> None:
-        """Have every flow ask the switch again. `learns` False: its answers do not count for now.
+        """Send every flow through the switch again. With `learns` False, its decisions are not learned.
 
-        With `grace_ms`, flows go on for so long while one packet of each asks: for changes that take nothing
-        away. A stream would else send all that it has under way through the switch.
+        With `grace_ms`, flows keep forwarding for that long while one packet of each is revalidated. This is
+        for changes that remove nothing; a stream would otherwise send all its packets in flight through the
+        switch.
         """
         self._generation = self._generation % 0xFFFFFFFF + 1
         self._grace_until_ns = time.monotonic_ns() + int(grace_ms * 1e6) if grace_ms else 0
@@ -185,7 +186,7 @@ class Programs:
     # -- connections that open past the switch
 
     def let_open(self, seconds: float) -> None:
-        """Let connections open past the switch for so long, as others did. See `opened`."""
+        """Let connections open past the switch for the given time, as earlier ones did. See `opened`."""
         self._opens_until_ns = time.monotonic_ns() + int(seconds * 1e9) if seconds else 0
         self._write_settings()
 
@@ -216,7 +217,7 @@ class Programs:
     def inherit(self, device: int) -> bool:
         """Take over connections that an earlier agent, if it was killed, could not introduce any more.
 
-        Returns whether `device` has its programs. Nothing follows from their ways any more.
+        Returns whether `device` has its programs. Their entries no longer forward packets.
         """
         try:
             left = left_maps(device)
@@ -253,7 +254,7 @@ class Programs:
         port = int.from_bytes(self._vxlan_port, "big")
         return opening_frame(flow, way, None if back is None else entries.Way.unpack(back), port)
 
-    # -- what is shown
+    # -- reporting
 
     def ways(self) -> Iterator[Way]:
         """Yield the flows that go past the switch."""
@@ -277,7 +278,7 @@ class Programs:
             )
 
     def kinds(self) -> Iterator[tuple[Flow, int, Total]]:
-        """Yield what was counted by kinds: the first end's flow (from port 0), and the MAC it goes to."""
+        """Yield the counters of each kind: the first end's flow (from port 0), and its destination MAC."""
         for key, value in dict(self._kinds.items()).items():
             kind = Kind.unpack(value)
             found = self._totals.get(_NUMBER.pack(kind.number % _KINDS))
@@ -286,7 +287,7 @@ class Programs:
 
     @property
     def counts(self) -> dict[str, int]:
-        """Packets by what became of them; one of up to 64 KiB counts once."""
+        """Return the packet counts by outcome. A packet of up to 64 KiB counts once."""
         found = (self._counts.get(_NUMBER.pack(index)) for index in range(len(_COUNTS)))
         return {name: _COUNT.unpack(value or bytes(8))[0] for name, value in zip(_COUNTS, found, strict=True)}
 
@@ -312,7 +313,7 @@ class Programs:
 
 
 def stop_left(device: int) -> None:
-    """Have all packets pass the switch that an earlier agent's programs lead past it, for good.
+    """Permanently stop an earlier agent's programs, so that all packets pass the switch.
 
     Raises OSError: `device` has no such programs.
     """

@@ -1,11 +1,11 @@
-"""Endpoints' and projects' shares of the frames that the switch gets.
+"""Per-endpoint and per-project rate limits of the frames that the switch gets.
 
 See shares.bpf.h, whose structures are packed here. Calls raise OSError.
 
-Budgets are fixed rates. Refunds for answers would let a loop of connections to a willing server keep a whole
-burst in the common queues. TCP segments other than SYN are never dropped, because a server may wake 100,000
-idle connections at once. A port's debt bars it from up to half of its project's burst, so calm ports pass
-beside several that flood.
+The limits are fixed rates. Refunds for answers would let a loop of connections to a willing server keep a
+whole burst in the common queues. TCP segments other than SYN are never dropped, because a server may wake
+100,000 idle connections at once. A port's debt bars it from up to half of its project's burst, so calm ports
+pass beside several that flood.
 
 The kernel's datapath gets ten times the first packets: 20,000 a second is more than a client opens over a
 bare veth pair, and less than a third of the entries that one port has to leave in the tracker.
@@ -30,7 +30,7 @@ from plait.net.fastpath.libbpf import BpfObject
 
 
 class Share(IntEnum):
-    """The kinds of frames that have a budget each. `NEW_WAYS` bounds entries of a map, and drops nothing."""
+    """The kinds of frames that have a limit each. `NEW_WAYS` limits a map's entries, and drops nothing."""
 
     FIRST_PACKETS = 0
     NAMES = 1
@@ -45,15 +45,15 @@ REASONS = {share: f"flood_of_{share.name.lower()}" for share in Share if share i
 """The names of the counters of dropped frames."""
 
 BURST_S = 1
-"""An endpoint may send the frames of so long at once: about as many as the switch's socket holds."""
+"""An endpoint may send this many seconds' frames at once, about as many as the switch's socket holds."""
 _FRAGMENTS_BURST_S = 20
 """Several datagrams of 64 KB are incomplete at the same time, with 46 fragments each."""
 _TIMES_RARER = {Share.DHCP: 20, Share.FOREIGN: 20, Share.FRAGMENTS: 80}
-"""Than first packets. By default the fragments that wait 15 s in the switch are fewer than its 1,000."""
+"""Relative to first packets. By default, fewer than the switch's 1,000 fragments wait there for 15 s."""
 KERNEL_TIMES = 10
-"""The kernel's datapath forwards first packets and queries itself, so it gets so many times more of them."""
+"""The factor on the limits in the kernel's datapath, which forwards first packets and queries itself."""
 LENIENT_S = 10
-"""For so long new programs take the unknown flows of an endpoint that was there before for running ones."""
+"""For this long, new programs treat an existing endpoint's unknown flows as established."""
 
 _NUMBER, _RATE, _SOURCE = Struct("=I"), Struct("=QQQQ"), Struct("=II16s")
 _BUDGET, _PROJECT = Struct(f"={len(Share)}Q{len(Share)}QQ8s"), Struct(f"={len(Share)}Q")
@@ -61,7 +61,7 @@ _MAPPED = 0xFFFF << 32
 
 
 class Rates(NamedTuple):
-    """First packets a second in the userspace datapath, of a port and of a project. 0: no bound."""
+    """First packets a second in the userspace datapath, of a port and of a project. 0: no limit."""
 
     port_per_s: int
     project_per_s: int
@@ -73,9 +73,9 @@ class _Bound(NamedTuple):
 
 
 class Shares:
-    """The budgets in the maps of `programs`. An endpoint is named by the index of its own device.
+    """The rate limits in the maps of `programs`. An endpoint is named by the index of its own device.
 
-    Projects have budgets only while there are endpoints of several.
+    Projects have limits only while there are endpoints of several.
     """
 
     def __init__(self, programs: BpfObject) -> None:
@@ -94,7 +94,7 @@ class Shares:
             self._rates.put(_NUMBER.pack(share), _RATE.pack(*costs_ns, burst_s * 10**9, 0))
 
     def bound(self, device: int, prefixes: Iterable[str], project: str, *, is_running: bool = False) -> None:
-        """Give an endpoint its budgets, or keep them. Sources outside of `prefixes` are foreign.
+        """Set or keep an endpoint's rate limits. Sources outside of `prefixes` count as spoofed.
 
         `is_running`: it has flows that these programs have not seen.
         """
@@ -115,7 +115,7 @@ class Shares:
         self._budgets.put(_NUMBER.pack(device), _BUDGET.pack(*unspent, lenient_until_ns, after.project))
 
     def release(self, device: int) -> None:
-        """Remove an endpoint's budgets: it is gone, or may send without a bound."""
+        """Remove an endpoint's rate limits, because it was removed or may send without a limit."""
         if (before := self._bounds.pop(device, None)) is not None:
             self._budgets.remove(_NUMBER.pack(device))
             self._change_sources(device, before.prefixes, ())

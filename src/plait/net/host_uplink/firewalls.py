@@ -41,7 +41,7 @@ def open_all() -> None:
 
 
 def open_legacy() -> None:
-    """Add the missing rules of iptables-legacy, which sends no notices. Raises NamespaceUnusable."""
+    """Add the missing rules of iptables-legacy, which sends no notifications. Raises NamespaceUnusable."""
     for command in _legacy_commands():
         policy, *rules = map(shlex.split, output(*command, "-S", "FORWARD").splitlines())
         last = rules[-1][2:4] if rules else []

@@ -23,7 +23,7 @@ Guarded = dict[int, tuple[str, ...]]
 _SWITCH = {4: SYSCTL / "ipv4/ip_forward", 6: SYSCTL / "ipv6/conf/all/forwarding"}
 _KEYS = ("guards-v4", "guards-v6")
 _MOST_GUARDED = 7
-"""So many names of devices fit into an alias for each IP version."""
+"""The number of device names that fit into an alias for each IP version."""
 
 
 def guarded() -> Guarded:
@@ -72,7 +72,10 @@ def _takes_advertisements(device: Path) -> bool:
 
 
 def _nics() -> tuple[str, ...]:
-    """Return the devices that lead to neighbours. A bridge is left out: its own frames pass the same hook."""
+    """Return the devices towards neighbours.
+
+    A bridge is left out, because its own frames pass the same hook.
+    """
     kinds = {name: each.kind for name, each in links.states().items() if name != "lo"}
     routed = sorted(each for each in default_devices() if kinds.get(each) != "bridge")
     physical = sorted(name for name, kind in kinds.items() if not kind)

@@ -41,7 +41,7 @@ def versions() -> tuple[int, ...]:
 
 
 def ensure(owner: str, exits: Mapping[int, str], *, mtu_bytes: int, is_userspace: bool) -> None:
-    """Make the link, and routes to the switch's addresses `exits`. Raises LinkUnusable, NamespaceUnusable.
+    """Create the link, and routes to the switch's SNAT addresses. Raises LinkUnusable, NamespaceUnusable.
 
     The routes have the MTU of the endpoints, so that the kernel fragments, which Open vSwitch can't.
     """
@@ -91,7 +91,7 @@ def default_devices() -> set[str]:
 
 
 def public_addresses() -> tuple[str, ...]:
-    """Return the lasting addresses of the devices with a default route. Raises NamespaceUnusable."""
+    """Return the permanent addresses of the devices with a default route. Raises NamespaceUnusable."""
     shown = [each for name in sorted(default_devices()) for each in ip("address", "show", name)]
     found = [
         each["local"]

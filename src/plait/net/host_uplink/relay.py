@@ -1,6 +1,6 @@
 """The process that holds a host's published ports: `python -m plait.net.host_uplink.relay DESCRIPTOR`.
 
-A held port can't be taken by another program, whose clients NAT would lead away. The process also relays the
+A held port can't be taken by another program, whose clients DNAT would divert. The process also relays the
 clients that NAT can't serve: those of ::1, and those of an IP version that the endpoint lacks.
 
 It outlives the agent, so that a restart frees no port and cuts no connection, and it ends when it has no
@@ -65,7 +65,7 @@ class _Held:
         self._socket.close()
 
     def _upstream(self, client: str) -> socket.socket | None:
-        """Return a new socket for the way to the endpoint; None if the client is not served."""
+        """Return a new socket towards the endpoint; None if the client is not served."""
         is_local = ip_address(client.partition("%")[0]).is_loopback
         source = self.port.from_host if is_local else self.port.from_others
         if not source or len(self._clients) >= MOST_CLIENTS:
@@ -110,7 +110,7 @@ class _Held:
                     both.create_task(_copy(client, upstream))
                     both.create_task(_copy(upstream, client))
             except* OSError:
-                pass  # One end has reset the connection, and closing tells the other.
+                pass  # One end has reset the connection, and closing notifies the other.
 
     # -- UDP
 

@@ -36,7 +36,7 @@ _IN, _OUT = f'iifname "{DEVICE}"', f'oifname "{DEVICE}"'
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ruleset:
-    """`exits`: the switch's addresses, by IP version. `published`: the switch's port for each of the host's.
+    """`exits`: the switch's SNAT addresses by IP version. `published`: its port for each of the host's.
 
     Endpoints open no connections to `tunnel_ports`, into the prefix `mesh`, or out of `closed_devices`.
     `guarded`: see `forwarding.py`. `docker_dns`: see `docker_dns.py`.
@@ -71,7 +71,7 @@ class Ruleset:
     def is_stale(self, connection: Connection, own: set[str]) -> bool:
         """Return whether a connection has another translation than these rules give. `own`: the host's.
 
-        The kernel decides by a connection's first packet, and a UDP client that goes on sending never has
+        The kernel decides by a connection's first packet, and a UDP client that keeps sending never has
         another first one.
         """
         exit = self.exits.get(version_of(connection.source))

@@ -1,4 +1,4 @@
-"""The Open vSwitch of one host, through its database: make the bridge, plug devices in, follow their state.
+"""The Open vSwitch of one host, through its database: create the bridge, plug devices in and watch them.
 
 Everything is state: each request is compared with the replica and only the difference is written. The
 replica, and with it `attachments()`, is current when a call returns. When the connection is lost `changes()`
@@ -148,8 +148,8 @@ class Vswitch:
     async def lead_out(self, bridge: str, device: str, *, is_new: bool) -> None:
         """Have the userspace datapath reach other hosts by `device`, the port of a bridge of its own.
 
-        `is_new`: the device was just made, so a port of its name is opened again, in two steps, because one
-        would be no change. Raises SwitchMisconfigured, SwitchNotResponding, OvsdbError, ConnectionLost.
+        `is_new`: the device was just created, so a port of its name is opened again, in two steps, because
+        one would be no change. Raises SwitchMisconfigured, SwitchNotResponding, OvsdbError, ConnectionLost.
         """
         async with self._writing:
             for each in (None, device) if is_new else (device,):
@@ -214,7 +214,7 @@ class Vswitch:
         return dict(self._report.links.current)
 
     def owned_port_ids(self) -> frozenset[str]:
-        """The ports that Plait plugged in here, attached or not: what `unplug` can take away."""
+        """The ports that Plait plugged in here, attached or not. These are the ones that `unplug` removes."""
         on_bridge = self._index.on_bridge(self._report.bridge)
         return frozenset(port.port_id for port in on_bridge if port.is_owned and port.port_id is not None)
 
@@ -260,7 +260,7 @@ class Vswitch:
         return rival_tunnels(self._index, self._report.bridge, address)
 
     def uplink_ofports(self) -> dict[str, int]:
-        """Physical network, or VLAN of one -> OpenFlow port number of the way there."""
+        """Physical network, or VLAN of one -> OpenFlow port number of its uplink."""
         return self._report.uplink_ofports
 
     def lead_into(self, vlans: Sequence[UplinkPort]) -> None:
@@ -293,7 +293,7 @@ class Vswitch:
         return services_ofport(self._index, self._report.bridge, self._report.services)
 
     def uplink_problems(self) -> dict[str, str]:
-        """The same -> why the bridge has no uplink to it, and the way out."""
+        """Physical network, or VLAN of one -> why the bridge has no uplink to it, and the remedy."""
         return dict(self._plan_uplinks().problems)
 
     def underlay(self, address: str) -> Underlay:
@@ -306,8 +306,8 @@ class Vswitch:
     async def changes(self) -> AsyncIterator[SwitchChange]:
         """Yield first the whole state, then changes, coalesced; ends with the connection. For one reader.
 
-        Between two steps our own ports are repaired. An uplink that another program removed is made again. If
-        a device was replaced by a new one of the same name, its port is made anew, because the userspace
+        Between two steps our own ports are repaired. An uplink that another program removed is recreated. If
+        a device was replaced by a new one of the same name, its port is recreated, because the userspace
         datapath would keep using the deleted device.
         """
         self._is_woken.set()
@@ -324,7 +324,7 @@ class Vswitch:
                 await self._tend()
 
     async def close(self) -> None:
-        """Close the connection; the switch goes on as it is."""
+        """Close the connection, and leave the switch unchanged."""
         await self._database.close()
 
     def _bridge(self) -> str:
@@ -396,14 +396,14 @@ class Vswitch:
                 gone += plan_services(self._index, self._bridge(), None)
             if any(interface.name == self._host_uplink for interface in interfaces):
                 gone += plan_host_uplink(self._index, self._bridge(), None)
-            with contextlib.suppress(SwitchNotResponding):  # when it comes back it makes all ports anew
+            with contextlib.suppress(SwitchNotResponding):  # when it returns, it recreates all ports
                 await self._settle(gone)
         await self.plug(requests)
         await self._write(self._plan_services)
         await self._write(self._plan_host_uplink)
 
     async def _write(self, plan: Callable[[], Sequence[Operation]]) -> None:
-        """Plan and write. If another program takes a name in between, plan anew with its changes."""
+        """Plan and write. If another program takes a name in between, plan again with its changes."""
         async with self._writing:
             for attempt in range(_ATTEMPTS):
                 operations = plan()

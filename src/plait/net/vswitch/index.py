@@ -1,7 +1,7 @@
 """The switch's rows, indexed: interfaces by name, port and bridge. Pure, incremental.
 
 Fed with every row change; a change costs what it touches, not what the switch has. Rows of one transaction
-come in any order, so first all changes are taken, then the interfaces they touch are made anew.
+come in any order, so first all changes are taken, then the interfaces they touch are rebuilt.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -27,7 +27,7 @@ PEER = "plait-peer"
 """The key in an Interface's external_ids that names the host that it monitors (BFD)."""
 
 COLLECTOR = "plait-collector"
-"""The key in an Interface's external_ids that names the collector that it leads to."""
+"""The key in an Interface's external_ids that names the collector that it sends to."""
 
 SUBPORT = "plait-subport"
 """The key in an Interface's external_ids that names the subport whose trunk end it is."""
@@ -108,8 +108,8 @@ class SwitchIndex:
     def with_port_id(self, port_id: str, bridge: str) -> list[Interface]:
         """Return the bridge's interfaces with this port id: one, unless an operator gave it to two.
 
-        The first one counts: it leads to the endpoint itself, has a port number, or Plait plugged it in, or
-        else it has the lowest name.
+        The first one counts: it connects to the endpoint itself, has a port number, or Plait plugged it in,
+        or else it has the lowest name.
         """
         found = [self.interfaces[name] for name in self._by_port_id.get(port_id, ())]
         return sorted(

@@ -2,9 +2,9 @@
 
     br-int --pb-1f2e3d4c5b == pw-1f2e3d4c5b-- br-int --flows (`apps/peers.py`)--> tunnel --> the other host
 
-Both ends of the pair are on our bridge: the session's packets come in again and need flows to go on. So a
-switch without its flows counts as dead for all others. No packet of an endpoint takes this way: groups of
-flows watch the first port, and send by the port for all tunnels. Pure.
+Both ends of the pair are on our bridge: the session's packets come in again and need flows to be forwarded.
+So a switch without its flows counts as dead for all others. No packet of an endpoint takes this path: groups
+of flows watch the first port, and send by the port for all tunnels. Pure.
 """
 
 import hashlib

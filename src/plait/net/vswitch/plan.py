@@ -63,7 +63,7 @@ def plan_bridge(
 
 
 def plan_plug(index: SwitchIndex, bridge: str, requests: Sequence[PlugRequest]) -> PlugPlan:
-    """Attach devices to the bridge, with port numbers that nobody on it has or asks for, lowest first.
+    """Attach devices to the bridge, with the lowest port numbers that no interface has or requests.
 
     For a device that is attached already as that port, only the MTU and `io` are corrected; a new `io` opens
     the device again, under the same port number.

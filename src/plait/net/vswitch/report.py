@@ -121,7 +121,7 @@ class Report:
 
     @property
     def uplink_ofports(self) -> dict[str, int]:
-        """Physical network -> OpenFlow port number of the way there."""
+        """Physical network -> OpenFlow port number of its uplink."""
         ends = (self._index.interfaces[name] for name in sorted(self._index.uplinks))
         return {
             end.uplink[1]: end.ofport

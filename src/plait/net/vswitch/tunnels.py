@@ -17,7 +17,7 @@ from plait.net.vswitch.types import GRE_OVER_IPV6, KERNEL, Interface, SwitchMisc
 from plait.wire.ovsdb.operations import Operation
 
 STANDARD_NUMBERS = {Transport.VXLAN: 65001, Transport.GENEVE: 65002, Transport.GRE: 65003}
-"""Fixed, so that flows into tunnels stay the same when the bridge is made anew."""
+"""Fixed, so that flows into tunnels stay the same when the bridge is recreated."""
 
 OTHER_NUMBERS = Space(SERVICES_OFPORT + 1, 65279)
 """The numbers of tunnels at other UDP ports; the last is the highest that Open vSwitch gives on request."""

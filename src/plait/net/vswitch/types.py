@@ -39,7 +39,7 @@ class PortIo(StrEnum):
 
 
 class SwitchMisconfigured(Exception):
-    """Open vSwitch is set up in a way that Plait must not change by itself; the text says what to do."""
+    """Open vSwitch is set up in a way that Plait must not change by itself. The message has the remedy."""
 
 
 class SwitchNotResponding(Exception):
@@ -47,7 +47,7 @@ class SwitchNotResponding(Exception):
 
 
 class UnderlayUnusable(SwitchMisconfigured):
-    """Tunnels can't leave from `address`; the text says why and what to do."""
+    """Tunnels can't be sent from `address`. The message has the reason and the remedy."""
 
     def __init__(self, address: str, reason: str) -> None:
         super().__init__(f"underlay address {address} can't be used: {reason}")
@@ -87,9 +87,9 @@ class TunnelPort:
 
 @dataclass(frozen=True, slots=True)
 class UplinkPort:
-    """The way to a physical network: a bridge of this host that its operator made and gave the device.
+    """The uplink to a physical network, through a bridge that the operator created and added the device to.
 
-    `vlan`: the way into that VLAN; None: to untagged frames.
+    `vlan` is the VLAN of the uplink, or None for untagged frames.
     """
 
     physical: str
@@ -98,7 +98,7 @@ class UplinkPort:
 
     @property
     def segment(self) -> str:
-        """The name of the place that it leads to."""
+        """The name of the segment that it connects to."""
         return segment_of(self.physical, self.vlan)
 
 
@@ -118,8 +118,8 @@ class PeerPort:
 class SwitchConfig:
     """The bridge and its uplinks.
 
-    `datapath_type`: "system" (kernel), "netdev" (userspace) or None: any. `services`: the device that leads
-    to the host's own services; None: none does. `calls_pool`: the bridge's controllers are Plait's.
+    `datapath_type`: "system" (kernel), "netdev" (userspace) or None: any. `services`: the device of the
+    host's own services, or None. `calls_pool`: the bridge's controllers are Plait's.
     """
 
     bridge: str
@@ -220,7 +220,7 @@ class SwitchChange:
 
 @dataclass(frozen=True, slots=True)
 class Underlay:
-    """Where tunnels leave the host: the device that has the address, its MTU, 4 or 6.
+    """The egress of tunnels: the device that has the address, its MTU, and the IP version.
 
     `links`: the devices that the userspace datapath sends them by; one, unless the operator bonds several.
     """
@@ -248,7 +248,7 @@ class Interface:
     peer: str | None = None
     """The host that it monitors."""
     collector: str | None = None
-    """The id of the collector that it leads to."""
+    """The id of the collector that it sends to."""
     subport: str | None = None
     """The port whose trunk end it is."""
     bfd: dict[str, str] = field(default_factory=dict)
@@ -286,7 +286,7 @@ class Interface:
 
     @property
     def is_hybrid(self) -> bool:
-        """Whether it leads to a machine by a Linux bridge, as os-vif makes for `ovs_hybrid_plug`."""
+        """Whether it connects to a machine through a Linux bridge, as os-vif's `ovs_hybrid_plug` does."""
         return self.name.startswith("qvo") and not self.is_owned
 
     @property
@@ -308,7 +308,7 @@ class Interface:
     def is_exchanged(self) -> bool:
         """Whether a new device has the name of the one that was attached.
 
-        The userspace datapath goes on with the deleted one: no packet passes until the port is made anew.
+        The userspace datapath keeps the deleted one, so no packet passes until the port is recreated.
         """
         is_other = bool(self.ifindex) and self.recorded_ifindex not in (None, self.ifindex)
         return is_other and self.is_device and self.is_owned and self.is_attached

@@ -1,4 +1,4 @@
-"""Ways to physical networks: a pair of patch ports each, between our bridge and the one that has the device.
+"""Uplinks to physical networks: patch ports between our bridge and the one that has the device.
 
     br-int --pu-out-1f2e3d ... px-out-4c5b6a-- br-out --eth1-- the network
     br-int --pu-out-9a8b7c ... px-out-6d5e4f, VLAN 100 --/
