@@ -1,11 +1,11 @@
 """The data model. Pure.
 
 entities.py, routers.py, policy.py, services.py, chains.py, external.py, qos.py
-             what exists: frozen entities, checked when they are made (checks.py)
+             the entities: frozen, and validated on creation (checks.py)
 codec.py     their versioned JSON
 topology.py, verdict.py
-             where routers lead, and what rules allow
+             which networks the routers connect, and which connections the rules allow
 
-view/        the part of it that one host needs: facts come in (facets.py), are joined (view.py), and apps ask
-             for them (lens.py)
+view/        the part of the model that one host needs: single facts arrive (facets.py), the view joins
+             them (view.py), and apps read the result (lens.py)
 """

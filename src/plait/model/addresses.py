@@ -14,7 +14,7 @@ _LINK_SCOPE = 2
 
 
 def space(subnet: Subnet) -> Space:
-    """The addresses that `subnet` gives, as numbers: those of `usable`, or of its pool if it has one."""
+    """Return the addresses that `subnet` assigns, as numbers: its pool if it has one, else `usable`."""
     whole = usable(subnet)
     if subnet.pool is None:
         return whole
@@ -23,11 +23,10 @@ def space(subnet: Subnet) -> Space:
 
 
 def usable(subnet: Subnet) -> Space:
-    """The addresses of `subnet` as numbers: without its ends, as far as they mean something, and without its
-    gateway and resolver.
+    """Return the addresses of `subnet` as numbers, without its gateway, resolver and reserved addresses.
 
-    IPv4: network and broadcast address (RFC 919), except in /31 (RFC 3021) and /32.
-    IPv6: the subnet-router anycast address (RFC 4291 section 2.6.1), except in /127 (RFC 6164) and /128.
+    Reserved in IPv4: the network and broadcast address (RFC 919), except in /31 (RFC 3021) and /32. In IPv6:
+    the subnet-router anycast address (RFC 4291 section 2.6.1), except in /127 (RFC 6164) and /128.
     """
     return _usable(subnet.prefix, subnet.gateway, subnet.resolver)
 
@@ -44,17 +43,17 @@ def _usable(within: str, gateway: str | None, resolver: str | None) -> Space:
 
 
 def default_gateway(prefix: IPNetwork) -> str | None:
-    """The first address of `prefix`; None where it is too small to spare one (/31, /32, /127, /128)."""
+    """Return the first address of `prefix`; None if it is too small to spare one (/31, /32, /127, /128)."""
     return str(prefix.network_address + 1) if prefix.num_addresses > 2 else None
 
 
 def text(subnet: Subnet, number: int) -> str:
-    """The canonical text of an address that `space` gave as a number."""
+    """Return the canonical text of an address that `space` returned as a number."""
     return str(ipaddress.IPv6Address(number) if subnet.version == 6 else ipaddress.IPv4Address(number))
 
 
 def number(address: str) -> int:
-    """The number that `text` made this text of."""
+    """Return the number of an address: the inverse of `text`."""
     return int(ipaddress.ip_address(address))
 
 
@@ -78,7 +77,7 @@ def check_choice(subnet: Subnet, address: IPAddress) -> str:
 
 
 def overlapping(prefix: IPNetwork, others: tuple[Subnet, ...]) -> Subnet | None:
-    """The first of `others` that shares an address with `prefix`."""
+    """Return the first of `others` that overlaps `prefix`."""
     for other in others:
         theirs = checks.prefix(other.prefix)
         if theirs.version == prefix.version and theirs.overlaps(prefix):
@@ -93,13 +92,13 @@ def interface_number(mac: int) -> int:
 
 
 def autonomous(subnet: Subnet, mac: str) -> str:
-    """The address that a station gives itself in a /64 by its MAC (RFC 4862, 5.5.3; RFC 2464, 4)."""
+    """Return the SLAAC address of a MAC in a /64 (RFC 4862, 5.5.3; RFC 2464, 4)."""
     prefix = int(checks.prefix(subnet.prefix).network_address)
     return str(ipaddress.IPv6Address(prefix | interface_number(int(mac.replace(":", ""), 16))))
 
 
 def check_autonomous(subnet: Subnet, address: str, mac: str) -> None:
-    """Raises Invalid if a port with this MAC would not have this address in an autonomous subnet."""
+    """Raise Invalid if the address is not the SLAAC address of this MAC in an autonomous subnet."""
     own = autonomous(subnet, mac)
     if address != own:
         raise Invalid(
@@ -109,10 +108,10 @@ def check_autonomous(subnet: Subnet, address: str, mac: str) -> None:
 
 
 def mac_of(port: str, attempt: int = 0) -> str:
-    """A locally administered unicast MAC for a port id; another one for every `attempt`.
+    """Return a locally administered unicast MAC for a port id; another one for every `attempt`.
 
-    02:xx:xx:xx:xx:xx (IEEE 802, U/L bit set): 40 bits of BLAKE2b, so 10,000 ports of a network meet once in
-    20,000 tries.
+    02:xx:xx:xx:xx:xx (IEEE 802, U/L bit set): 40 bits of BLAKE2b, so one in 20,000 networks of 10,000 ports
+    has a collision.
     """
     digest = hashlib.blake2b(f"{port}/{attempt}".encode(), digest_size=5).digest()
     return ":".join(f"{byte:02x}" for byte in (2, *digest))

@@ -1,4 +1,4 @@
-"""Questions about endpoints, for networks with on-demand lookup (docs/how-to/reach-planes.md)."""
+"""Lookups of endpoints, for networks with on-demand lookup (docs/how-to/reach-planes.md)."""
 
 from enum import StrEnum
 
@@ -18,9 +18,9 @@ class About(StrEnum):
 
 
 class Question(msgspec.Struct, frozen=True, gc=False):
-    """A question for the endpoints of a network that have `subject`, which is canonical text.
+    """A lookup of the endpoints of a network that have `subject`, which is canonical text.
 
-    As a facet it is an open question: the agent follows its answer, so packets need not ask it again.
+    As a facet it is an open lookup: the agent watches the answer, so later packets need no new lookup.
     """
 
     network: str
@@ -33,6 +33,6 @@ class Question(msgspec.Struct, frozen=True, gc=False):
 
 
 class Asking(msgspec.Struct, frozen=True, gc=False):
-    """The facet of a network of which the view has only the endpoints that this host asked for."""
+    """The facet of a network with on-demand lookup: the view has only the endpoints that were looked up."""
 
     network: str

@@ -1,10 +1,10 @@
-"""Service chains: the packets between two sets of groups pass functions, such as firewalls, on their way.
+"""Service chains: packets between two sets of security groups pass through functions, such as firewalls.
 
 Chain          which packets, and the functions that they pass, in order
 Function       one kind of work on packets, done by any of its members
 Member         a pair of ports: packets enter the function by one and leave it by the other
 Step           a function as a part of its chain, for agents
-MemberHealth   the result of a member's probes, as its host found it
+MemberHealth   the result of a member's probes, as its host reports it
 """
 
 import hashlib
@@ -21,7 +21,7 @@ from plait.model.policy import Protocol
 from plait.model.services import MIN_INTERVAL_MS
 
 CHAINS = "chains"
-"""The ability of an agent to lead packets through chains."""
+"""The ability of an agent to steer packets through chains."""
 
 MAX_MEMBERS = 16
 MAX_STEPS = 8
@@ -35,14 +35,14 @@ _OPENFLOW_PORT = 6653
 
 
 class Mode(StrEnum):
-    """The frames that a function expects: a bridge gets them for others, a router for its own MAC."""
+    """The frames that a function expects: a bridge gets frames for other MACs, a router for its own."""
 
     BRIDGE = "bridge"
     ROUTER = "router"
 
 
 class OnFailure(StrEnum):
-    """Treatment of a chain's packets while a function has no living member."""
+    """Treatment of a chain's packets while a function has no healthy member."""
 
     DROP = "drop"
     BYPASS = "bypass"
@@ -71,8 +71,8 @@ class Member(msgspec.Struct, frozen=True, gc=False):
 class Function(Entity, frozen=True, kw_only=True, gc=False):
     """Members that do the same work. `networks`: those of all their ingress ports and of all egress ports.
 
-    `probe_ms`: the time between two probes through each member; None: a member lives while its ports are up.
-    `controller`: the members are bridges that their hosts make, and this OpenFlow controller programs.
+    `probe_ms`: the time between two probes through each member; None: a member is healthy while its ports are
+    up. `controller`: the members are bridges that their hosts create, and this OpenFlow controller programs.
     `chain`: the only chain that it is in, because the port that a packet returns by has to identify that.
     """
 
@@ -111,7 +111,7 @@ class Function(Entity, frozen=True, kw_only=True, gc=False):
 
 
 class PortRange(msgspec.Struct, frozen=True, gc=False):
-    """A closed range of the ports that requests go to."""
+    """A closed range of destination ports."""
 
     protocol: Protocol
     first: int
@@ -129,8 +129,10 @@ class PortRange(msgspec.Struct, frozen=True, gc=False):
 
 
 class Chain(Entity, frozen=True, kw_only=True, gc=False):
-    """Requests from members of the groups `sources` to `ports` of members of `targets` pass `functions` in
-    this order, and answers in the opposite one. Without `ports` all IP packets do.
+    """A service chain.
+
+    Requests from members of the security groups `sources` to `ports` of members of `targets` pass `functions`
+    in this order, and replies pass them in reverse. Without `ports`, the chain applies to all IP packets.
 
     A packet takes one chain: of those that match, the one with the lowest `position`, which is unique in the
     project.
@@ -166,11 +168,11 @@ class Chain(Entity, frozen=True, kw_only=True, gc=False):
 
     @property
     def groups(self) -> frozenset[str]:
-        """The groups at both ends."""
+        """The security groups at both ends."""
         return frozenset((*self.sources, *self.targets))
 
     def covers(self, protocol: Protocol, number: int) -> bool:
-        """Whether it is about requests to this port."""
+        """Return whether the chain applies to requests to this port."""
         ranges = (each for each in self.ports if each.protocol is protocol)
         return not self.ports or any(each.first <= number <= each.last for each in ranges)
 
@@ -189,7 +191,7 @@ class Step(Entity, frozen=True, kw_only=True, gc=False):
 
 
 class MemberHealth(Entity, frozen=True, kw_only=True, gc=False):
-    """The verdict on the member whose ingress port is `port`. Without this record it counts as alive."""
+    """The health of the member whose ingress port is `port`. Without this record it counts as healthy."""
 
     kind: ClassVar[str] = "member health"
 

@@ -1,4 +1,4 @@
-"""Checks of single values: each returns the canonical form, or raises `Invalid` with the way out."""
+"""Checks of single values: each returns the canonical form, or raises `Invalid` with the remedy."""
 
 import ipaddress
 import re
@@ -17,7 +17,7 @@ _LABEL = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?\Z")
 _MAC = re.compile(r"[0-9a-f]{1,2}(?:[:-][0-9a-f]{1,2}){5}|(?:[0-9a-f]{4}[.:-]?){2}[0-9a-f]{4}")
 """As Linux, Windows, routers and hypervisors print it: 02:00:00:00:00:01, 02-00-…, 0200.0000.0001, 0:1c:…"""
 _NO_TEXT = re.compile("[\0-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufeff\ufffe\uffff]")
-"""Control characters, line breaks, and the marks that reverse the text behind them."""
+"""Control characters, line breaks, and the marks that reverse the direction of the text after them."""
 _CANONICAL_MAC = re.compile(r"(?!00:00:00:00:00:00)[0-9a-f][02468ace](?::[0-9a-f]{2}){5}")
 
 
@@ -41,7 +41,7 @@ def is_name(value: str) -> bool:
 
 
 def title(value: str) -> str:
-    """A title for people: one line of text, which needs not be unique; "" is none."""
+    """A title for people: one line of text, which need not be unique; "" means no title."""
     if len(value) > MAX_TITLE:
         raise Invalid(f"title {value[:40]!r} is not one line of at most {MAX_TITLE} characters: shorten it")
     if control := _NO_TEXT.search(value):
@@ -55,7 +55,7 @@ def is_title(value: str) -> bool:
 
 
 def rule_name(value: str) -> str:
-    """The name of a rule: as `name`, or, of a rule that was made for something named, like `connect:web`."""
+    """The name of a rule: like `name`, or with a prefix if it was generated, such as `connect:web`."""
     if not _RULE_NAME.match(value):
         raise Invalid(f"rule {value!r} is not a name: use letters, digits, '.', '_' or '-'")
     return value
@@ -70,7 +70,7 @@ def device(value: str) -> str:
 
 
 def hex_digits(value: str, what: str) -> str:
-    """Whole bytes in hex digits, or nothing."""
+    """Whole bytes in hex digits, or an empty string."""
     try:
         bytes.fromhex(value)
     except ValueError:
@@ -81,7 +81,7 @@ def hex_digits(value: str, what: str) -> str:
 def mac(value: str) -> str:
     """A unicast MAC address in lower case with colons."""
     if _CANONICAL_MAC.fullmatch(value):
-        return value  # as all records have it
+        return value  # the form that all records have
     text = value.strip().lower()
     if not _MAC.fullmatch(text):
         raise Invalid(f"MAC {value!r} is not six bytes in hex: write it like 02:00:00:00:00:01")
@@ -111,7 +111,7 @@ def ip(value: str, what: str = "address") -> IPAddress:
 
 
 def next_hop(value: str, prefix: IPNetwork, what: str) -> IPAddress:
-    """An address that endpoints of `prefix` can send packets by, inside or outside of it. Raises Invalid."""
+    """Return a next hop that endpoints of `prefix` can use, inside or outside of it. Raises Invalid."""
     hop = ip(value, what)
     if hop.version != prefix.version:
         raise Invalid(f"{what} {hop} is not of the family of {prefix}: choose an IPv{prefix.version} address")
@@ -123,13 +123,13 @@ def next_hop(value: str, prefix: IPNetwork, what: str) -> IPAddress:
 
 
 def address(value: str, what: str = "address") -> str:
-    """The text of an address that `ip` takes too, without making an object: records are full of them."""
+    """Validate like `ip`, but return text without creating an object, because records hold many addresses."""
     packed(value, what)
     return value
 
 
 def packed(value: str, what: str = "address") -> bytes:
-    """The 4 or 16 bytes of an address that `ip` takes too."""
+    """Validate like `ip`, and return the 4 or 16 bytes of the address."""
     try:
         return inet_pton(AF_INET6 if ":" in value else AF_INET, value)
     except (OSError, ValueError):
@@ -167,7 +167,7 @@ def prefix(value: str) -> IPNetwork:
 
 
 def pool(first: str, last: str, *, within: IPNetwork) -> tuple[IPAddress, IPAddress]:
-    """The first and the last of some addresses of a prefix."""
+    """Return the first and the last address of a pool within a prefix."""
     low, high = ip(first, "pool"), ip(last, "pool")
     if low not in within or high not in within:
         raise Invalid(f"pool {first}-{last} lies outside {within}: choose addresses inside")

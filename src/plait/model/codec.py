@@ -21,7 +21,7 @@ _encoder = msgspec.json.Encoder()
 
 
 class SchemaTooNew(Invalid):
-    """Written by a newer Plait in a way that this one can't understand."""
+    """The record was written by a newer Plait in a schema that this version can't read."""
 
 
 @cache
@@ -30,7 +30,7 @@ def _decoder(kind: type[E]) -> msgspec.json.Decoder[E]:
 
 
 def encode(entity: Entity) -> bytes:
-    """One JSON object with `schema` first; defaults are left out, unknown fields stand at the end."""
+    """Return one JSON object with `schema` first and unknown fields last; defaults are left out."""
     extra = entity.extra
     body = _encoder.encode(msgspec.structs.replace(entity, extra=()) if extra else entity)
     parts = [b'{"schema":%d' % entity.needs_schema]

@@ -1,8 +1,8 @@
 """A connectivity test: its request, the layout of its endpoints, and the hosts' reports.
 
-    network front   a client on each host, in group clients
-       | router     it may lead to an external network
-    network back    a server on each host, in group servers; a service in front of each
+    network front   a client on each host, in security group clients
+       | router     it may have a gateway on an external network
+    network back    a server on each host, in security group servers; a service in front of each
 
 The request has no address, port number or payload: all of them follow from this module, so no request can
 make an agent send anything else.
@@ -24,22 +24,24 @@ TESTS_CONNECTIVITY = "tests connectivity"
 
 MAX_HOSTS = 100
 LEASE_S = 10.0
-"""The lifetime of a request whose command has died, and of a report whose agent has."""
+"""The lifetime of a request after its command has died, and of a report after its agent has died."""
 
 Version = Literal[4, 6]
 VERSIONS: tuple[Version, ...] = (4, 6)
 
 ROUTER = "between"
 ALLOWED_PORT, DENIED_PORT, PUBLIC_PORT = 7001, 7002, 7003
-"""Servers listen at all three. Their rules admit clients to the first, and anybody to the last."""
+"""Servers listen on all three. Their rules admit clients to the first, and any source to the last."""
 SERVICE_PORT = 80
 
 _ID = re.compile(r"[0-9a-f]{12}\Z")
 
 
 class Role(NamedTuple):
-    """One of the things that each host has. Addresses are from 198.18.0.0/15, which RFC 2544 reserves for
-    tests, and unique local ones."""
+    """An endpoint or service that each host has in the test.
+
+    Addresses are from 198.18.0.0/15, which RFC 2544 reserves for tests, and from a unique local IPv6 prefix.
+    """
 
     kind: str
     network: str
@@ -48,11 +50,11 @@ class Role(NamedTuple):
     first: int
 
     def name(self, number: int) -> str:
-        """Return its name on the host with that place in the request."""
+        """Return its name on the host with that index in the request."""
         return f"{self.kind}-{number}"
 
     def address(self, number: int, version: Version) -> str:
-        """Return its address on the host with that place in the request."""
+        """Return its address on the host with that index in the request."""
         return self._address(self.first + number, version)
 
     def addresses(self, number: int) -> tuple[str, ...]:
@@ -105,7 +107,7 @@ class Outcome(StrEnum):
 
 
 class Request(Entity, frozen=True, kw_only=True, gc=False):
-    """A test of `hosts`. `stage` None: its networks are not made yet. `ready`: the hosts that probe."""
+    """A test of `hosts`. `stage` None: its networks are not created yet. `ready`: the hosts that probe."""
 
     kind: ClassVar[str] = "connectivity test"
 
@@ -125,7 +127,7 @@ class Request(Entity, frozen=True, kw_only=True, gc=False):
             raise Invalid("the hosts that are ready are not those of the test")
 
     def number(self, host: str) -> int:
-        """Return a host's place in the request."""
+        """Return a host's index in the request."""
         return self.hosts.index(host)
 
 

@@ -1,4 +1,4 @@
-"""Connections that cross the underlay by a number, between hosts of which one has a single address."""
+"""Numbered connections of the transport `direct`, between hosts of which one has a single address."""
 
 from typing import Literal
 

@@ -10,7 +10,7 @@ from plait.model.entities import Port
 from plait.model.services import Service
 
 _UNTIL_NAMED = re.compile(r"docker-[0-9a-f]{12}\Z")
-"""A container's port until the container's own name is known, and if another port has that."""
+"""The name of a container's port until the container's name is known, or if another port has that."""
 
 
 def names_of_port(port: Port) -> tuple[str, ...]:

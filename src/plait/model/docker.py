@@ -1,4 +1,4 @@
-"""A network of ours as a host's Docker engine has it."""
+"""A Plait network as it exists in one host's Docker engine."""
 
 import re
 from typing import ClassVar
@@ -12,7 +12,7 @@ from plait.model.entities import DEFAULT_PROJECT, Entity
 _ID = re.compile(r"[0-9a-z]{12,64}\Z")
 
 NO_REMOTE_NAMES, NO_DEFAULT_ROUTE = "finds no names of other hosts", "has no default route"
-"""Faults of a container, as its agent reports them behind its name. `plait why` looks for them."""
+"""Faults of a container, as its agent reports them after its name. `plait why` looks for them."""
 
 
 class DockerPool(msgspec.Struct, frozen=True, gc=False):
@@ -24,12 +24,12 @@ class DockerPool(msgspec.Struct, frozen=True, gc=False):
 
 
 class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
-    """The Docker network `id` of `host` stands for the network `network`.
+    """The Docker network `id` of `host`, which represents the Plait network `network`.
 
-    Its containers are in `groups` (ids) and publish ports on the external network `external` (None: where the
-    network's router leads). `is_made`: the network is there for Docker alone, and goes with the last of
-    these. `router`: the one that its options name (an id). `listen`: the host's address for ports that are
-    published without one; "": all.
+    Its containers are in the security groups `groups` (ids) and publish ports on the external network
+    `external` (None: the one of the router's gateway). `is_made`: the network was created for Docker alone,
+    and is deleted with its last Docker network. `router`: the id of the router that its options name.
+    `listen`: the host address for ports that are published without one; "": all addresses.
     """
 
     kind: ClassVar[str] = "Docker network"

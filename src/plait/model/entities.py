@@ -1,4 +1,4 @@
-"""The entities. Each is frozen, validated when it is made, and independent of its storage.
+"""The entities. Each is frozen, validated on creation, and independent of its storage.
 
 An id identifies an entity and never changes; names are for people and belong to a project. Addresses are
 canonical text.
@@ -33,11 +33,11 @@ MIN_LEASE_S = 60
 MAX_LEASE_S = 0x7FFFFFFF
 
 DISABLES = "disables"
-"""The ability of an agent to keep packets from what is not `enabled`."""
+"""The ability of an agent to drop the packets of objects that are not `enabled`."""
 CONFIRMS = "confirms"
 """The ability of an agent to report `Health.barriers`."""
 ASKS = "asks"
-"""The ability of an agent to take part in networks with `ReachMode.ASK`: it announces by the store."""
+"""The ability of an agent to join networks with `ReachMode.ASK`: it announces endpoints in the store."""
 ATTACHED_DEVICE = re.compile(r"p[0-9a-f]{4}-[0-9a-f]{9}")
 """The devices of `frontends/attachments.py`: of Docker, podman, CNI, `plait port plug` and hosts."""
 
@@ -65,7 +65,7 @@ class Transport(StrEnum):
 
 
 class TransportChoice(StrEnum):
-    """The transports that users choose from. `direct` does without tunnels where it can, else takes VXLAN."""
+    """The transports that users choose from. `direct` avoids tunnels where it can, and else uses VXLAN."""
 
     VXLAN = "vxlan"
     GENEVE = "geneve"
@@ -78,7 +78,7 @@ class TransportChoice(StrEnum):
 
 
 class ReachMode(StrEnum):
-    """Which endpoints of a network its hosts know: `all`, or those that they `ask` for."""
+    """The endpoints of a network that its hosts know: `all`, or only those looked up on demand (`ask`)."""
 
     ALL = "all"
     ASK = "ask"
@@ -96,34 +96,33 @@ class Entity(
 
     @property
     def needs_schema(self) -> int:
-        """The first schema that has room for this: versions that know only earlier ones refuse the record."""
+        """The oldest schema that can express this record: versions that know only older ones refuse it."""
         return 1
 
 
 class Titled(Entity, frozen=True, kw_only=True, gc=False):
-    """A thing that may have a title for people beside its name. Several may have the same one."""
+    """An object that may have a title for people beside its name. Titles need not be unique."""
 
     title: str = ""
 
     @property
     def title_aside(self) -> str:
-        """The title as text behind the name; "" if there is none."""
+        """The title as text to print after the name; "" if there is none."""
         return f' "{self.title}"' if self.title else ""
 
 
 class Network(Titled, frozen=True, kw_only=True, gc=False):
     """One layer-2 segment of a project. `mtu_bytes` None: as large as all hosts' underlays allow.
 
-    A network with `physical` is outside: hosts reach it by their uplink of that name (`bridge_mappings`), in
-    the VLAN `vlan`, or untagged if that is None. Hosts without that uplink reach it by the first of
-    `other_segments` that they have an uplink to; something outside joins the segments. `qos` applies to its
-    ports that have none of their own.
-    `import_targets` and `export_targets`: its route targets in BGP, such as `65000:5000`; the default follows
-    from its VNI.
+    A network with `physical` is a physical network: hosts reach it through their uplink of that name
+    (`bridge_mappings`), in the VLAN `vlan`, or untagged if that is None. Hosts without that uplink reach it
+    by the first of `other_segments` that they have an uplink to; equipment outside of Plait joins the
+    segments. `qos` applies to its ports that have none of their own. `import_targets` and `export_targets`:
+    its route targets in BGP, such as `65000:5000`; the default follows from its VNI.
 
-    `is_internal`: nothing leads out of it, neither a router nor DNS queries for other names. While it is not
-    `enabled`, neither is any of its ports. `is_direct`: `transport` carries only the packets that can't cross
-    the underlay as they are (`apps/direct.py`).
+    `is_internal`: no traffic leaves it, neither through a router nor as DNS queries for other names. While it
+    is not `enabled`, neither is any of its ports. `is_direct`: `transport` carries only the packets that
+    can't cross the underlay as they are (`apps/direct.py`).
     """
 
     kind: ClassVar[str] = "network"
@@ -179,7 +178,7 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
 
     @property
     def segments(self) -> tuple[str, ...]:
-        """The segments of physical networks that it is on, best first; a network in tunnels is on none."""
+        """The segments of physical networks that it is on, best first; an overlay network is on none."""
         return () if self.physical is None else (segment_of(self.physical, self.vlan), *self.other_segments)
 
     def segment_at(self, uplinks: Container[str]) -> str | None:
@@ -191,8 +190,10 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
 
     @property
     def needs_schema(self) -> int:
-        """An agent that knows no tags would let the network's packets out untagged. One that knows a single
-        segment would leave the claims of the others behind."""
+        """An agent that does not know VLAN tags would send the network's packets untagged.
+
+        An agent that knows only one segment would leave the claims of the others behind.
+        """
         return 3 if self.other_segments else 1 if self.vlan is None else 2
 
     def _check_segments(self) -> None:
@@ -206,8 +207,11 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
 
 
 class Ipv6Mode(StrEnum):
-    """How endpoints of an IPv6 subnet get their address: by DHCPv6 (`stateful`), by themselves from the
-    advertised prefix (`stateless`: the rest by DHCPv6; `slaac`: all by advertisements), or not at all."""
+    """How endpoints of an IPv6 subnet get their address.
+
+    `stateful`: by DHCPv6. `stateless`: by SLAAC, with other settings by DHCPv6. `slaac`: by SLAAC, with other
+    settings in router advertisements. Otherwise they get no address automatically.
+    """
 
     STATEFUL = "stateful"
     STATELESS = "stateless"
@@ -260,9 +264,9 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
     `dhcp` (IPv4) and `ipv6_mode` decide how endpoints get their address; the fields after them are settings
     that endpoints receive with it. `lease_s`: the lifetime of a lease. `resolver`: the address at which the
     host answers DNS queries; None: the gateway's, if there is one. `pool`: the first and last address of the
-    range from which ports get free addresses; None: the whole prefix. `physical`: the only physical
-    network of several where the prefix is, so that routers outside lead from one to the other; None: all.
-    `ipam`: another system that gives out its addresses, such as Neutron. Plait then chooses none itself.
+    range from which ports get free addresses; None: the whole prefix. `physical`: the only physical network
+    of several that carries the prefix, so that external routers route between them; None: all. `ipam`:
+    another system that assigns its addresses, such as Neutron. Plait then chooses none itself.
     """
 
     kind: ClassVar[str] = "subnet"
@@ -335,11 +339,11 @@ class FixedAddress(msgspec.Struct, frozen=True, gc=False):
 
 
 class AddressPair(msgspec.Struct, frozen=True, gc=False):
-    """Addresses that an endpoint may send from besides its own: those of `prefix`, at `mac` (None: the port's
-    own).
+    """Allowed address pair: addresses that an endpoint may send from besides its own.
 
-    Packets to a single address go to the endpoint that announces it by ARP or ND. A wider prefix may cover
-    what others have: packets still go to them.
+    They are those of `prefix`, at `mac` (None: the port's own). Packets to a single address go to the
+    endpoint that announces it by ARP or ND. A wider prefix may cover addresses of other ports: packets to
+    those still go to their owners.
     """
 
     prefix: str
@@ -375,14 +379,14 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
 
     `host` and `device` are its location; `sequence` rises with every change of `host` and decides between two
     hosts that both claim the port. `security` False lets the endpoint send from any address (a router, a
-    bridge). `multicast`: multicast groups whose packets the endpoint receives. `groups`: ids of the groups
-    whose rules filter it, sorted; a port without groups is not filtered. The endpoint receives `hostname`
-    (None: the port's name) and `dhcp_options`; others find it by its name, `hostname` and `aliases`.
-    `namespace`: the network namespace of the endpoint on its host; ports of one container share it. While a
-    port is not `enabled`, its device stays plugged in and no packet passes. A subport has a `parent` (an id):
-    both are ports of one endpoint, on one host and behind the parent's device, where the subport's frames
-    have the VLAN tag `vlan`.
-    `has_metadata`: the host serves `Metadata` to the endpoint, which has a record of its own.
+    bridge). `multicast`: multicast groups whose packets the endpoint receives. `groups`: ids of the security
+    groups whose rules filter it, sorted; a port without any is not filtered. The endpoint receives `hostname`
+    (None: the port's name) and `dhcp_options`; DNS resolves its addresses under its name, `hostname` and
+    `aliases`. `namespace`: the network namespace of the endpoint on its host; ports of one container share
+    it. While a port is not `enabled`, its device stays plugged in and no packet passes. A subport has a
+    `parent` (an id): both are ports of one endpoint, on one host and behind the parent's device, where the
+    subport's frames have the VLAN tag `vlan`. `has_metadata`: the host serves `Metadata` to the endpoint,
+    which has a record of its own.
     """
 
     kind: ClassVar[str] = "port"
@@ -447,8 +451,8 @@ class Host(Entity, frozen=True, kw_only=True, gc=False):
     """A host that the cluster knows, alive or not.
 
     `silent_since`: when its agent ended, in seconds since 1970; None while it runs, or if the end is unknown.
-    `ended_on_purpose`: the agent was stopped, or the host shut out, so it does not outlive its lease.
-    `is_unattended`: it has outlived its lease, as one other host found.
+    `ended_on_purpose`: the agent was stopped, or the host was expelled, so the host does not outlive its
+    lease. `is_unattended`: another host has found that its agent is down while its switch still forwards.
     """
 
     kind: ClassVar[str] = "host"
@@ -464,24 +468,24 @@ class Host(Entity, frozen=True, kw_only=True, gc=False):
 
 
 class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
-    """A living host, as its agent reports it under its lease: the far end of tunnels.
+    """A live host, as its agent reports it under its lease: the far end of tunnels.
 
     `vtep` is the underlay address; `underlay_mtu_bytes` the MTU of the interface that has it. `public_key`
     belongs to the key pair that signs the host's gossip (Ed25519, hex digits), if it gossips. `gone`:
     endpoints that left while the host could not withdraw them by BGP, each a route distinguisher and a MAC.
 
-    Tunnels to it arrive at the UDP ports `vxlan_port` and `geneve_port`; agents that know only the standard's
-    write neither. `sends_also_to`: the UDP ports besides its own to which the host still sends tunnels; a
-    host that had such a port before keeps listening there. `fast_path`: "on", or "off" and why. `abilities`:
-    what its agent obeys that earlier ones ignore. `uplinks`: the physical networks that it has an uplink to.
-    `encryption`: what encrypts its tunnels, such as "wireguard (kernel)"; "" if nothing does. `other_vtep`:
-    of a host that migrates into the mesh, first its address there, then its former one. `direct`: its
-    addresses for the transport `direct`. `misses`: the hosts whose switches stopped answering its probes;
-    `denies`: the hosts that miss it, although its agent runs (`losses.py`). `budgets`: whether its ports'
-    frames have budgets: "on", "off", or either and the reason why not all have.
-    `addresses`: those at which clients reach its published ports, if it has the host uplink.
-    `is_unattended`, only in views: its lease has ended, and its switch goes on with the flows that it had
-    (`agent/health/unattended.py`).
+    Tunnels to it arrive at the UDP ports `vxlan_port` and `geneve_port`; agents that know only the standard
+    ports write neither. `sends_also_to`: the UDP ports besides its own to which the host still sends tunnels;
+    a host that had such a port before keeps listening there. `fast_path`: "on", or "off" and why.
+    `abilities`: the features that its agent supports and older agents ignore. `uplinks`: the physical
+    networks that it has an uplink to. `encryption`: what encrypts its tunnels, such as "wireguard (kernel)";
+    "" if nothing does. `other_vtep`: of a host that migrates into the mesh, first its address there, then its
+    former one. `direct`: its addresses for the transport `direct`. `misses`: the hosts whose switches stopped
+    answering its probes; `denies`: the hosts that report it as unreachable, although its agent runs
+    (`losses.py`). `budgets`: whether per-port rate limits apply to its ports' frames: "on", "off", or either
+    with the reason why they don't apply to all. `addresses`: those at which clients reach its published
+    ports, if it has the host uplink. `is_unattended`, only in views: its lease has ended, and its switch
+    still forwards with its last flows (`agent/health/unattended.py`).
     """
 
     kind: ClassVar[str] = "live host"
@@ -552,8 +556,8 @@ class Endpoint(Entity, frozen=True, kw_only=True, gc=False):
 
     `ips`: the port's own, those of its address pairs that the endpoint uses, and those that its host learned
     (`learned`). `macs`: (address, MAC) of addresses at another MAC than `mac`. `groups`: the port's. `names`:
-    all names that others find it by, lower-case and sorted. `direct_number`: its place in its host's direct
-    ranges; 0: it has none.
+    all of its DNS names, lower-case and sorted. `direct_number`: its index in its host's direct ranges; 0: it
+    has none.
     """
 
     kind: ClassVar[str] = "endpoint"
@@ -611,9 +615,9 @@ class PortStatus(Entity, frozen=True, kw_only=True, gc=False):
 
 
 class Contact(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
-    """The contact of a host that encrypts with another one: `since` when that `answers`, or does not.
+    """The state of the encrypted connection to another host: whether that host `answers`, and `since` when.
 
-    `since` is in seconds since 1970; `relay` the host that passes their packets on.
+    `since` is in seconds since 1970; `relay` is the host that relays their packets.
     """
 
     host: str
@@ -623,10 +627,10 @@ class Contact(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
-    """A declared thing that is not in force, or that was seen to fail.
+    """A declared object that is not in force, or that was seen to fail.
 
     `kind` and `name` identify the object; `project` is None for the cluster's own objects. `text` has the
-    fault, and behind its last colon the remedy. `is_warning`: the object still works, at least in part.
+    fault, and after its last colon the remedy. `is_warning`: the object still works, at least in part.
     `peer`: the other host, for a path between two. `check`: the check of `plait doctor` that has found it.
     """
 
@@ -640,14 +644,14 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
 
 
 Barriers = tuple[tuple[str, int], ...]
-"""Ids of groups, each with the last `Group.barrier` that a host has confirmed."""
+"""Ids of security groups, each with the last `Group.barrier` that a host has confirmed."""
 
 
 class Health(Entity, frozen=True, kw_only=True, gc=False):
     """The health of an agent, as it reports it: `components` are (name, "ok" or the problem).
 
-    `contacts`: with hosts to which there was something to send, if this host encrypts.
-    `problems`: all others that the agent has found; they don't keep it from being `ready`.
+    `contacts`: the connections to hosts that it had traffic for, if this host encrypts. `problems`: all
+    others that the agent has found; they don't keep it from being `ready`.
     """
 
     kind: ClassVar[str] = "health"
@@ -664,7 +668,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
 
 
 def check_mtu(mtu_bytes: int | None) -> None:
-    """Raises Invalid for an MTU that no network can have; None is one that is chosen."""
+    """Raise Invalid for an MTU that no network can have; None means that Plait chooses the MTU."""
     if mtu_bytes is not None and not MIN_MTU_BYTES <= mtu_bytes <= MAX_MTU_BYTES:
         way_out = f"choose {MIN_MTU_BYTES} to {MAX_MTU_BYTES} bytes, or leave it out"
         raise Invalid(f"MTU {mtu_bytes} is out of range: {way_out}")

@@ -1,13 +1,13 @@
-"""In and out: addresses of external networks, and what they stand for inside. Computed on every host.
+"""External connectivity: addresses on external networks, and what they map to. Computed on every host.
 
-An external network is a `Network` with `physical`: outside of Plait, beyond the uplinks that hosts have.
+An external network is a `Network` with `physical`: it lies outside of Plait, beyond the hosts' uplinks.
 
-RouterGateway      a router's way out: the external network, and the source address of packets there
-FloatingAddress    an external address that is one endpoint's, both ways, wherever it lives
-Publication        a port of every host's external address, or of a floating one, that leads to an endpoint or
-                   a service
-Exit               a host's own address on an external network: publications are there, and what has no
-                   address of its own leaves with it
+RouterGateway      a router's external gateway: the external network, and the source address of egress there
+FloatingAddress    a floating IP: an external address mapped one-to-one to an endpoint, on whichever host
+Publication        a published port: DNAT from a port of every host's external address, or of a floating IP,
+                   to an endpoint or a service
+Exit               a host's SNAT address on an external network: published ports are at this address, and
+                   endpoints without an external address of their own send from it
 """
 
 from collections.abc import Collection
@@ -31,14 +31,14 @@ AT_FLOATING = "@"
 UPLINK_MTU_BYTES = 1500
 """The largest packet of an external network without an MTU of its own."""
 FIRST_SHARED_PORT, LAST_SHARED_PORT = 32768, 60999
-"""The ports of a host's address outside that connections from inside share (Linux's own for clients)."""
+"""The source ports of a host's external address that SNAT uses (Linux's ephemeral port range)."""
 LAST_PORT = 65535
 
 
 def snat_ports(published: Collection[int]) -> tuple[int, int]:
     """Return the first and last source port for SNAT: the longest range without a published port.
 
-    Open vSwitch takes one range, and an answer to a published number would go to that port's endpoint.
+    Open vSwitch takes one range, and a reply to a published port would go to that port's endpoint.
     """
     taken = {each for each in published if each >= FIRST_SHARED_PORT}
     bounds = sorted({FIRST_SHARED_PORT - 1, *taken, LAST_SHARED_PORT + 1, LAST_PORT + 1})
@@ -52,13 +52,13 @@ def silent_gateway(address: str, network: str) -> str:
 
 
 def uplink_mtu_bytes(external: Network) -> int:
-    """The largest packet that a network on a physical one takes."""
+    """Return the largest packet that a network on a physical network carries."""
     return external.mtu_bytes or UPLINK_MTU_BYTES
 
 
 @lru_cache(maxsize=1024)
 def ours(subnet: Subnet) -> tuple[str, ...]:
-    """Prefixes of a subnet outside that hold what is Plait's to give: its pool, or all of it."""
+    """Return the prefixes of an external subnet that Plait assigns addresses from: its pool, or all of it."""
     if subnet.pool is None:
         return (subnet.prefix,)
     first, last = map(ip_address, subnet.pool)
@@ -66,9 +66,9 @@ def ours(subnet: Subnet) -> tuple[str, ...]:
 
 
 class V6Way(StrEnum):
-    """The way of IPv6 to the outside: routed (the endpoint's host answers for it there), or translated.
+    """The egress mode of IPv6: routed (the endpoint's host answers ND for it), or translated (NAT66).
 
-    To addresses that are `ours` it is always translated.
+    Packets to addresses in `ours` are always translated.
     """
 
     ROUTED = "routed"
@@ -76,12 +76,13 @@ class V6Way(StrEnum):
 
 
 class RouterGateway(msgspec.Struct, frozen=True, gc=False):
-    """A router's way out to the external network `network`.
+    """A router's gateway on the external network `network`.
 
-    IPv4 without a floating address leaves with the address of the endpoint's host (`hosts` empty) or, by way
-    of the first of `hosts` that lives, with the router's own `addresses` and `mac`; so does IPv6 with NAT66.
-    `snat` False: only what has a floating address leaves in IPv4. `v6_local` is `v6` for unique local
-    addresses, which the outside has no route to; None: they leave like others.
+    IPv4 packets of endpoints without a floating IP get SNAT. If `hosts` is empty, they leave with the address
+    of the endpoint's host. Otherwise they leave through the first live host of `hosts`, with the router's own
+    `addresses` and `mac`. The same applies to IPv6 with NAT66. `snat` False: only endpoints with a floating
+    IP have IPv4 egress. `v6_local` replaces `v6` for unique local addresses, which the outside has no route
+    to; None: they leave like other addresses.
     """
 
     network: str
@@ -93,7 +94,7 @@ class RouterGateway(msgspec.Struct, frozen=True, gc=False):
     v6_local: V6Way | None = None
 
     def v6_way(self, source: str) -> V6Way:
-        """Return how IPv6 leaves from an address or a prefix, in canonical form."""
+        """Return the egress mode of an IPv6 address or prefix, which is in canonical form."""
         return self.v6_local if self.v6_local is not None and is_unique_local(source) else self.v6
 
 
@@ -104,10 +105,11 @@ def is_unique_local(source: str) -> bool:
 
 
 class FloatingAddress(Entity, frozen=True, kw_only=True, gc=False):
-    """An address of an external network, and the endpoint that it leads to (`port` None: none yet).
+    """A floating IP: an address of an external network, and the endpoint that it maps to (`port`).
 
-    `inside` is the port's address that it is translated to, `port_network` that port's network. If its port
-    numbers lead to several endpoints (see `Publication`), the gateway hosts of `router` have it instead.
+    `port` None: it is not assigned yet. `inside` is the port's address that it is translated to,
+    `port_network` that port's network. If its port numbers forward to several endpoints (see `Publication`),
+    the gateway hosts of `router` hold it instead.
     """
 
     kind: ClassVar[str] = "floating address"
@@ -142,14 +144,16 @@ class FloatingAddress(Entity, frozen=True, kw_only=True, gc=False):
 
 
 class Publication(Entity, frozen=True, kw_only=True, gc=False):
-    """Port `number` of hosts' addresses on the external network `network`, and where it leads.
+    """A published port: DNAT from port `number` of the hosts' addresses on the external network `network`.
 
-    To `target_port` of a port's address `inside`, or of a service (then the service's port of that number).
-    `host` None: at every host. With `floating` it is a port of that floating address (its id) instead.
+    It forwards to `target_port` of a port's address `inside`, or to the port of that number of a service.
+    `host` None: it is published at every host. With `floating` (an id) it is a port of that floating IP
+    instead.
 
     On the host uplink, clients connect to the host's own addresses: to those in `listen`, or to all. If they
-    use another port than the private link does, that is `host_number`: two endpoints then have one number,
-    each at other addresses. `is_bound`: the container's engine binds the host's port itself, as podman does.
+    use another port than the private link does, that is `host_number`: two endpoints can then publish the
+    same number, each at different addresses. `is_bound`: the container's engine binds the host's port itself,
+    as podman does.
 
     `is_shared`: `inside` is an address pair of `port`, and packets go to the endpoint that announces it.
     """
@@ -213,12 +217,12 @@ class Publication(Entity, frozen=True, kw_only=True, gc=False):
 
     @property
     def holder(self) -> str | None:
-        """The owner of the number: a host, a floating address, or (None) every host."""
+        """The owner of the number: a host, a floating IP, or (None) every host."""
         return self.host if self.floating is None else f"{AT_FLOATING}{self.floating}"
 
 
 class Exit(Entity, frozen=True, kw_only=True, gc=False):
-    """The addresses, at most one of a family, that `host` has on the external network `network`."""
+    """The SNAT addresses of `host` on the external network `network`, at most one for each IP version."""
 
     kind: ClassVar[str] = "exit"
 
@@ -240,7 +244,7 @@ class Exit(Entity, frozen=True, kw_only=True, gc=False):
         return f"{self.network}/{self.host}"
 
     def address(self, version: int) -> str | None:
-        """The one of that family (4 or 6)."""
+        """Return the address of that IP version (4 or 6)."""
         return next(
             (each.address for each in self.addresses if (":" in each.address) == (version == 6)), None
         )

@@ -1,4 +1,4 @@
-"""The address at which endpoints reach their own host: it resolves names and checks health from there."""
+"""The address at which endpoints reach their own host, which serves DNS and sends health checks there."""
 
 from collections.abc import Iterable
 
@@ -8,16 +8,20 @@ from plait.model.services import Service
 from plait.model.topology import span
 
 LINK_LOCAL_V4, LINK_LOCAL_V6 = "169.254.169.253", "fe80::a9fe:a9fd"
-"""The same in every network: for endpoints that receive one address wherever they are, by way of their
-gateway, and for subnets in which the host has no other."""
-RESOLVERS = (LINK_LOCAL_V4, "fd70:6c61:6974:53::53")
-"""The addresses of the host's resolver in every network, by way of the gateway: Docker's first DNS servers.
+"""The host's link-local addresses, which are the same in every network.
 
-The IPv6 address is not link-local, because Docker's configuration can't name an interface."""
+They serve endpoints that use one address on all networks, through their gateway, and subnets in which the
+host has no other address.
+"""
+RESOLVERS = (LINK_LOCAL_V4, "fd70:6c61:6974:53::53")
+"""The addresses of the host's resolver in every network, through the gateway: Docker's first DNS servers.
+
+The IPv6 address is not link-local, because Docker's configuration can't name an interface.
+"""
 METADATA_V4 = "169.254.169.254"
 """The usual address of the metadata service."""
 RESERVED = {**dict.fromkeys(RESOLVERS, "the host's resolver"), METADATA_V4: "the metadata service"}
-"""The addresses that endpoints reach by way of their gateway in every network, each with its user."""
+"""The addresses that endpoints reach through their gateway in every network, each with its purpose."""
 
 
 def refuse_reserved(prefix: str, what: str) -> None:
@@ -28,7 +32,7 @@ def refuse_reserved(prefix: str, what: str) -> None:
 
 
 def link_local(*, version: int) -> str:
-    """The one of that family (4 or 6)."""
+    """Return the link-local address of that IP version (4 or 6)."""
     return LINK_LOCAL_V6 if version == 6 else LINK_LOCAL_V4
 
 
@@ -46,10 +50,10 @@ def resolver_of(network: Network, subnet: Subnet) -> str | None:
 
 
 def checked_from(address: str, network: Network, subnets: Iterable[Subnet], service: Service) -> str:
-    """The address from which an endpoint at `address` is checked, as one of a service's backends.
+    """Return the source address of health checks for the backend at `address`.
 
-    Where names are asked for; where that is nowhere, one of the service's own, which is on the endpoint's
-    link, too, so that an answer needs no route; else a link-local one.
+    That is the address of the subnet's resolver. Without one it is an address of the service that is on the
+    endpoint's link, so that the reply needs no route; else a link-local address.
     """
     at = span(address)
     for subnet in subnets:

@@ -18,7 +18,7 @@ from plait.model.policy import Protocol
 PHYSICAL = "plait-host"
 """The physical network that marks the external network as the host uplink."""
 PROJECT, NAME = "plait", "host"
-"""It has a project of its own, so that no file prunes it. All projects call it `host`."""
+"""The network has a project of its own, so that no manifest prunes it. All projects call it `host`."""
 ABILITY = "host uplink"
 """The ability of an agent to set up its host's end."""
 
@@ -69,7 +69,7 @@ class Listener(NamedTuple):
 
 
 def listeners(protocol: Protocol, number: int, addresses: Iterable[str]) -> tuple[Listener, ...]:
-    """Return the listeners of a port at these addresses of a host; without any, at all of its addresses."""
+    """Return the listeners of a port on these addresses of a host; without any, on all of its addresses."""
     return tuple(Listener(protocol, each, number) for each in tuple(addresses) or EVERY_ADDRESS.values())
 
 

@@ -1,11 +1,11 @@
-"""Which hosts are lost although their leases last, by the records of all hosts. Pure.
+"""Which hosts are unreachable although their leases last, according to the records of all hosts. Pure.
 
 Each host names in its own record the hosts whose switches stopped answering its probes (`LiveHost.misses`).
 
-Rule 1: a host is lost when two others miss it, or the only other one: so no single host and no single broken
-path takes it from the others.
-Rule 2: a host overrules each host that it names in `LiveHost.denies`.
-Rule 3: a host that takes no part in probes is never lost, because its agent would not deny.
+Rule 1: a host is unreachable ("lost") when two other hosts report it, or the only other host does. So no
+single host and no single broken path removes it from the others.
+Rule 2: a host overrules the report of each host that it names in `LiveHost.denies`.
+Rule 3: a host that takes no part in probes is never unreachable, because its agent would not deny a report.
 """
 
 from collections.abc import Iterable
@@ -13,10 +13,10 @@ from collections.abc import Iterable
 from plait.model.entities import LiveHost
 
 PROBES_HOSTS = "probes hosts"
-"""The ability of an agent to probe other hosts, to be probed, and to deny."""
+"""The ability of an agent to probe other hosts, to be probed, and to deny reports about its host."""
 
 PROBED = 3
-"""How many hosts each host probes; a record that misses more counts only for so many."""
+"""The number of hosts that each host probes; further entries in a record's `misses` are ignored."""
 QUORUM = 2
 
 
@@ -50,11 +50,11 @@ class Losses:
         }
 
     def missed_by(self, name: str) -> tuple[str, ...]:
-        """Return the hosts that miss a host, sorted."""
+        """Return the hosts that report a host as unreachable, sorted."""
         return tuple(sorted(self._missed_by.get(name, ())))
 
     def lost_by(self, name: str) -> tuple[str, ...]:
-        """Return the hosts by whose probes a host is lost, sorted; none if it is not lost."""
+        """Return the hosts whose reports make a host unreachable, sorted; none if it is reachable."""
         record = self.records.get(name)
         if record is None or PROBES_HOSTS not in record.abilities:
             return ()
@@ -67,7 +67,7 @@ class Losses:
 
 
 def not_lost(records: Iterable[LiveHost]) -> dict[str, LiveHost]:
-    """Return the hosts that packets are sent to, by name; `records` are those of all hosts."""
+    """Return the reachable hosts by name; `records` are those of all hosts."""
     losses = Losses(records)
     return {name: record for name, record in losses.records.items() if not losses.lost_by(name)}
 

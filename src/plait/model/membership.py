@@ -7,9 +7,9 @@ from plait.model.entities import Entity
 
 
 class Permit(Entity, frozen=True, kw_only=True, gc=False):
-    """A token as the store knows it: until when it admits hosts (seconds since 1970), and how many more.
+    """A join token as the store knows it: until when it admits hosts (seconds since 1970), and how many more.
 
-    `uses` None: any number. `for_managers`: it also admits managers, which get the authority's key.
+    `uses` None: any number. `for_managers`: it also admits managers, which get the CA's key.
     """
 
     kind: ClassVar[str] = "join token"
@@ -20,11 +20,11 @@ class Permit(Entity, frozen=True, kw_only=True, gc=False):
 
 
 class Admission(Entity, frozen=True, kw_only=True, gc=False):
-    """A host that has a certificate of the cluster's, until `expires_at` (seconds since 1970).
+    """A host that has a certificate from the cluster's CA, until `expires_at` (seconds since 1970).
 
     `public_key`: a hash of the key that it is for. `permit`: a hash of the token that admitted it. `address`:
-    where the host was seen at last. `signed_by` and `trusts`: fingerprints of authorities. `is_limited`: its
-    version of Plait needs no right to other hosts' records, and never gets it back.
+    where the host was last seen. `signed_by` and `trusts`: fingerprints of CAs. `is_limited`: its version of
+    Plait needs no right to other hosts' records, and never gets it back.
     """
 
     kind: ClassVar[str] = "admission"
@@ -46,7 +46,7 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
 
 
 class ClusterSettings(Entity, frozen=True, kw_only=True, gc=False):
-    """The settings that all hosts share. `authorities`: certificates, PEM; the first one signs.
+    """The settings that all hosts share. `authorities`: CA certificates in PEM; the first one signs.
 
     `mesh_port`, `mesh_network`: the agents' options; None leaves them to each host's own configuration.
     """

@@ -24,15 +24,15 @@ KEY_BYTES = 32
 """The length of a Curve25519 key."""
 KEY_LASTS_S = 90 * 86400
 KEY_COMPONENT = "mesh key"
-"""The part of a host's health that names what keeps its key from changing."""
+"""The component of a host's health that reports what blocks the rotation of its key."""
 MIGRATION_COMPONENT = "migration"
 """The part of a host's health that exists while it accepts both plain tunnels and the mesh."""
 IN_FRAGMENTS = "in fragments"
-"""A part of `LiveHost.encryption`: the host's MTU leaves no room for WireGuard."""
+"""A part of `LiveHost.encryption`: the host's MTU is too small for WireGuard's overhead."""
 
 
 class Encryption(StrEnum):
-    """The encryption of everything between a host and others."""
+    """The encryption of all traffic between a host and the other hosts."""
 
     OFF = "off"
     MIGRATE = "migrate"
@@ -42,11 +42,11 @@ class Encryption(StrEnum):
 class MeshHost(Entity, frozen=True, kw_only=True, gc=False):
     """A host's part in the mesh, as its agent writes it. The record lasts while the host is known.
 
-    `address`: in the mesh. `public_key`: WireGuard's, in base64. `endpoints`: where the host receives, like
-    "192.0.2.11:51820", the preferred one first. `device`: random text, another one for each device that the
-    host makes. `seen_at`: the endpoint at which others see a host that is behind a NAT; "" without a NAT.
+    `address`: in the mesh. `public_key`: WireGuard's, in base64. `endpoints`: where the host listens, like
+    "192.0.2.11:51820", the preferred one first. `device`: random text, new for each device that the host
+    creates. `seen_at`: the endpoint at which others see a host that is behind a NAT; "" without a NAT.
 
-    `key_made_at`: seconds since 1970; 0 from agents that can't change keys. `detour_key`: the public key of
+    `key_made_at`: seconds since 1970; 0 from agents that can't rotate keys. `detour_key`: the public key of
     the host's second device while `public_key` is about to change. `first_key`: the key that the host joined
     with, once it has another.
     """
@@ -76,12 +76,12 @@ class MeshHost(Entity, frozen=True, kw_only=True, gc=False):
 
     @property
     def is_hidden(self) -> bool:
-        """Whether the host is behind a NAT: others reach it only after it has sent something to them."""
+        """Whether the host is behind a NAT: other hosts reach it only after it has sent a packet to them."""
         return bool(self.seen_at)
 
     @property
     def has_detours(self) -> bool:
-        """Whether the host's agent changes its key, and follows the changes of others without a loss."""
+        """Whether the host's agent can rotate its key, and follows other hosts' rotations without loss."""
         return bool(self.key_made_at)
 
     @property

@@ -7,7 +7,7 @@ from plait.model.checks import Invalid
 from plait.model.entities import Entity
 
 MAX_USER_DATA_BYTES = 64 << 10
-"""As Nova takes, and more than EC2 does."""
+"""The limit of Nova, which is higher than that of EC2."""
 MAX_SSH_KEYS = 32
 MAX_SSH_KEY_CHARACTERS = 4096
 
@@ -18,9 +18,9 @@ _FOREIGN_ID = re.compile(r"[\w.:-]{1,255}", re.ASCII)
 class Metadata(Entity, frozen=True, kw_only=True, gc=False):
     """Metadata of the guest at a port, which the port's host serves by HTTP.
 
-    `user_data` is for the guest's first boot, such as cloud-init's `#cloud-config`. `ssh_keys`: public keys
-    of those who may log in, as in authorized_keys(5). `instance` and `tenant`: the guest's id and its owner's
-    in another system, such as Nova; None: the port's id and its project.
+    `user_data` is for the guest's first boot, such as cloud-init's `#cloud-config`. `ssh_keys`: the public
+    keys that may log in, as in authorized_keys(5). `instance` and `tenant`: the guest's id and its owner's in
+    another system, such as Nova; None: the port's id and its project.
     """
 
     kind: ClassVar[str] = "metadata"

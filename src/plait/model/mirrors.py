@@ -2,7 +2,7 @@
 
 Mirror      its sources, the direction, and where copies go
 Mirroring   the part of a mirror that concerns one network, for the agents that follow the network
-Collector   a machine on the underlay that takes copies in a tunnel
+Collector   a machine on the underlay that receives copies in a tunnel
 """
 
 import re
@@ -101,7 +101,7 @@ def collector_of(id: str) -> Collector | None:
 
 
 class Tapped(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, order=True):
-    """A source or target of a mirror: a port of a network; without `port`, all of the project's there."""
+    """A source or target of a mirror: one port of a network, or without `port` all of the project's there."""
 
     network: str
     port: str = ""
@@ -114,7 +114,7 @@ class Tapped(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, order=Tr
 class _Copying(Entity, frozen=True, kw_only=True, gc=False):
     """The fields of a mirror that agents need. `vni` is of the same space as those of networks.
 
-    Copies go to the port `target` or to `collector` (`Collector.url`); with neither, none is made.
+    Copies go to the port `target` or to `collector` (`Collector.url`); with neither, nothing is copied.
     """
 
     vni: int
@@ -149,7 +149,7 @@ class Mirroring(_Copying, frozen=True, kw_only=True, gc=False):
         return f"{self.network}/{self.mirror}"
 
     def may_copy(self, port: Port) -> bool:
-        """Whether a port that a source names is copied: neither another project's is, nor the target."""
+        """Return whether a source port is copied: ports of other projects and the target are not."""
         return port.project == self.project and self.target != Tapped(port.network, port.id)
 
     @property

@@ -32,7 +32,7 @@ class Space(msgspec.Struct, frozen=True, gc=False):
         return self.first <= number <= self.last and number not in self.reserved
 
     def after(self, number: int | None, taken: Container[int] = ()) -> int | None:
-        """The lowest free number above `number` (None: of all), or None when there is none up to the end."""
+        """Return the lowest free number above `number` (None: from the start); None if there is none."""
         candidate = self.first if number is None else max(self.first, number + 1)
         while candidate <= self.last and (candidate in self.reserved or candidate in taken):
             candidate += 1
@@ -49,7 +49,7 @@ class Space(msgspec.Struct, frozen=True, gc=False):
 
 
 def vnis(first: int = FIRST_VNI, last: int = MAX_VNI) -> Space:
-    """The VNIs that networks may be given without asking for one (24 bits, RFC 7348 section 5)."""
+    """Return the VNIs that Plait assigns automatically (24 bits, RFC 7348 section 5)."""
     return Space(max(1, first), min(last, MAX_VNI))
 
 

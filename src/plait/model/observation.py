@@ -1,4 +1,4 @@
-"""The question that `plait observe` and `plait trace --live` put to all hosts, and each host's report.
+"""The request that `plait observe` and `plait trace --live` send to all hosts, and each host's report.
 
 Both are in the store under leases, so neither outlives its writer.
 """
@@ -32,7 +32,7 @@ class Verdict(StrEnum):
 
 
 class Reason(StrEnum):
-    """The reason of a verdict; from `RECEIVED` on, a step on the way of a probe."""
+    """The reason for a verdict; from `RECEIVED` on, a step on the path of a probe."""
 
     RULE = "rule"
     DEFAULT = "default"
@@ -64,7 +64,7 @@ class Reason(StrEnum):
 
 
 class Cause(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
-    """A reason with its details: the id of the `group` and the name of the `rule` that decided."""
+    """A reason with its details: the id of the security `group` and the name of the deciding `rule`."""
 
     reason: Reason
     direction: Direction | None = None
@@ -73,7 +73,10 @@ class Cause(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
 
 
 class Selector(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
-    """One end of packets: any of these ports, groups' members, networks (ids) and prefixes. Empty: all."""
+    """A source or destination: any of these ports, security groups, networks (ids) and prefixes.
+
+    An empty selector matches all.
+    """
 
     ports: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
@@ -91,12 +94,12 @@ class Selector(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
         return len(self.ports) + len(self.groups) + len(self.networks) + len(self.prefixes)
 
     def has_port(self, id: str, groups: tuple[str, ...]) -> bool:
-        """Return whether it names the port, or one of the port's groups."""
+        """Return whether it names the port, or one of the port's security groups."""
         return id in self.ports or any(group in self.groups for group in groups)
 
 
 class Filter(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
-    """The packets of an observation: those that meet all of this.
+    """The packets of an observation: those that match all fields.
 
     `endpoint` is either end; `ports` a closed range of destination ports; `family` 4, 6 or None (both).
     """
@@ -122,7 +125,7 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=
 
 
 class LiveProbe(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """One real packet that the host of `port` (an id) sends to the MAC `next_hop`, in the port's name.
+    """One real packet that the host of `port` (an id) sends to the MAC `next_hop`, on behalf of the port.
 
     `number` is its destination port. `token`: 32 random bits by which hosts recognise it and its answer.
     """
@@ -149,7 +152,7 @@ class LiveProbe(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def source_port(self) -> int:
-        """Above the ports that Linux gives to clients, so that no connection of the endpoint has it."""
+        """A port above Linux's ephemeral range, so that no connection of the endpoint has it."""
         return 61000 + self.token % 4000
 
 
@@ -162,7 +165,7 @@ class Stage(StrEnum):
 
 
 class Observation(Entity, frozen=True, kw_only=True, gc=False):
-    """A question about the packets of `filter` in a project, or about the way of `probe`.
+    """A request to report the packets of `filter` in a project, or the path of `probe`.
 
     `number` is unique among present observations, `id` among all. A host reports at most once in
     `interval_s`, with at most `samples` samples.
@@ -207,7 +210,7 @@ class Hop(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=Tru
 
 
 class Sample(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
-    """A packet at a decision; `packets` equal ones were joined. `time` is in seconds since 1970."""
+    """A packet at a decision; `packets` equal ones were merged. `time` is in seconds since 1970."""
 
     verdict: Verdict
     cause: Cause
@@ -225,7 +228,7 @@ class Report(Entity, frozen=True, kw_only=True, gc=False):
     """A host's answer: new `samples`, and all `drops` that were counted in this `run` of its agent.
 
     `sequence` numbers the samples' reports; `stage` is the one that the host has carried out; `problem` is
-    the reason why it can't observe now. `has_gap`: the switch was away for a time.
+    the reason why it can't observe now. `has_gap`: the switch was unavailable for a time.
     """
 
     kind: ClassVar[str] = "report"

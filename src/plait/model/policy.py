@@ -1,10 +1,10 @@
-"""Policy: which connections are allowed. Ports are in groups, groups have rules.
+"""Policy: which connections are allowed. Ports are in security groups, and security groups have rules.
 
-    Group          ports with the same rules; its defaults apply where no rule decides
-    Rule           allows or denies what comes into, or goes out of, the ports of a group
+    Group          a security group: ports with the same rules; its defaults apply where no rule decides
+    Rule           allows or denies ingress to, or egress from, the ports of a security group
     AddressGroup   a named set of prefixes that rules can refer to; AddressEntry is one of them
 
-A port without a group is not filtered at all.
+A port without a security group is not filtered at all.
 """
 
 from enum import StrEnum
@@ -16,9 +16,9 @@ from plait.model.entities import DEFAULT_PROJECT, Entity, Titled
 
 MAX_PRIORITY = 1000
 PERSONAL = "port-"
-"""Prefix of the id of a port's own group; the port's id follows."""
+"""Prefix of the id of a port's own security group; the port's id follows."""
 CLOSED = "plait-closed"
-"""The name of the group that closes ports until their filter is known."""
+"""The name of the security group that closes ports until their filter is known."""
 
 
 class Direction(StrEnum):
@@ -36,14 +36,14 @@ class Action(StrEnum):
 
 
 class Logged(StrEnum):
-    """The packets of its ports that a group logs."""
+    """The packets of its ports that a security group logs."""
 
     ACCEPTED = "accepted"
     DROPPED = "dropped"
     ALL = "all"
 
     def covers(self, action: Action) -> bool:
-        """Whether packets that meet this action are logged."""
+        """Return whether packets that get this action are logged."""
         return self in (Logged.ALL, Logged.ACCEPTED if action is Action.ALLOW else Logged.DROPPED)
 
 
@@ -85,7 +85,8 @@ _EXTENSION_HEADERS = frozenset({0, 43, 44, 51, 60})
 class Protocol(StrEnum):
     """An IP protocol of rules and connections; ICMP is ICMPv6 for IPv6.
 
-    Each protocol without a member here is made by its name or number: `Protocol("gre")`, `Protocol("200")`.
+    Each protocol without a member here is created from its name or number: `Protocol("gre")`,
+    `Protocol("200")`.
     """
 
     TCP = "tcp"
@@ -121,21 +122,22 @@ class Protocol(StrEnum):
 
 
 Memberships = tuple[tuple[str, tuple[str, ...]], ...]
-"""Ids of ports, each with the ids of its groups."""
+"""Ids of ports, each with the ids of its security groups."""
 
 
 class Group(Titled, frozen=True, kw_only=True, gc=False):
-    """Ports with the same rules. `ingress` and `egress` are the defaults where no rule decides.
+    """A security group. `ingress` and `egress` are the default actions where no rule decides.
 
     A port in several groups is denied by default if one of them denies. `stateful` False: each packet is
-    judged by itself, so answers need rules of their own. One such group makes all of a port's groups so.
+    judged by itself, so replies need rules of their own. One such group makes all of a port's groups
+    stateless.
 
     `log`: the packets of its ports that are logged, whichever rule or default decides; None: only rules with
-    `log` log. Of an accepted connection it is the first packet.
+    `log` log. For an accepted connection, only the first packet is logged.
 
-    `barrier`: a number that hosts confirm when packets obey the rules (intent/policy/barriers.py).
-    `awaited`: ports that a host must know with exactly these groups before it confirms, if it knows them.
-    `chains`: ids of the service chains that it is an end of, sorted.
+    `barrier`: a number that hosts confirm when packets obey the rules (intent/policy/barriers.py). `awaited`:
+    ports that a host must know with exactly these groups before it confirms, if it knows them. `chains`: ids
+    of the service chains that it is an end of, sorted.
     """
 
     kind: ClassVar[str] = "group"
@@ -159,28 +161,28 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
 
     @property
     def needs_schema(self) -> int:
-        """An agent that knows no chains would let packets go past their functions."""
+        """An agent that does not know chains would let packets bypass their functions."""
         return 4 if self.chains else 1 if self.stateful else 2
 
     @property
     def is_personal(self) -> bool:
-        """Whether it is one port's own, made for a pair policy."""
+        """Whether it is one port's own group, created for a pair policy."""
         return self.id.startswith(PERSONAL)
 
 
 class Rule(Entity, frozen=True, kw_only=True, gc=False):
-    """One rule of a group; of those that match the highest `priority` decides, at equal ones deny does.
+    """A security group rule. The matching rule with the highest `priority` decides; on a tie, deny wins.
 
     `family` 4, 6 or None (both). `ports`: the closed range of destination ports, of TCP, UDP and SCTP.
     `icmp_type`, `icmp_code`: need `family`, since the two ICMPs number differently. At most one of `cidr`,
-    `remote_group`, `address_group` is the other side; without any of them it is everybody. `log`: first
-    packets, and what is denied, are logged.
+    `remote_group`, `address_group` is the remote side; without any of them the rule matches every address.
+    `log`: first packets and denied packets are logged.
 
     A rule for one kind of message of both ICMPs has family 4, `icmp_type`, and `icmpv6_type`. So agents that
     don't know the latter yet apply it to IPv4.
 
     `ip_protocol`: the number of a protocol that is no member of `Protocol`; `protocol` is ANY then. Agents
-    that don't know this field yet refuse a rule that allows, and one that denies denies them all protocols.
+    that don't know this field yet refuse a rule that allows, and apply a rule that denies to all protocols.
     """
 
     kind: ClassVar[str] = "rule"
@@ -235,7 +237,7 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
         return (4, 6) if self.family is None else (self.family,)
 
     def icmp_type_of(self, family: int) -> int | None:
-        """Return the ICMP type that the rule is about, in one of its `families`."""
+        """Return the ICMP type that the rule matches in one of its `families`."""
         return self.icmpv6_type if family == 6 and self.icmpv6_type is not None else self.icmp_type
 
     @property
@@ -245,7 +247,7 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
 
     @property
     def remote_set(self) -> str | None:
-        """The group or address group that the other side must be in."""
+        """The security group or address group that the remote side must be in."""
         return self.remote_group or self.address_group
 
     def _check_protocol(self) -> None:

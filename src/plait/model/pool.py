@@ -1,4 +1,4 @@
-"""Records of the pool: its controllers, and the hosts without an agent that they drive."""
+"""Records of the controller pool: its controllers, and the agentless hosts that they drive."""
 
 from typing import ClassVar
 
@@ -8,7 +8,7 @@ from plait.model.entities import MAX_UDP_PORT, Entity
 from plait.model.mesh import endpoint_text
 
 OPENFLOW_PORT, OVSDB_PORT = 6653, 6640
-"""IANA's."""
+"""The ports that IANA assigned."""
 DATAPATHS = ("system", "netdev")
 _UNDERLAY_MTUS = range(1280, 65536)
 
@@ -28,7 +28,8 @@ _USERSPACE_LACKS = (
 
 
 class AgentlessHost(Entity, frozen=True, kw_only=True, gc=False):
-    """A host whose switch calls the pool. `certificate`: the fingerprint of the only one that it may show.
+    """A host whose switch connects to the pool. `certificate`: the fingerprint of the only one that it may
+    present.
 
     The other fields are the options of an agent of the same names.
     """
@@ -59,12 +60,12 @@ class AgentlessHost(Entity, frozen=True, kw_only=True, gc=False):
 
     @property
     def lacks(self) -> tuple[str, ...]:
-        """All that an agent would do on this host, and no controller does."""
+        """The features that an agent would provide on this host, and that controllers do not."""
         return (*_USERSPACE_LACKS, *_LACKS) if self.datapath == "netdev" else _LACKS
 
 
 class Controller(Entity, frozen=True, kw_only=True, gc=False):
-    """A living controller, under its lease. Hosts call it at `address`.
+    """A live controller, under its lease. Hosts connect to it at `address`.
 
     `authority`: the fingerprint of the pool's certificate. `callers`: the hosts that are connected to it by
     both protocols; `half_callers`: by OVSDB alone.

@@ -10,8 +10,8 @@ __all__ = ["Problem", "ProblemReport"]
 class ProblemReport(Entity, frozen=True, kw_only=True, gc=False):
     """The problems that a program without a host has found, such as Neutron's driver.
 
-    With `unless_elected` the report outlives its program, and says that none runs. Its problems count only
-    while no process is elected for that work, and while their project has networks.
+    With `unless_elected` the report outlives its program, and reports that no such program runs. Its problems
+    count only while no process is elected for that work, and while their project has networks.
     """
 
     kind: ClassVar[str] = "problem report"

@@ -1,4 +1,4 @@
-"""Quality of service: rates and marks of an endpoint's traffic."""
+"""Quality of service: rate limits and DSCP marks for an endpoint's traffic."""
 
 from enum import StrEnum
 from typing import NamedTuple
@@ -12,7 +12,7 @@ MAX_DSCP = 63
 
 
 class Way(StrEnum):
-    """Direction of traffic: an endpoint receives (ingress) or sends it (egress)."""
+    """Direction of traffic: the endpoint receives it (ingress) or sends it (egress)."""
 
     INGRESS = "ingress"
     EGRESS = "egress"

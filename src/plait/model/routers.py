@@ -1,7 +1,7 @@
 """Routers join the subnets of a project, and projects with each other. Computed on every host.
 
-Router            its own routes beyond the subnets that it is on
-RouterInterface   the router's place on one subnet: the gateway that endpoints see
+Router            its static routes beyond the subnets that it is on
+RouterInterface   the router's interface on one subnet: the gateway that endpoints see
 Peering           a router's request to be joined to another; requests from both sides join them
 """
 
@@ -54,10 +54,10 @@ class StaticRoute(msgspec.Struct, frozen=True, gc=False):
 class Router(Titled, frozen=True, kw_only=True, gc=False):
     """A distributed router. `vni` is its number in the cluster, of the same space as those of networks.
 
-    `gateway`: its way out to an external network, for whatever no route of its own leads to.
-    `import_targets` and `export_targets`: route targets in BGP, such as `65000:5000`, of prefixes that it
-    learns and of those that it announces; packets between it and routers elsewhere have its `vni` then.
-    While it is not `enabled`, it routes nothing. `multicast`: it routes multicast between its own networks.
+    `gateway`: its gateway on an external network, for packets that match none of its routes. `import_targets`
+    and `export_targets`: route targets in BGP, such as `65000:5000`, of prefixes that it learns and of those
+    that it announces; packets between it and external routers have its `vni` then. While it is not `enabled`,
+    it routes nothing. `multicast`: it routes multicast between its own networks.
     """
 
     kind: ClassVar[str] = "router"
@@ -89,22 +89,22 @@ class Router(Titled, frozen=True, kw_only=True, gc=False):
 
     @property
     def speaks_bgp(self) -> bool:
-        """Whether routers elsewhere may send to it, and it to them."""
+        """Whether it exchanges packets with external routers that BGP announces."""
         return bool(self.import_targets or self.export_targets)
 
 
 def segment_between(router: Router) -> Network:
-    """Return the segment that carries packets between a router here and one elsewhere, without endpoints."""
+    """Return the segment that carries packets between a router and external routers; it has no endpoints."""
     return Network(id=router.id, name=router.name, vni=router.vni)
 
 
 def router_mac(vtep: str) -> str:
-    """The MAC that routers elsewhere send to, one for all routers of a host (RFC 9135, 3)."""
+    """Return the MAC that external routers send to, one for all routers of a host (RFC 9135, 3)."""
     return f"02:50:{ip_address(vtep).packed[-4:].hex(':')}"
 
 
 class RouterInterface(Entity, frozen=True, kw_only=True, gc=False):
-    """A router's place on a subnet. `prefix` is the subnet's, and grows with it.
+    """A router's interface on a subnet. `prefix` is the subnet's, and grows with it.
 
     `address` lies outside only if the subnet's gateway does.
     """
@@ -158,5 +158,5 @@ class Peering(Entity, frozen=True, kw_only=True, gc=False):
 
     @property
     def id(self) -> str:
-        """Unique in the cluster; `peer/router` is the other side's word."""
+        """Unique in the cluster; `peer/router` is the other side's request."""
         return f"{self.router}/{self.peer}"

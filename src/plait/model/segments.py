@@ -18,7 +18,7 @@ from plait.model.checks import Invalid
 
 MAX_VLAN = 4094
 OWN_NUMBER, LAST_NUMBER = 1, 0xFFFF
-"""Places in a direct range: that of the host itself, and the highest one."""
+"""Indexes in a direct range: that of the host itself, and the highest one."""
 LEAST_ADDRESSES = 8
 
 
@@ -33,7 +33,7 @@ def physical_of(segment: str) -> str:
 
 
 def place_of(segment: str) -> tuple[str, int | None]:
-    """Return the physical network and the VLAN of a segment that people name. Raises Invalid."""
+    """Parse a segment's name into its physical network and its VLAN. Raises Invalid."""
     physical, slash, vlan = segment.partition("/")
     checks.name(physical, "physical network")
     if not slash:
@@ -44,7 +44,7 @@ def place_of(segment: str) -> tuple[str, int | None]:
 
 
 def check_vlan(vlan: int) -> int:
-    """Return it. Raises Invalid for one that no physical network has."""
+    """Return the VLAN. Raises Invalid if it is out of range."""
     if not 1 <= vlan <= MAX_VLAN:
         raise Invalid(f"VLAN {vlan} is out of range: choose 1 to {MAX_VLAN}, or leave it out")
     return vlan
@@ -91,7 +91,10 @@ class DirectRange(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
 
     @property
     def number_bits(self) -> int:
-        """How many bits an endpoint's number has. Beside a single address it only names the endpoint."""
+        """The number of bits in an endpoint's number.
+
+        With a single address, it only identifies the endpoint.
+        """
         most = LAST_NUMBER.bit_length()
         return min(self._free_bits, most) or most
 
@@ -124,7 +127,10 @@ class DirectRange(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
 
 
 class DirectLink(msgspec.Struct, frozen=True, gc=False):
-    """A host's ranges, one a family. All are at `mac`, behind its uplink to the network `physical`."""
+    """A host's ranges, one for each IP version.
+
+    All are at `mac`, behind its uplink to the network `physical`.
+    """
 
     physical: str
     mac: str

@@ -1,9 +1,11 @@
-"""Services: one address for many endpoints. The client's host chooses, the backend's host watches its health.
+"""Load-balanced services: one virtual IP for many endpoints.
+
+The client's host chooses the backend, and the backend's host checks its health.
 
 Service          its addresses, ports, and how a client's backend is chosen
 Backend          one endpoint of a service, with its weight
-BackendHealth    the health of a backend, as its host found it
-Declaration      what a container's labels ask of its service
+BackendHealth    the health of a backend, as its host reports it
+Declaration      the service settings in a container's labels
 """
 
 from enum import StrEnum
@@ -22,7 +24,7 @@ MIN_INTERVAL_MS = 100
 
 
 class Affinity(StrEnum):
-    """Affinity to a backend: each connection has its own, or all of a client's address share one."""
+    """Session affinity: a backend is chosen for each connection, or once for each client address."""
 
     NONE = "none"
     CLIENT = "client"
@@ -38,8 +40,11 @@ class Check(StrEnum):
 
 
 class HealthCheck(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
-    """Every `interval_ms` one check, which fails after `timeout_ms`; `fall` failures in a row and the backend
-    is dead, `rise` successes and it lives again. `port` None: the backend's."""
+    """A health check, which runs every `interval_ms` and fails after `timeout_ms`.
+
+    The backend is unhealthy after `fall` failures in a row, and healthy again after `rise` successes. `port`
+    None: the backend's port.
+    """
 
     check: Check
     port: int | None = None
@@ -64,7 +69,7 @@ class HealthCheck(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
 
 
 class ServicePort(msgspec.Struct, frozen=True, gc=False):
-    """Port `number` of the service's addresses, and the backends' port that it leads to."""
+    """Port `number` of the service's addresses, and the backends' port that it forwards to."""
 
     protocol: Protocol
     number: int
@@ -94,7 +99,7 @@ class Readiness(StrEnum):
 
 
 class DeclaredPublication(msgspec.Struct, frozen=True, gc=False):
-    """Port `number` on the external `network` (an id), which is to lead to the service's port `target`."""
+    """Port `number` on the external `network` (an id), which is to forward to the service's port `target`."""
 
     network: str
     protocol: Protocol
@@ -118,11 +123,11 @@ class Declaration(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defa
 
 
 class Service(Entity, frozen=True, kw_only=True, gc=False):
-    """One address of a family, of a subnet of `network`, in front of many endpoints.
+    """A load balancer: one virtual IP per IP version, from a subnet of `network`, for many endpoints.
 
-    Reached from the network, and from all that routers join with it. `mac` answers for the addresses inside
-    the network. `aliases`: names besides its own. `declared`: the ports and the health check that labels gave
-    it last; None if a user created it.
+    It is reachable from the network, and from all networks that routers join with it. `mac` answers for the
+    addresses inside the network. `aliases`: DNS names besides its own. `declared`: the ports and the health
+    check that labels last gave it; None if a user created it.
     """
 
     kind: ClassVar[str] = "service"
@@ -160,8 +165,10 @@ class Service(Entity, frozen=True, kw_only=True, gc=False):
 
     @property
     def checked_port(self) -> int | None:
-        """The port at which backends' health is checked: the check's own, or else where the first of the
-        service's ports of that protocol leads. None: no check, or no such port."""
+        """The port of the backends' health check; None if there is no check, or no such port.
+
+        It is the check's own port, or else the target of the service's first port of that protocol.
+        """
         if self.health is None or self.health.port is not None:
             return None if self.health is None else self.health.port
         wanted = Protocol.UDP if self.health.check is Check.UDP else Protocol.TCP
@@ -203,7 +210,7 @@ class Backend(Entity, frozen=True, kw_only=True, gc=False):
 
 
 class BackendHealth(Entity, frozen=True, kw_only=True, gc=False):
-    """Result of a backend's health check, by its host. A backend without this record counts as alive."""
+    """Result of a backend's health check, from its host. A backend without this record counts as healthy."""
 
     kind: ClassVar[str] = "backend health"
 

@@ -6,9 +6,9 @@ from difflib import SequenceMatcher
 
 _MOST = 3
 _LEAST_LIKENESS = 0.65
-"""Just below that of a name of three letters with a wrong one."""
+"""Just below the similarity of two names of three letters that differ in one."""
 _LONG_KEYWORD = 7
-"""Letters from which a keyword may have two typos."""
+"""The length from which a keyword may have two typos."""
 _SHORTEST_ABBREVIATION = 3
 
 
@@ -51,7 +51,7 @@ def _words(keyword: str) -> list[str]:
 
 
 def _typo_distance(written: Sequence[str], known: Sequence[str]) -> int | None:
-    """Return how far apart two keywords are; None if one is no typo of the other."""
+    """Return how far apart two keywords are; None if one is not a typo of the other."""
     one, other = "".join(written), "".join(known)
     edits = _edits(one, other)
     has_same_initials = [word[0] for word in written] == [word[0] for word in known]

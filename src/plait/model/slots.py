@@ -1,6 +1,6 @@
-"""The traffic that a rule is about, in pieces that a switch can match: one family, one prefix of its ports.
+"""The traffic that a rule matches, in pieces that a switch can match: one IP version, one port prefix.
 
-Rules of equal rank may be about the same piece: then they share flows, so pieces have names of their own.
+Rules of equal rank may match the same piece. They then share flows, so pieces have ids of their own.
 """
 
 from collections.abc import Iterator
@@ -37,7 +37,7 @@ class Slot(msgspec.Struct, frozen=True, gc=False):
 
 @lru_cache(maxsize=4096)
 def slots_of(rule: Rule) -> tuple[Slot, ...]:
-    """Return the pieces of traffic that a rule is about."""
+    """Return the pieces of traffic that a rule matches."""
     ports = [None] if rule.ports is None else port_prefixes(*rule.ports)
     return tuple(
         Slot(
@@ -55,16 +55,16 @@ def slots_of(rule: Rule) -> tuple[Slot, ...]:
 
 
 def other_side(rule: Rule) -> str | None:
-    """Return the other side of a rule: a prefix or the id of a set; None: any address of its families."""
+    """Return the remote side of a rule: a prefix or the id of a set; None: any address of its families."""
     if rule.cidr is not None:
         return None if rule.cidr.endswith("/0") else rule.cidr
     return rule.remote_set
 
 
 def port_prefixes(first: int, last: int) -> tuple[Masked | None, ...]:
-    """A closed range of ports as the fewest prefixes; None stands for all ports.
+    """Return a closed range of ports as the fewest prefixes; None stands for all ports.
 
-    Raises ValueError for a range that is none.
+    Raises ValueError for an invalid range.
     """
     if not 0 <= first <= last < 1 << PORT_BITS:
         raise ValueError(f"ports {first}-{last} are no range within 0-{(1 << PORT_BITS) - 1}")
@@ -76,7 +76,7 @@ def port_prefixes(first: int, last: int) -> tuple[Masked | None, ...]:
 def _prefixes(first: int, last: int) -> Iterator[Masked]:
     ones = (1 << PORT_BITS) - 1
     while first <= last:
-        # The largest block that begins here, by alignment and by what is left.
+        # The largest block that begins here, limited by its alignment and by the rest of the range.
         size = min(first & -first or 1 << PORT_BITS, 1 << (last - first + 1).bit_length() - 1)
         yield first, ones & ~(size - 1)
         first += size

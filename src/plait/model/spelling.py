@@ -1,8 +1,8 @@
-"""Reading values as operators write them: in any case, with spaces around, or as other tools print them.
+"""Parsers for values as operators write them: in any case, with spaces, or as other tools print them.
 
-Commands, files, labels and plugins all read through here.
+Commands, files, labels and plugins all use these parsers.
 
-Rule 1: a parser returns the canonical form or raises `Invalid` with the way out; records hold canonical forms
+Rule 1: a parser returns the canonical form or raises `Invalid` with the remedy; records hold canonical forms
 only (`checks.py`).
 Rule 2: a spelling with two meanings is refused, and the message names both.
 """
@@ -23,11 +23,11 @@ Choice = TypeVar("Choice", bound=StrEnum)
 
 
 _SYNONYMS = {"drop": "deny", "accept": "allow", "in": "ingress", "out": "egress"}
-"""Words of other firewalls."""
+"""Keywords that other firewalls use."""
 
 
 def usual_word(text: str, among: Collection[str]) -> str:
-    """Return the word `among` ours that `text` is a synonym of, or else the text."""
+    """Return the keyword in `among` that `text` is a synonym of, or else the text."""
     word = _SYNONYMS.get(text.strip().lower())
     return word if word is not None and word in among else text
 
@@ -100,7 +100,7 @@ _PROTOCOLS = {
 
 
 def protocol(text: str, among: Iterable[Protocol] | None = None) -> KnownProtocol:
-    """A protocol by its name or IANA's number: `TCP`, `6`, `icmpv6`, `gre`; None: `among` all there are."""
+    """Parse a protocol's name or IANA number: `TCP`, `6`, `icmpv6`, `gre`. `among` None allows all."""
     name = text.strip().lower()
     try:
         known = _PROTOCOLS.get(name) or KnownProtocol(Protocol(name))
@@ -222,7 +222,7 @@ def icmp(text: str, family: int | None) -> IcmpType:
 
 
 def icmp_text(of: IcmpType) -> str:
-    """As `icmp` takes it: the name of a type of both ICMPs, or else the number."""
+    """Return the text that `icmp` parses: the name of a type of both ICMPs, or else the number."""
     names = (name for name, types in _ICMP.items() if of.v6_number and types == (of.number, of.v6_number))
     return next(names, str(of.number))
 
@@ -254,7 +254,7 @@ def _kbit(text: str, whole: str) -> int:
     number, prefix, unit = found.groups()
     name = f"{prefix.lower()}bit"
     if unit.lower() != "bit":
-        # To tc(8) "mbps" are bytes, to iperf3 and most people bits.
+        # "mbps" means bytes to tc(8), but bits to iperf3 and most people.
         raise Invalid(
             f"rate {whole!r} may mean bits or bytes: write {number}{name}, or {_eightfold(number)}{name}"
         )
@@ -269,7 +269,7 @@ def _eightfold(number: str) -> str:
 
 
 def rate_text(kbit: int) -> str:
-    """As `rate` takes it, with the largest unit that gives a whole number."""
+    """Return the text that `rate` parses, with the largest unit that gives a whole number."""
     unit, size = next(
         (name, size) for name, size in reversed(_UNITS.items()) if kbit % size == 0 or size == 1
     )

@@ -1,11 +1,11 @@
 """The topology that routers, their interfaces and their peerings form. Pure.
 
-    routes    of a router: prefix -> the subnets it leads to. Routers that lead to other routers are followed
+    routes    of a router: prefix -> its destination subnets. Routes through other routers are followed
               to the end, so that a packet is routed once, on the sender's host
     joined    networks whose endpoints can reach each other by routers
     domain    one name for each set of joined networks: within it an address means one endpoint
 
-Rule 1: two routers are joined when each requests it; that reaches the other's subnets, not further.
+Rule 1: two routers are joined when each requests it; each then reaches the other's subnets, and no further.
 Rule 2: a static route through another router covers the parts of its prefix that the other has routes for.
 Rule 3: longest prefix first; of equal prefixes own subnets, then static routes, then those of joined routers.
 """
@@ -78,12 +78,12 @@ def _narrower(one: Span, other: Span) -> Span:
 
 
 def _knows_better(known: Iterable[Span], mine: Span, narrow: Span) -> bool:
-    """Whether a longer prefix than `mine` decides on all of `narrow`."""
+    """Return whether a longer prefix than `mine` covers all of `narrow`."""
     return any(other.bits > mine.bits and other.covers(narrow) for other in known)
 
 
 class Topology:
-    """See the module's docstring; every result is computed once."""
+    """The routes, joined networks and domains of a set of routers. Every result is computed once."""
 
     def __init__(
         self,
@@ -150,7 +150,7 @@ class Topology:
         return self._routes[router]
 
     def answers_for(self, router: str) -> tuple[RouterInterface, ...]:
-        """Return the interfaces that the router answers for: its own, and those that its routes lead to."""
+        """Return the interfaces that the router answers for: its own, and those where its routes end."""
         interfaces = {each.id: each for each in self.interfaces(router)}
         for route in self.routes(router):
             for hop in route.hops:
@@ -183,7 +183,8 @@ class Topology:
         seen: list[tuple[Span, RouterInterface]] = []
         for interface in sorted(reached, key=lambda each: span(each.prefix)):
             mine = span(interface.prefix)
-            # Sorted, so only the last that is still open can cover this one; equal ones are neighbours.
+            # The subnets are sorted, so only the last open one can cover this one, and equal ones are
+            # adjacent.
             while seen and not seen[-1][0].covers(mine):
                 seen.pop()
             if seen:
@@ -201,7 +202,7 @@ class Topology:
     # -- computing routes
 
     def _resolve(self, router: str, path: _Path, within: Span, loops: _Loops) -> dict[str, Route]:
-        """Return the routes of `router` that overlap `within`; `path` is a packet's way to this router."""
+        """Return the routes of `router` that overlap `within`; `path` is a packet's path to this router."""
         routes = {each.prefix: Route(each.prefix, (Hop(each),)) for each in self.interfaces(router)}
         known = self._known(router)
         for static in self._statics(router):

@@ -1,12 +1,12 @@
-"""The UDP ports of tunnels: at which of them this host's arrive, and which others it needs. Pure.
+"""The UDP ports of tunnels: which ones this host listens on, and which others it needs. Pure.
 
-Open vSwitch sends to the UDP port at which it listens itself. So a host has a port of the switch for its own
-UDP port, and one for every other UDP port that a living host uses; an agent that knows only the standard's
-ports sends there, and is received there, as long as it lives.
+Open vSwitch sends to the UDP port on which it listens itself. So a host has a switch port for its own UDP
+port, and one for every other UDP port that a live host uses. An agent that knows only the standard ports
+sends to those, and other hosts listen on them for as long as that agent runs.
 
-A host that changes its UDP port goes on listening at the former one until no living host sends there any
-more. Each host lists the ports that it sends to in its record (`LiveHost.sends_also_to`), so no timer is
-needed, and no packet is lost.
+A host that changes its UDP port keeps listening on the former one until no live host sends there any more.
+Each host lists the ports that it sends to in its record (`LiveHost.sends_also_to`), so no timer is needed,
+and no packet is lost.
 """
 
 from collections import Counter
@@ -47,8 +47,8 @@ def own_ports(
 ) -> dict[Transport, int]:
     """Choose the UDP port at which this host's tunnels arrive, for each transport.
 
-    As configured; else the one that it had `before`, because firewalls let that pass; else the one that most
-    of the others have; the first host of a cluster takes the default.
+    It is the configured port; else the one that the host had `before`, because firewalls allow that; else the
+    one that most other hosts have. The first host of a cluster takes the default.
     """
     chosen = {}
     for transport in transports:

@@ -1,7 +1,7 @@
 """The decision of policy on a connection, from entities alone: no flows, no packets.
 
 An attempt is the first packet of a connection. All later packets follow its verdict, at both ends and in both
-directions: an answer passes if the attempt that it answers would pass.
+directions: a reply passes if its attempt would pass.
 """
 
 from collections.abc import Iterable, Mapping
@@ -20,7 +20,7 @@ ECHO_REQUEST = {4: 8, 6: 128}
 """The ICMP type of a ping, by IP version."""
 ECHO_REPLY = {4: 0, 6: 129}
 CLIENT_PORT = 49152
-"""The port that a client is taken to have, the first of those that systems choose (RFC 6335, section 6)."""
+"""The source port assumed for a client: the first of the dynamic ports (RFC 6335, section 6)."""
 
 
 class Attempt(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,7 +48,7 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def answer(self) -> "Attempt":
-        """Return the answer as rules see it that judge each packet by itself."""
+        """Return the reply as stateless rules see it."""
         return Attempt(
             source=self.target,
             target=self.source,
@@ -58,7 +58,7 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def other(self, direction: Direction) -> str:
-        """The address of the other side, seen from the end that this direction is of."""
+        """Return the address of the remote side, as seen from the end that `direction` refers to."""
         return self.target if direction is Direction.EGRESS else self.source
 
 
@@ -70,7 +70,7 @@ class PassedOver(msgspec.Struct, frozen=True):
 
 
 class Judgement(msgspec.Struct, frozen=True, kw_only=True):
-    """The verdict at one end. `rule` decided it; if None, the default of `group`; if None too, no policy.
+    """The verdict at one end. `rule` decided it, or else the default of `group`; with neither, no policy.
 
     `others` are the rules of this direction that did not decide, the highest first.
     """
@@ -84,16 +84,18 @@ class Judgement(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Sets(msgspec.Struct, frozen=True):
-    """Members of the sets that rules refer to, by id. `members`: address of another side -> the groups of its
-    holders, as far as the port's domain reaches; `prefixes`: contents of address groups; `names` of
-    groups."""
+    """Members of the sets that rules refer to, by id.
+
+    `members`: remote address -> the security groups of the ports that have it, as far as the port's domain
+    reaches; `prefixes`: contents of address groups; `names`: the names of all groups.
+    """
 
     members: Mapping[str, frozenset[str]]
     prefixes: Mapping[str, frozenset[str]]
     names: Mapping[str, str] = {}
 
     def name(self, id: str) -> str:
-        """Return the name of a group or address group; its id if the name is unknown."""
+        """Return the name of a security group or address group; its id if the name is unknown."""
         return self.names.get(id, id)
 
 
@@ -108,8 +110,8 @@ def judge(
 ) -> Judgement:
     """Return the verdict of `port` on an attempt that it makes (egress) or receives (ingress).
 
-    `groups` and `rules` are those of all its groups. Among the rules that match, the highest rank decides,
-    then the first id.
+    `groups` and `rules` are those of all its security groups. Among the rules that match, the highest rank
+    decides, then the first id.
     """
     own = sorted((each for each in groups if each.id in port.groups), key=lambda each: each.id)
     if not port.security or not port.groups:
@@ -146,7 +148,7 @@ def judge(
 
 
 def default_of(group: Group, direction: Direction) -> Action:
-    """Return the action of a group where no rule decides."""
+    """Return the default action of a security group, which applies where no rule decides."""
     return group.ingress if direction is Direction.INGRESS else group.egress
 
 

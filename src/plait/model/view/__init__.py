@@ -1,1 +1,1 @@
-"""The part of all entities that one host needs, and what the host works out from it. Pure."""
+"""The part of all entities that one host needs, and what the host derives from it. Pure."""

@@ -1,4 +1,4 @@
-"""IPv6 addresses that endpoints make themselves: which these are, and which stand for a port's name.
+"""IPv6 addresses that endpoints generate themselves (SLAAC), and which of them a port's name resolves to.
 
 Source: RFC 4862, 5.3 and 5.5; RFC 7217 and RFC 8981 for interface identifiers that don't follow from a MAC.
 """
@@ -16,7 +16,7 @@ _HALF = (1 << 64) - 1
 
 
 def is_autonomous(subnets: Iterable[Subnet], address: str) -> bool:
-    """Whether endpoints of some subnets may make an address: a link-local one, or one of a SLAAC prefix."""
+    """Return whether endpoints of these subnets may generate an address: link-local, or in a SLAAC prefix."""
     if ":" not in address:
         return False
     # An identifier of zeros is the routers' (RFC 4291, 2.6.1).
@@ -31,7 +31,7 @@ def is_link_local(address: str) -> bool:
 
 
 def is_made_at(port: Port, subnets: Iterable[Subnet], address: str) -> bool:
-    """Whether the endpoint at a port may make an address: of the subnets that the port has one of."""
+    """Return whether the endpoint at a port may generate an address, given the subnets of the port."""
     own = {fixed.subnet for fixed in port.addresses if ":" in fixed.address}
     return bool(own) and is_autonomous((each for each in subnets if each.id in own), address)
 
@@ -56,8 +56,10 @@ def mac_of_link_local(address: str) -> str | None:
 
 
 def named(station: Station) -> tuple[str, ...]:
-    """The addresses that a station's names stand for: not those that its endpoint replaced, and of those that
-    it made the lasting ones."""
+    """Return the addresses that a station's names resolve to.
+
+    Addresses that the endpoint replaced are left out, and so are the temporary ones that it generated.
+    """
     if not station.learned:
         return station.ips
     own = tuple(each for each in station.ips if each not in station.learned)
@@ -66,7 +68,7 @@ def named(station: Station) -> tuple[str, ...]:
 
 
 def replaced(mac: str, own: Iterable[str], made: Collection[str]) -> dict[str, str]:
-    """Return those of a port's own addresses that its endpoint does not have -> the one that it made instead.
+    """Map each address of a port that its endpoint does not use to the one that it generated instead.
 
     An endpoint whose link-local address does not follow from its MAC has no other address that does.
     """
@@ -79,7 +81,7 @@ def replaced(mac: str, own: Iterable[str], made: Collection[str]) -> dict[str, s
 
 
 def _lasting(made: Collection[str]) -> dict[int, str]:
-    """Return the first address that an endpoint made of each prefix: later ones may be temporary.
+    """Return the first address that an endpoint generated in each prefix: later ones may be temporary.
 
     Empty if its link-local address follows from its MAC, or is not known.
     """

@@ -1,4 +1,4 @@
-"""The hosts and endpoints that take part in the transport `direct`. All hosts come to the same result.
+"""The hosts and endpoints that take part in the transport `direct`. All hosts compute the same result.
 
 Rule 1: a host that encrypts, or migrates to encryption, takes no part.
 Rule 2: a host takes no part while its range holds another host's range or underlay address. Behind a
@@ -43,7 +43,7 @@ def conflicts(hosts: Collection[LiveHost]) -> Iterator[tuple[str, str]]:
 
 
 def direct_address(station: Station, version: int) -> str | None:
-    """Return the address of an endpoint that its underlay address of a family stands for: the first."""
+    """Return the endpoint's first address of an IP version, which its underlay address represents."""
     own = (each for each in station.ips if (":" in each) == (version == 6))
     return next((each for each in own if station.mac_of(each) == station.mac), None)
 

@@ -1,7 +1,7 @@
-"""The facets that a view is made of: single facts about single things, as they arrive.
+"""The facets that a view consists of: single facts about single objects, as they arrive.
 
-Intent and reach deliver entities (`entities.py`, `routers.py`, `policy.py`); the host itself reports those
-below.
+The store and the reach planes deliver entities (`entities.py`, `routers.py`, `policy.py`); the host itself
+reports the facets in this module.
 """
 
 from typing import Literal, NamedTuple, TypeVar
@@ -138,7 +138,7 @@ KeyKind = Literal[
 
 
 class Key(NamedTuple):
-    """The key of a thing that apps read, or that owns flows: its kind and its id."""
+    """The key of an object that apps read, or that owns flows: its kind and its id."""
 
     kind: KeyKind
     id: str
@@ -149,28 +149,28 @@ LAST_OFPORT = 0x3FFF
 
 
 class Attachment(msgspec.Struct, frozen=True, gc=False):
-    """The OpenFlow port number that an own port has on this host's switch: 1 to LAST_OFPORT."""
+    """The OpenFlow port number of a local port on this host's switch: 1 to LAST_OFPORT."""
 
     port: str
     ofport: int
 
 
 class Subscription(msgspec.Struct, frozen=True, gc=False):
-    """The multicast groups that the endpoint at an own port asked for (IGMP, MLD), sorted."""
+    """The multicast groups that the endpoint at a local port has joined (IGMP, MLD), sorted."""
 
     port: str
     groups: tuple[str, ...]
 
 
 class Claim(msgspec.Struct, frozen=True, gc=False):
-    """The addresses of its pairs that the endpoint at an own port announced by ARP or ND, sorted."""
+    """The addresses of its pairs that the endpoint at a local port announced by ARP or ND, sorted."""
 
     port: str
     ips: tuple[str, ...]
 
 
 class LearnedAddresses(msgspec.Struct, frozen=True, gc=False):
-    """Addresses that the endpoint at an own port uses besides the port's, learned from its packets.
+    """Addresses that the endpoint at a local port uses besides the port's, learned from its packets.
 
     (address, MAC), the oldest first.
     """
@@ -185,7 +185,7 @@ class LearnedAddresses(msgspec.Struct, frozen=True, gc=False):
 
 
 class Tunnels(msgspec.Struct, frozen=True):
-    """The switch's ports into tunnels, sorted.
+    """The switch's tunnel ports, sorted.
 
     `ofports`: (transport, OpenFlow port number) at this host's own UDP ports. `others`: (transport, UDP port,
     OpenFlow port number) for hosts that have other ones; 0 where another program of this host has that port.
@@ -195,20 +195,20 @@ class Tunnels(msgspec.Struct, frozen=True):
     others: tuple[tuple[Transport, int, int], ...] = ()
 
     def all_of(self, transport: Transport) -> tuple[int, ...]:
-        """Return the OpenFlow port numbers by which tunnels of a transport come in."""
+        """Return the OpenFlow port numbers on which tunnels of a transport arrive."""
         own = (ofport for each, ofport in self.ofports if each is transport)
         others = (ofport for each, _, ofport in self.others if each is transport and ofport)
         return *own, *others
 
 
 class CollectorPorts(msgspec.Struct, frozen=True):
-    """The switch's ports into tunnels to collectors: (collector, OpenFlow port number), sorted."""
+    """The switch's tunnel ports to collectors: (collector, OpenFlow port number), sorted."""
 
     ofports: tuple[tuple[Collector, int], ...] = ()
 
 
 class Uplinks(msgspec.Struct, frozen=True):
-    """The switch's ports to the outside: (segment of a physical network, OpenFlow port number), sorted.
+    """The switch's uplink ports: (segment of a physical network, OpenFlow port number), sorted.
 
     `physicals`: the physical networks that this host is to reach, also while it has no port to one.
     """
@@ -221,7 +221,7 @@ class Uplinks(msgspec.Struct, frozen=True):
         return network.segment_at(self.physicals)
 
     def to(self, network: Network) -> int | None:
-        """The one that leads to a network."""
+        """Return the uplink port to a network."""
         segment = self.segment(network)
         return None if segment is None else dict(self.ofports).get(segment)
 
@@ -229,14 +229,14 @@ class Uplinks(msgspec.Struct, frozen=True):
 class PeerPorts(msgspec.Struct, frozen=True):
     """The switch's ports that watch other hosts by BFD, sorted: the host, and two port numbers.
 
-    The first port is watched, the second is the one that BFD's packets go by (`apps/peers.py`).
+    The first port is monitored, and the second carries the BFD packets (`apps/peers.py`).
     """
 
     ofports: tuple[tuple[str, int, int], ...] = ()
 
 
 class PeerStates(msgspec.Struct, frozen=True):
-    """State of those ports: living hosts, sorted, and whether this host's uplinks have a carrier."""
+    """The state of the BFD ports: the live hosts, sorted, and whether this host's uplinks have a carrier."""
 
     up: tuple[str, ...] = ()
     leads_out: bool = True
@@ -290,7 +290,7 @@ class DirectHere(msgspec.Struct, frozen=True):
     gateway_macs: tuple[tuple[str, str], ...] = ()
 
     def next_mac(self, far: DirectLink, version: int) -> str | None:
-        """Return the MAC that leads to another host's range."""
+        """Return the MAC of the next hop towards another host's range."""
         own, theirs = self.link.range(version), far.range(version)
         if own is None or theirs is None:
             return None
@@ -298,7 +298,7 @@ class DirectHere(msgspec.Struct, frozen=True):
 
 
 class RemoteRouter(msgspec.Struct, frozen=True, gc=False):
-    """A router elsewhere: it has `mac` at the VTEP `vtep`."""
+    """An external router: it has `mac` at the VTEP `vtep`."""
 
     vtep: str
     mac: str
@@ -317,20 +317,20 @@ class RemotePrefix(msgspec.Struct, frozen=True, gc=False):
 
 
 class Number(msgspec.Struct, frozen=True, gc=False):
-    """A number that this host gave to something of its own.
+    """A number that this host assigned to a local object. The spaces of numbers are:
 
     multicast     OpenFlow group id of "network/address"
-    policy        of the groups that a port is in: their ids, sorted, joined by commas
-    conjunction   id of "group or address group@rank of a rule"
-    zone          of the connection tracker, by the port whose connections are in it
-    shared zone   of the connection tracker, by whose connections are in it: "exit/network",
+    policy        of the security groups that a port is in: their ids, sorted, joined by commas
+    conjunction   id of "security group or address group@rank of a rule"
+    zone          conntrack zone, by the port whose connections are in it
+    shared zone   conntrack zone, by the owner of its connections: "exit/network",
                   "published/network" (those of services), "router/id"
     service       of a port of a service: "service/protocol/number"
     chain         of a service chain, by its id
-    mapping       (no number) what translates, or did and is not forgotten yet: see `apps/mappings.py`
-    meter         OpenFlow meter id, by whose packets it bounds and which way: "port/id/ingress", …
-    log           of a project whose groups or rules log
-    direct        place in this host's direct ranges, by port
+    mapping       (no number) a NAT mapping that exists, or is not flushed yet: see `apps/mappings.py`
+    meter         OpenFlow meter id, by the owner and direction of the rate limit: "port/id/ingress", …
+    log           of a project whose security groups or rules log
+    direct        index in this host's direct ranges, by port
     """
 
     space: str
@@ -359,7 +359,7 @@ class OwnMeter(msgspec.Struct, frozen=True, gc=False):
 
 
 class Restraint(msgspec.Struct, frozen=True, gc=False):
-    """A port of this host that takes more than its share. A crowded one holds too many connections."""
+    """A local port that exceeds its per-port limits. A crowded port holds too many connections."""
 
     port: str
     is_crowded: bool = False
@@ -463,10 +463,11 @@ F = TypeVar(
 
 
 class Change(msgspec.Struct, frozen=True, gc=False):
-    """One facet of one thing: its new value, or None when it is gone.
+    """One facet of one object: its new value, or None when it is gone.
 
     `id` is a port's (Port, Attachment, Subscription, Claim, LearnedAddresses, Endpoint, Metadata), a host's
-    name, "" (Tunnels, CollectorPorts, Uplinks, PeerPorts, PeerStates, HostServices), the id of whatever else.
+    name, "" (Tunnels, CollectorPorts, Uplinks, PeerPorts, PeerStates, HostServices), or the id of any other
+    object.
     """
 
     facet: type[Facet]
@@ -475,7 +476,7 @@ class Change(msgspec.Struct, frozen=True, gc=False):
 
 
 class Station(msgspec.Struct, frozen=True, gc=False):
-    """An endpoint as this host sees it: `ofport` where it is plugged in here, else `host`, where it lives.
+    """An endpoint as this host sees it: at `ofport` if it is plugged in here, else on `host`.
 
     `learned` are those of `ips` that its host learned from its packets. `macs`: (address, MAC) of those that
     are at another MAC than the port's, such as that of a machine behind a bridge in the endpoint. `policy` is

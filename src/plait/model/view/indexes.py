@@ -1,7 +1,7 @@
 """Sets that a view keeps beside its facets, so that the cost of reading depends on the size of the result.
 
-A set has a key, like everything that can be read; a change of a member dirties the sets that it was
-in and is in. A set exists while something is in it: `move` returns those that appeared or became empty.
+A set has a key, like everything that can be read; a change of a member marks its old and its new sets as
+dirty. A set exists while it has members: `move` returns those that appeared or became empty.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -74,7 +74,7 @@ def _of_rule(rule: Rule) -> Iterator[Key]:
 
 
 def twins(slot: str, rule: Rule) -> Key:
-    """Return the key of the rules that are equal in effect: the same slot and the same other side."""
+    """Return the key of the rules that are equal in effect: the same slot and the same remote side."""
     return Key("twins", f"{slot} {other_side(rule) or ''}")
 
 
@@ -118,7 +118,7 @@ def _of_publication(publication: Publication) -> Iterator[Key]:
 
 
 def number_outside(network: str, protocol: str, number: int) -> Key:
-    """The set of what is published on an external network by one number, each at another address."""
+    """Return the key of the ports that are published on an external network under one number."""
     return Key("published by number", f"{network}/{protocol}/{number}")
 
 
@@ -238,9 +238,9 @@ class Indexes:
         sets_of: Callable[..., Iterator[Key]],
         dirty: set[Key],
     ) -> list[Key]:
-        """A member became another one (None: there was, or is, none).
+        """Replace a member by another one (None: there was, or is, none).
 
-        Returns the sets that exist since then, or no longer do.
+        Returns the sets that have appeared or become empty.
         """
         new = set() if after is None else set(sets_of(after))
         flipped: list[Key] = []

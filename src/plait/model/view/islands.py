@@ -1,7 +1,7 @@
 """Routers and networks that interfaces and peerings join form an island, with a topology of its own.
 
-No route leads from one island to another. So a router that comes or goes costs as much as its own island has,
-however many others the host knows.
+No route connects two islands. So the cost of adding or removing a router depends on the size of its own
+island, however many other islands the host knows.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -44,7 +44,7 @@ def joined_by(facet: Facet | None) -> Iterator[Key]:
 
 
 class Islands:
-    """The islands of a view, which keeps `routers` and `indexes` up to date. For questions see `Topology`."""
+    """The islands of a view, which keeps `routers` and `indexes` up to date. For queries see `Topology`."""
 
     def __init__(self, routers: Mapping[str, Facet], indexes: Indexes) -> None:
         self._routers = routers
@@ -52,7 +52,7 @@ class Islands:
         self._of: dict[Key, Island] = {}
 
     def change(self, touched: Iterable[Key]) -> frozenset[Key]:
-        """Work out anew the islands of what was touched; return all that was or is in them."""
+        """Recompute the islands of the changed keys; return all keys that were or are in them."""
         changed = frozenset(touched)
         changed = changed.union(*(self.around(key) for key in changed))
         for key in changed:

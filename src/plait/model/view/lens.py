@@ -1,4 +1,4 @@
-"""A view as apps see it: every question is remembered, so that the app runs again when its answer changes."""
+"""A view as apps see it: every read is recorded, so that the app runs again when the value changes."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
@@ -53,18 +53,18 @@ T = TypeVar("T")
 
 _ASKS = Key("asks", "")
 _common_key = lru_cache(maxsize=8192)(Key)
-"""Return a key that thousands of stations read; finding one takes a quarter of the time of making it."""
+"""Return a key that thousands of stations read; a lookup takes a quarter of the time of creating it."""
 
 
 class Policy(NamedTuple):
-    """A combination of groups that ports of this host are in, and its number."""
+    """A combination of security groups that ports of this host are in, and its number."""
 
     number: int
     groups: tuple[str, ...]
 
 
 class Lens:
-    """A view through which apps look; it remembers what they asked for in `reads`."""
+    """The interface through which apps read a view; it records the keys that they read in `reads`."""
 
     __slots__ = ("_last_station", "_view", "reads")
 
@@ -81,22 +81,22 @@ class Lens:
         return self._view.get(Network, id)
 
     def host(self, name: str) -> LiveHost | None:
-        """A living host; one that is not alive is None."""
+        """A live host; None if it is not alive."""
         self.reads.add(_common_key("host", name))
         return self._view.get(LiveHost, name)
 
     def is_unattended(self, host: str | None) -> bool:
-        """Whether another host forwards without its agent: it knows no new endpoints."""
+        """Whether another host's agent is down while its switch forwards: it learns no new endpoints."""
         living = None if host is None else self.host(host)
         return living is not None and living.is_unattended
 
     def attended(self, choices: list[T], port: Callable[[T], str]) -> list[T]:
-        """Return the choices whose port is not on an unattended host; all, if none would be left."""
+        """Return the choices whose port's host has a running agent; all of them if none would be left."""
         stations = ((each, self.station(port(each))) for each in choices)
         return [each for each, at in stations if at is None or not self.is_unattended(at.host)] or choices
 
     def here(self) -> LiveHost | None:
-        """This host, as others see it."""
+        """This host, as other hosts see it."""
         return self.host(self._view.host)
 
     def station(self, id: str) -> Station | None:
@@ -118,7 +118,7 @@ class Lens:
         return self._view.get(Port, id)
 
     def ofport(self, port: str) -> int | None:
-        """Return a port's number of the switch, even if no more is known of it; None: not on this host."""
+        """Return a port's OpenFlow port number, even if nothing else is known of it; None if not local."""
         self.reads.add(Key("attachment", port))
         attachment = self._view.get(Attachment, port)
         return attachment.ofport if attachment is not None and attachment.ofport <= LAST_OFPORT else None
@@ -145,14 +145,14 @@ class Lens:
         return tuple(each for _, each in sorted(members.items()) if isinstance(each, Subnet))
 
     def tunnel(self, transport: Transport) -> int | None:
-        """The switch's port into tunnels of this transport, at the UDP port that this host has itself."""
+        """The switch's tunnel port for this transport, at this host's own UDP port."""
         return dict(self._tunnels().ofports).get(transport)
 
     def tunnel_to(self, host: LiveHost, transport: Transport) -> int | None:
-        """The switch's port into tunnels to that host; None: its UDP port is another program's here.
+        """The switch's tunnel port to that host; None if another program here has its UDP port.
 
         A host that has just changed its UDP port still listens at the former one: until this switch has a
-        port for the new one, its own is right.
+        port for the new one, the local one is the right choice.
         """
         tunnels = self._tunnels()
         others = {(each, port): ofport for each, port, ofport in tunnels.others}
@@ -160,7 +160,7 @@ class Lens:
         return self.tunnel(transport) if ofport is None else ofport or None
 
     def tunnels_in(self, transport: Transport) -> tuple[int, ...]:
-        """The switch's ports by which tunnels of this transport come in."""
+        """The switch's ports on which tunnels of this transport arrive."""
         return self._tunnels().all_of(transport)
 
     def mtu_bytes(self, network: Network) -> int | None:
@@ -199,32 +199,32 @@ class Lens:
         ofports = (each.ofport for each in members if isinstance(each, Station))
         return tuple(sorted(ofport for ofport in ofports if ofport is not None))
 
-    # -- networks whose endpoints are asked for
+    # -- networks with on-demand lookup
 
     def asks_at_all(self) -> bool:
-        """Whether this host asks for the endpoints of any network."""
+        """Whether this host uses on-demand lookup for any network."""
         self.reads.add(_ASKS)
         return bool(self._view.count(Asking))
 
     def asks(self, network: str) -> bool:
-        """Whether the view has only those endpoints of a network that this host asked for."""
+        """Whether the view has only those endpoints of a network that this host has looked up."""
         if not self.asks_at_all():
             return False
         self.reads.add(Key("asking", network))
         return self._view.get(Asking, network) is not None
 
     def question(self, id: str) -> Question | None:
-        """An open question; see `Question`."""
+        """An open lookup; see `Question`."""
         self.reads.add(Key("question", id))
         return self._view.get(Question, id)
 
     def restraint(self, port: str) -> Restraint | None:
-        """The restraints of a port that takes more than its share."""
+        """How a port that exceeds its per-port limits is throttled."""
         self.reads.add(Key("restraint", port))
         return self._view.get(Restraint, port)
 
     def has_to_ask(self, service: Service, backend: Backend) -> bool:
-        """Whether the view may lack a living backend, because this host has not asked for the service."""
+        """Whether the view may lack a live backend, because this host has not looked up the service."""
         if not self.asks(backend.network) or self.port(backend.port) is not None:
             return False
         return self.question(Question(service.network, About.SERVICE, service.id).id) is None
@@ -272,7 +272,7 @@ class Lens:
         return self._vni(cast("str | None", self._view.derived(Key("domain", network))) or network)
 
     def scopes(self, network: str) -> tuple[int, ...]:
-        """The domains of filtered ports of this host that a packet of `network` can come to, or come from."""
+        """The domains of this host's filtered ports that can exchange packets with `network`."""
         self.reads.add(Key("scopes", network))
         labels = cast("tuple[str, ...] | None", self._view.derived(Key("scopes", network))) or ()
         return tuple(vni for label in labels if (vni := self._vni(label)) is not None)
@@ -280,12 +280,12 @@ class Lens:
     # -- policy
 
     def group(self, id: str) -> Group | None:
-        """A group that some port of this host is in."""
+        """A security group that some port of this host is in."""
         self.reads.add(Key("group", id))
         return self._view.get(Group, id)
 
     def rule(self, id: str) -> Rule | None:
-        """A rule of such a group."""
+        """A rule of such a security group."""
         self.reads.add(Key("rule", id))
         return self._view.get(Rule, id)
 
@@ -299,7 +299,7 @@ class Lens:
         return bool(self._view.members("policy", policy))
 
     def policies_of(self, group: str) -> tuple[Policy, ...]:
-        """The policies of this host that a group is part of, sorted; those without a number are left out."""
+        """The local policies that include a security group, sorted; those without a number are left out."""
         self.reads.add(Key("policies", group))
         policies = (
             Policy(number, tuple(policy.split(",")))
@@ -309,18 +309,18 @@ class Lens:
         return tuple(sorted(policies))
 
     def slot(self, id: str) -> tuple[Rule, ...]:
-        """The rules that are about a piece of traffic (`Slot.id`), sorted."""
+        """The rules that match a piece of traffic (`Slot.id`), sorted."""
         self.reads.add(Key("slot", id))
         return self._rules(Key("slot", id))
 
     def twins(self, slot: str, rule: Rule) -> tuple[Rule, ...]:
-        """Return the rules with the same slot and other side as `rule`, and `rule` itself; sorted."""
+        """Return the rules with the same slot and remote side as `rule`, and `rule` itself; sorted."""
         key = twins(slot, rule)
         self.reads.add(key)
         return self._rules(key)
 
     def uses(self, remote: str) -> tuple[tuple[int, int], ...]:
-        """(rank, conjunction id) for each rank at which rules refer to a group or address group, sorted."""
+        """(rank, conjunction id) for each rank whose rules refer to a security or address group, sorted."""
         self.reads.add(Key("ranks", remote))
         numbers = ((rank, self.conjunction(remote, rank)) for rank in sorted(self._view.ranks(remote)))
         return tuple((rank, number) for rank, number in numbers if number is not None)
@@ -338,7 +338,7 @@ class Lens:
     # -- services
 
     def service(self, id: str) -> Service | None:
-        """A service that own endpoints can reach, or that is published at this host."""
+        """A service that local endpoints can reach, or that is published at this host."""
         self.reads.add(Key("service", id))
         return self._view.get(Service, id)
 
@@ -355,7 +355,7 @@ class Lens:
         return tuple(each for _, each in sorted(members.items()) if isinstance(each, Backend))
 
     def backends_at(self, port: str) -> tuple[Backend, ...]:
-        """As which services' backend a port serves, sorted."""
+        """The backends that a port serves as, sorted."""
         self.reads.add(Key("backends of port", port))
         members = self._view.members("backends of port", port)
         return tuple(each for _, each in sorted(members.items()) if isinstance(each, Backend))
@@ -383,7 +383,7 @@ class Lens:
     # -- chains
 
     def chain(self, id: str) -> Chain | None:
-        """A chain of a group of this host's ports, or one that has a function in their networks."""
+        """A chain of a local port's security group, or one that has a function in a local port's network."""
         self.reads.add(Key("chain", id))
         return self._view.get(Chain, id)
 
@@ -392,7 +392,7 @@ class Lens:
         return self._number(CHAIN, id)
 
     def chains_of(self, groups: Iterable[str]) -> tuple[Chain, ...]:
-        """The chains that have one of these groups at an end, sorted by id."""
+        """The chains that have one of these security groups at an end, sorted by id."""
         sets = [Key("chains of group", group) for group in groups]
         self.reads.update(sets)
         found = {id: each for key in sets for id, each in self._view.members(*key).items()}
@@ -419,28 +419,28 @@ class Lens:
         members = (member for function in self._functions(chain) for member in function.members)
         return any(self.port(port) is not None for member in members for port in member.ports)
 
-    # -- outside
+    # -- external networks
 
     def uplink(self, network: Network) -> int | None:
-        """The switch's port to a network outside; None where this host has no uplink to it."""
+        """The switch's uplink port to a physical network; None if this host has no uplink to it."""
         self.reads.add(Key("uplinks", ""))
         uplinks = self._view.get(Uplinks, "")
         return None if uplinks is None else uplinks.to(network)
 
     def gateways_to(self, network: str) -> tuple[Router, ...]:
-        """The routers whose way out is that external network, sorted by id."""
+        """The routers whose gateway is on that external network, sorted by id."""
         self.reads.add(Key("gateways to", network))
         members = self._view.members("gateways to", network)
         return tuple(each for _, each in sorted(members.items()) if isinstance(each, Router))
 
     def exit(self, network: str) -> Exit | None:
-        """This host's own addresses on an external network."""
+        """This host's SNAT addresses on an external network."""
         id = f"{network}/{self._view.host}"
         self.reads.add(Key("exit", id))
         return self._view.get(Exit, id)
 
     def floating(self, id: str) -> FloatingAddress | None:
-        """A floating address of a port whose network this host knows."""
+        """A floating IP of a port whose network this host knows."""
         self.reads.add(Key("floating", id))
         return self._view.get(FloatingAddress, id)
 
@@ -461,7 +461,7 @@ class Lens:
         return bool(self._view.members("publications", network))
 
     def snat_ports(self, network: str) -> tuple[int, int]:
-        """The first and last source port of connections that leave with this host's address there."""
+        """The first and last source port for SNAT to this host's address on the external network."""
         published: set[int] = set()
         for holder in ("*", self._view.host):
             self.reads.add(key := Key("published high", f"{network}/{holder}"))
@@ -475,12 +475,12 @@ class Lens:
         return self._view.get(RemotePrefix, id)
 
     def neighbour(self, id: str) -> Neighbour | None:
-        """An address outside whose MAC is known: "network/address"."""
+        """An external address whose MAC is known: "network/address"."""
         self.reads.add(Key("neighbour", id))
         return self._view.get(Neighbour, id)
 
     def withheld(self, id: str) -> Withheld | None:
-        """An address outside that this host must not answer for: "network/address"."""
+        """An external address that this host must not answer for: "network/address"."""
         self.reads.add(Key("withheld", id))
         return self._view.get(Withheld, id)
 
@@ -493,7 +493,7 @@ class Lens:
         return next((watched for name, watched, _ in self.peer_ports() if name == host), None)
 
     def peer_ports(self) -> tuple[tuple[str, int, int], ...]:
-        """All of these; see `PeerPorts`."""
+        """All ports that monitor other hosts; see `PeerPorts`."""
         self.reads.add(Key("peer ports", ""))
         return (self._view.get(PeerPorts, "") or PeerPorts()).ofports
 
@@ -566,11 +566,11 @@ class Lens:
         return mirrored.has_source_here(self._view, mirroring)
 
     def collector_ports(self) -> dict[Collector, int]:
-        """The switch's ports into tunnels to collectors."""
+        """The switch's tunnel ports to collectors."""
         self.reads.add(Key("collector ports", ""))
         return dict((self._view.get(CollectorPorts, "") or CollectorPorts()).ofports)
 
-    # -- what others are made of
+    # -- building blocks of the methods above
 
     def _functions(self, chain: str) -> Iterator[Function]:
         self.reads.add(Key("steps", chain))

@@ -1,9 +1,9 @@
 """Owners of meters on this host: they have numbers in the space "meter". Pure.
 
-an own port with rates                                             --> "port/<port>/<way>"
-an own port without rates, in a network with rates for its ports   --> "port/<port>/<way>"
-a floating address with rates whose endpoint is here               --> "floating/<id>/<way>"
-a function whose members are probed                                --> "probes/<function>"
+a local port with rate limits                                 --> "port/<port>/<direction>"
+a local port without them, in a network that has them         --> "port/<port>/<direction>"
+a floating IP with rate limits whose endpoint is local        --> "floating/<id>/<direction>"
+a function whose members are probed                           --> "probes/<function>"
 """
 
 from collections.abc import Iterable, Iterator
@@ -17,7 +17,7 @@ from plait.model.view.facets import Key
 from plait.model.view.view import View
 
 LIMITED: Final = "limited"
-"""The kind of the sets of own ports, of networks and of floating addresses with a QoS of their own."""
+"""The kind of the sets of local ports, networks and floating IPs that have a QoS of their own."""
 PORTS, NETWORKS, FLOATING = (Key(LIMITED, each) for each in ("port", "network", "floating"))
 
 
@@ -27,7 +27,7 @@ def of_port(port: str, way: Way) -> str:
 
 
 def of_floating(floating: str, way: Way) -> str:
-    """The owner of a floating address's meter."""
+    """The owner of a floating IP's meter."""
     return f"floating/{floating}/{way}"
 
 

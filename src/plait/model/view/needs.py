@@ -1,18 +1,18 @@
 """The routers, networks and services that a host has to follow, derived from those it knows so far. Pure.
 
     own networks --on them--> near routers --peerings--> joined routers
-                              near routers --static routes--> routers that these lead through, and so on
+                              near routers --static routes--> routers that these routes pass, and so on
                               near routers --gateways--> external networks
     topology --> joined networks --> services
-    uplinks --> external networks --published ports--> networks and services that they lead to
+    uplinks --> external networks --published ports--> their target networks and services
     chains --> the networks of their functions
     own routers (this is their gateway host) --> the networks that they are on
     own ports --mirrors--> the networks of their targets
 
-A newly read thing may lead to more: read what is needed and ask again until the answer stays the same.
+A newly read object may make others necessary: read what is needed, and repeat until nothing changes.
 
 Rule 1: a router is needed if it routes packets of own networks, or if such a router depends on its record.
-Rule 2: where a route leads to an address, the network of that address is needed: a router may have it.
+Rule 2: if a route's next hop is an address, the network of that address is needed: a router may have it.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -36,8 +36,11 @@ class Place(NamedTuple):
 
 
 class Needs(msgspec.Struct, frozen=True):
-    """Ids. `joined` are the networks whose endpoints own ones may meet, or that are published at this host,
-    or that leave by it, or that its mirrors lead to; `networks` those and a few more."""
+    """The ids of the objects that a host needs.
+
+    `joined` are the networks that local endpoints can exchange packets with, that are published at this host,
+    whose egress passes through it, or that its mirrors send copies to. `networks` are those and a few more.
+    """
 
     routers: frozenset[str]
     joined: frozenset[str]
@@ -75,13 +78,13 @@ def needs(
 
 
 def _gateways(view: View, routers: Iterable[str]) -> frozenset[str]:
-    """The external networks that routers lead to."""
+    """Return the external networks that the routers have gateways on."""
     known = (view.get(Router, id) for id in routers)
     return frozenset(each.gateway.network for each in known if each is not None and each.gateway is not None)
 
 
 def _published(view: View, networks: Iterable[str]) -> tuple[frozenset[str], frozenset[str]]:
-    """Ids of the services and of the networks that published ports of these networks lead to."""
+    """Return the ids of the services and networks that the published ports of these networks forward to."""
     wanted = frozenset(networks)
     leads = {(kind, target) for network, kind, target in published_here(view) if network in wanted}
     services = frozenset(target for kind, target in leads if kind == "service")
@@ -89,8 +92,11 @@ def _published(view: View, networks: Iterable[str]) -> tuple[frozenset[str], fro
 
 
 def published_here(view: View, *, by_floating: bool = True) -> Iterator[tuple[str, str, str]]:
-    """(external network, "service" or "network", its id): where the ports lead that this host publishes, each
-    place once. `by_floating`: also those of floating addresses, which it may come to hold."""
+    """Yield each target of this host's published ports once: (external network, kind, id).
+
+    The kind is "service" or "network". `by_floating`: also the targets of floating IPs, which this host may
+    come to hold.
+    """
     for each in view.sets("lead in"):
         network, holder, kind, target = each.split("/")
         if holder in ("*", view.host) or (by_floating and holder.startswith(AT_FLOATING)):
@@ -114,7 +120,7 @@ class _Search:
         self.networks: set[str] = set()
 
     def lead_through(self, router: str, spans: Iterable[Span]) -> None:
-        """Packets for `spans` come to `router`: find who else is asked about them."""
+        """Find the further routers that packets for `spans` pass after `router`."""
         waiting = [(router, within) for within in spans]
         while waiting:
             at, within = waiting.pop()
@@ -137,7 +143,7 @@ class _Search:
         return {peering.peer for peering in members if isinstance(peering, Peering)}
 
     def _next(self, router: str, static: StaticRoute, peers: set[str]) -> Iterable[str]:
-        """The routers that a static route leads to."""
+        """Return the routers that a static route forwards to."""
         if static.router is not None:
             return [static.router] if static.router in peers else []
         if len(static.next_hops) != 1:

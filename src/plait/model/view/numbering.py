@@ -1,4 +1,4 @@
-"""Numbers that this host assigns to things in its view: new things get one, removed things give theirs back.
+"""Numbers that this host assigns to objects in its view: new objects get one, removed objects release theirs.
 
 Compiling allocates nothing, so each change of a view is followed by `renumber`, and its result is applied.
 The same view and the same numbers before give the same numbers after.
@@ -39,15 +39,15 @@ LOGS = Space(1, 0x3FFF)
 SHARED_ZONES = Space(0x8000, 0xFFFF)
 """See `flows/zones.py`."""
 METERS = Space(1000, 0xFFFF)
-"""OpenFlow meter ids; those below bound what is handed to the agent, and to the host's services."""
+"""OpenFlow meter ids; lower ones limit the packets for the agent and for the host's services."""
 
 
 def renumber(view: View, dirty: Iterable[Key], *, is_complete: bool = True) -> list[Change]:
-    """Return the numbers that change with what is dirty, those given back first.
+    """Return the numbers that change with what is dirty, the released ones first.
 
-    An owner gets no number if all of its space are in use; then it has no flows that need one.
-    While the view is incomplete, no number is given back: its owner from before a restart may still arrive,
-    and keeps its number then. Call `give_back` once the view is complete.
+    An owner gets no number if all of its space are in use; then it has no flows that need one. While the view
+    is incomplete, no number is released: its owner from before a restart may still arrive, and keeps its
+    number then. Call `give_back` once the view is complete.
     """
     dirty = set(dirty)
     networks: set[str] = set()
@@ -77,7 +77,7 @@ def renumber(view: View, dirty: Iterable[Key], *, is_complete: bool = True) -> l
 
 
 def give_back(view: View) -> list[Change]:
-    """The numbers that nothing needs, in a view that has become complete."""
+    """Return the changes that release the unused numbers of a view that has become complete."""
     networks = {owner.split("/", 1)[0] for owner in _of_space(view, MULTICAST)}
     subscribers = {Key("subscribers", network) for network in networks}
     spaces = (Key("policy", ""), Key("ranks", ""), Key("service", ""), Key("exit", ""), Key(LIMITED, ""))
@@ -94,7 +94,7 @@ def groups_wanted(view: View, networks: Iterable[str]) -> Iterator[str]:
 
 
 def _policies_wanted(view: View) -> Iterable[str]:
-    """Return the combinations of groups that ports of this host are in."""
+    """Return the combinations of security groups that ports of this host are in."""
     return view.sets("policy")
 
 
@@ -115,12 +115,12 @@ def _chains_wanted(view: View) -> Iterator[str]:
 
 
 def _logs_wanted(view: View) -> Iterator[str]:
-    """Return the projects with groups or rules that log."""
+    """Return the projects with security groups or rules that log."""
     return (group.project for id in view.sets("logging") if (group := view.get(Group, id)) is not None)
 
 
 def _shared_zones_wanted(view: View) -> Iterator[str]:
-    """Own addresses outside, services published there, routers that this host is a gateway of."""
+    """Yield the owners of shared zones: SNAT addresses, published services, and gateway routers."""
     for each in view.all(Exit):
         yield f"exit/{each.network}"
         yield f"published/{each.network}"

@@ -1,6 +1,6 @@
 """The keys of a view that each result was computed from: it is computed again when one of them changes.
 
-Only what was read last counts: a thing that reads less than before, or is gone, leaves nothing behind.
+Only the latest reads count: a reader that reads less than before, or is gone, leaves nothing behind.
 """
 
 from collections.abc import Hashable, Iterable
@@ -24,7 +24,7 @@ class Readers(Generic[K]):
         return reader in self._reads
 
     def remember(self, reader: K, reads: Iterable[Key]) -> None:
-        """`reader` has read these keys, and no longer what it read before."""
+        """Record that `reader` has read these keys, replacing its earlier reads."""
         fresh, before = frozenset(reads), self._reads.pop(reader, frozenset())
         if not fresh and not before:
             return

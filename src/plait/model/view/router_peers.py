@@ -3,9 +3,11 @@
     a host with endpoints behind such a router --- each of the router's gateway hosts
     a gateway host                             --- the router's other gateway hosts
 
-Rule 1: the first living host is in use, in the order in which the router names them, unattended ones last.
-Rule 2: a host without a way out comes last on its own list; the other hosts treat it as dead meanwhile.
-Both ends of a pair derive the same, so neither asks the other. Pure.
+Rule 1: the first live host in the router's order is active; hosts whose agent is down come last.
+Rule 2: a host without a working uplink comes last on its own list; the other hosts treat it as dead
+meanwhile.
+
+Both ends of a pair derive the same result, so neither asks the other. Pure.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -16,23 +18,23 @@ from plait.model.view.view import View
 
 
 def gateway_hosts(router: Router) -> tuple[str, ...]:
-    """Return the router's gateway hosts, the preferred one first; (): each host translates for its own."""
+    """Return the router's gateway hosts, the preferred one first; (): each host does its own SNAT."""
     return () if router.gateway is None else router.gateway.hosts
 
 
 def in_order(hosts: Sequence[str], *, here: str, leads_out: bool) -> tuple[str, ...]:
-    """As `here` sees it, which is last without a way out."""
+    """Return the gateway hosts in the order that `here` uses: it is last if it has no working uplink."""
     return tuple(hosts) if leads_out else tuple(sorted(hosts, key=lambda each: each == here))
 
 
 def first_living(hosts: Sequence[str], *, up: Collection[str], here: str, leads_out: bool) -> str | None:
-    """Return the gateway host in use for the router, as `here` sees it; `here` itself lives."""
+    """Return the router's active gateway host, as `here` sees it; `here` itself counts as alive."""
     ordered = in_order(hosts, here=here, leads_out=leads_out)
     return next((each for each in ordered if each == here or each in up), None)
 
 
 def peers(view: View) -> frozenset[str]:
-    """Return the hosts whose death this host has to notice at once."""
+    """Return the hosts whose failure this host has to notice at once."""
     found: set[str] = set()
     for router in view.all(Router):
         hosts = gateway_hosts(router)

@@ -3,9 +3,9 @@
 Facets arrive as changes. The view joins them into the values that apps read through a `Lens`:
 
     station   an endpoint of a network: on this host (bound here and plugged in) or on another one (by reach)
-    network   with the MTU that every living host's underlay carries
+    network   with the MTU that every live host's underlay carries
     routes    of a router, domains and scopes of networks: derived from the topology
-    policy    the groups that some port of this host is in, with their rules
+    policy    the security groups that some port of this host is in, with their rules
 
 Rule 1: `apply` returns the keys whose values changed, under old and new index keys.
 Rule 2: a `Lens` records the keys that an app reads; when one of them changes, the app reads again.
@@ -79,11 +79,11 @@ DIRECT = "direct"
 
 
 class View:
-    """See the module's docstring. `host` is the name of the host that has this view.
+    """The indexed facets of one host, and the values derived from them. `host` is that host's name.
 
-    `leads` rises when the host may have to follow other prefixes of the store: a network or group gets its
-    first port here or loses its last one, and likewise for the targets of rules and published ports; a port
-    gets metadata or loses it; a source of a mirror changes.
+    `leads` rises when the host may have to watch other prefixes of the store: a network or security group
+    gets its first local port or loses its last one, and likewise for the targets of rules and published
+    ports; a port gets metadata or loses it; a source of a mirror changes.
     """
 
     def __init__(self, host: str) -> None:
@@ -100,11 +100,11 @@ class View:
         self._derived: dict[Key, object] = {}
         self._next_hops: dict[str, set[str]] = {}
         self._shared_targets: dict[str, set[str]] = {}
-        """The endpoints that have each shared address that a published port leads to."""
+        """The endpoints that have each shared address that a published port forwards to."""
         self._policies_with: dict[str, set[str]] = {}
         self._ranks: dict[str, set[int]] = {}
         self._recent_stations: dict[str, Station] = {}
-        """Kept, because one app and watcher after the other asks for the stations that have changed."""
+        """A cache, because one app and watcher after another reads the stations that have changed."""
 
     # -- change
 
@@ -224,7 +224,7 @@ class View:
         if before is not None:
             dirty.update(_lost(before, after))
         if before is not None and after is not None and before.ips != after.ips:
-            # An address that an endpoint made itself had no other holder before.
+            # An address that an endpoint generated itself had no other holder before.
             known = {*before.ips, *after.learned}
             dirty.update(Key("gained", f"{id}/{each}") for each in after.ips if each not in known)
         self._flip(self._indexes.move(id, before, after, of_station, dirty), dirty)
@@ -235,7 +235,7 @@ class View:
                     dirty.add(Key("next hop", address))
 
     def _measure_room(self, dirty: set[Key]) -> None:
-        """Compute the largest packet that all living hosts' underlays carry; reads every host."""
+        """Compute the largest packet that all live hosts' underlays carry; reads every host."""
         unlike = {(host.underlay_mtu_bytes, host.vtep_is_v6): host for host in self.all(LiveHost)}.values()
         for transport in Transport:
             room = min((host.room_bytes(transport) for host in unlike), default=None)
@@ -357,8 +357,8 @@ class View:
     def station(self, id: str) -> Station | None:
         """Return the endpoint of a port; None if its location is unknown.
 
-        A port of this host is here once it is plugged in. Until then it may still be moving, and its location
-        is that from the reach plane. A port that is disabled, or whose network is, is nowhere.
+        A port of this host counts as local once it is plugged in. Until then it may still be moving, and its
+        location is that from the reach plane. A port that is disabled, or whose network is, has no location.
         """
         recent = self._recent_stations
         if (station := recent.get(id)) is None and (station := self._joined_station(id)) is not None:
@@ -460,7 +460,7 @@ class View:
         return self._derived.get(key)
 
     def has_next_hop(self, network: str, address: str) -> bool:
-        """Whether an endpoint has the address that a route leads to."""
+        """Whether an endpoint has the address that is a route's next hop."""
         return bool(self._next_hops.get(f"{network}/{address}"))
 
     def next_hops(self) -> Iterator[tuple[str, str]]:
@@ -469,7 +469,7 @@ class View:
         return ((network, address) for network, _, address in places)
 
     def receiver(self, publication: Publication, address: str) -> str | None:
-        """Return the id of the port that a published port leads to at one of its inside addresses."""
+        """Return the id of the port that a published port forwards to at one of its inside addresses."""
         holders = self._shared_targets.get(f"{publication.port_network}/{address}", ())
         return min(holders, default=None) if publication.is_shared else publication.port
 
@@ -483,7 +483,7 @@ class View:
         return self.tunnel_mtu_bytes(network) if network.physical is None else uplink_mtu_bytes(network)
 
     def tunnel_mtu_bytes(self, network: Network) -> int | None:
-        """The largest packet of `network` that every living host carries; None while no host is known."""
+        """The largest packet of `network` that every live host carries; None while no host is known."""
         limits = [size for size in (network.mtu_bytes, self._room[network.transport]) if size is not None]
         return min(limits, default=None)
 
@@ -497,11 +497,11 @@ class View:
         return groups
 
     def policies_with(self, group: str) -> Iterable[str]:
-        """The policies of this host's ports that a group is part of."""
+        """The policies of this host's ports that include a security group."""
         return self._policies_with.get(group, ())
 
     def ranks(self, remote: str) -> frozenset[int]:
-        """Return the ranks at which rules refer to a group or address group."""
+        """Return the ranks at which rules refer to a security group or address group."""
         return frozenset(self._ranks.get(remote, ()))
 
 
@@ -590,7 +590,7 @@ _KIND_OF: dict[type[Facet], KeyKind] = {
 
 
 def _next_hops(derived: object) -> set[str]:
-    """The addresses, each with its network, that a router's routes lead to."""
+    """Return the next hops of a router's routes, each with its network."""
     routes: tuple[Route, ...] = derived[0] if isinstance(derived, tuple) else ()
     hops = (hop for route in routes for hop in route.hops)
     return {f"{hop.interface.network}/{hop.address}" for hop in hops if hop.address is not None}

@@ -1,4 +1,4 @@
-"""The way of a packet from its sender to a network and a next hop there, computed from entities alone.
+"""The path of a packet from its sender to a network and a next hop there, computed from entities alone.
 
 first hop   the endpoint's choice: the target, if it is on a subnet of the endpoint's, or a gateway
 route       the router's choice: the longest prefix of its routes
@@ -30,10 +30,11 @@ class FirstHop(msgspec.Struct, frozen=True):
 
 
 class Way(msgspec.Struct, frozen=True, kw_only=True):
-    """The way of a packet. `hops`: (network, address of the next hop there); several: any of them.
+    """The path of a packet. `hops`: (network, address of the next hop there); several: any of them.
 
     `router` and `route` are None where none is needed. `is_answered`: the router itself is the target;
-    `is_outside`: it leaves by the router's gateway; `elsewhere`: it goes to a router that was learned by BGP.
+    `is_outside`: it leaves through the router's gateway; `elsewhere`: it goes to a router that was learned by
+    BGP.
     """
 
     router: Router | None = None
@@ -46,7 +47,7 @@ class Way(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def no_router_on(network: Network) -> tuple[str, str]:
-    """Return why no router can be on an internal network, and the way out."""
+    """Return why no router can be on an internal network, and the remedy."""
     return (
         f"network {network.name!r} is internal, so no router can be on it",
         f"'plait network set {network.name} --no-internal' lets routers lead out of it",
@@ -125,10 +126,11 @@ def way(
     *,
     subnets: Iterable[Subnet] = (),
 ) -> Way:
-    """Return the way of a packet to `target` that the endpoint at `port` sends to `gateway` (None: directly).
+    """Return the path of a packet to `target` that the endpoint at `port` sends to `gateway` (None:
+    directly).
 
-    Names in reasons are those of routers. `learned`: what routers know by BGP. `subnets` include those of
-    the router's external network.
+    Names in reasons are those of routers. `learned`: what routers know by BGP. `subnets` include those of the
+    router's external network.
     """
     if gateway is None:
         return Way(hops=((port.network, target),))
@@ -184,7 +186,7 @@ def _outward(router: Router, subnets: Iterable[Subnet]) -> Iterator[str]:
 
 
 def _dead_end(topology: Topology, router: Router, route: Route) -> str:
-    """Return the reason; it names the next router if only that router's gateway would lead on."""
+    """Return the reason; it names the next router if only that router's gateway could forward the packet."""
     reason = f"route {route.prefix} of router {router.name!r} leads to no subnet"
     static = next((each for each in router.routes if each.destination == route.prefix), None)
     if static is None:
