@@ -29,7 +29,7 @@ class Item(msgspec.Struct, frozen=True, gc=False):
 
 
 class Snapshot(msgspec.Struct, frozen=True):
-    """Everything under a prefix (or of some keys) as it stood at one `revision`."""
+    """Everything under a prefix (or of some keys) as of one `revision`."""
 
     revision: Revision
     items: Mapping[str, Item]
@@ -68,7 +68,7 @@ class Put(msgspec.Struct, frozen=True, gc=False):
 
 
 class Delete(msgspec.Struct, frozen=True, gc=False):
-    """Remove `key`; removing an absent key is no error and no event."""
+    """Remove `key`; removing an absent key causes neither an error nor an event."""
 
     key: str
 
@@ -97,14 +97,14 @@ class Change(msgspec.Struct, frozen=True, gc=False):
 
 
 class Batch(msgspec.Struct, frozen=True):
-    """The changes of one or more whole commits, up to and with `revision`; never a part of a commit."""
+    """The changes of one or more whole commits, up to and including `revision`; never a part of a commit."""
 
     revision: Revision
     changes: tuple[Change, ...]
 
 
 class StoreError(Exception):
-    """The store or its configuration has a problem; the message names the way out."""
+    """The store or its configuration has a problem; the message names the remedy."""
 
 
 class StoreUnavailable(StoreError):
@@ -135,8 +135,9 @@ MAX_COMMIT_OPS = 120
 """Writes or compares that one commit may have (etcd allows 128 by default)."""
 
 FENCE_OPS = 3
-"""Compares, writes or keys that a driver takes beyond `MAX_COMMIT_OPS`: an agent fences its commits and reads
-by them (`agent/feeds/known_store.py`)."""
+"""Compares, writes or keys that a driver accepts beyond `MAX_COMMIT_OPS`: an agent fences its commits and
+reads with them (`agent/feeds/known_store.py`).
+"""
 
 MAX_COMMIT_BYTES = 1_000_000
 """Keys and values that one commit may write, together (etcd allows 1.5 MiB for a request by default)."""
@@ -146,19 +147,19 @@ class Reader(Protocol):
     """The part of a store that listings need. Every method may raise `StoreUnavailable`."""
 
     async def snapshot(self, prefix: str) -> Snapshot:
-        """All keys that start with `prefix`, at one revision."""
+        """Return all keys that start with `prefix`, at one revision."""
         ...
 
     async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
-        """As `snapshot`, of several prefixes, all at one revision: in fewer requests than one for each."""
+        """Return snapshots of several prefixes, all at one revision, in fewer requests than one for each."""
         ...
 
     async def first(self, prefix: str, count: int) -> Snapshot:
-        """The first `count` keys under `prefix`; costs what they weigh, however many there are."""
+        """Return the first `count` keys under `prefix`. The cost does not depend on how many more exist."""
         ...
 
     async def get(self, keys: Sequence[str]) -> Snapshot:
-        """Those of `keys` that exist, all at one revision (at most `MAX_COMMIT_OPS` keys)."""
+        """Return those of `keys` that exist, all at one revision (at most `MAX_COMMIT_OPS` keys)."""
         ...
 
 
@@ -166,43 +167,43 @@ class Store(Reader, Protocol):
     """A store as Plait uses it. Every method may raise `StoreUnavailable`; none blocks the event loop."""
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
-        """All `writes`, if all `compares` hold. At most `MAX_COMMIT_OPS` of each; a key may be written once.
+        """Apply all `writes` if all `compares` hold; at most `MAX_COMMIT_OPS` of each, one write per key.
 
         Without an effect (no writes, or only deletes of absent keys) the revision stays as it is. Raises
         LeaseLost if a `Put` names a lease that is gone, ValueError if the limits (`MAX_COMMIT_OPS`,
-        `MAX_COMMIT_BYTES`) are broken.
+        `MAX_COMMIT_BYTES`) are exceeded.
         """
         ...
 
     def watch(self, prefix: str, after: Revision) -> AsyncGenerator[Batch, None]:
-        """Every change under `prefix` made after revision `after`, in order, each once.
+        """Yield every change under `prefix` after revision `after`, in order, each once.
 
-        Survives a short loss of the server by itself, from where it stood. Raises `Compacted` when the
-        history it would need is gone: a slow reader is never buffered for without bound, it reads on from the
-        history, while there is one. May raise it, too, for a revision that the store has not reached, since
-        such a store came back from a backup. Raises `StoreUnavailable` when the server stays away; ends when
-        the store is closed. Leave it by `contextlib.aclosing` (or aclose), which frees everything at once.
+        The watch resumes by itself after a short outage of the server. Changes for a slow reader are not
+        buffered without bound: they are read from the history. Raises `Compacted` when the needed history is
+        gone, and may raise it for a revision that the store has not reached, because such a store was
+        restored from a backup. Raises `StoreUnavailable` when the server stays unavailable; ends when the
+        store is closed. Close it with `contextlib.aclosing` (or aclose), which frees everything at once.
         """
         ...
 
     async def grant(self, ttl_s: float) -> LeaseId:
-        """A new lease that lives `ttl_s` seconds (at least 1) from now and from every `keep_alive`."""
+        """Return a new lease that lasts `ttl_s` seconds (at least 1) from now and from every `keep_alive`."""
         ...
 
     async def keep_alive(self, lease: LeaseId) -> None:
-        """Start the lease's time again. Raises LeaseLost when it is gone."""
+        """Renew the lease. Raises LeaseLost when it is gone."""
         ...
 
     async def revoke(self, lease: LeaseId) -> None:
-        """End the lease and remove its keys at once; a lease that is gone is no error."""
+        """End the lease and remove its keys at once; a lease that is gone is not an error."""
         ...
 
     async def problems(self) -> tuple[str, ...]:
-        """Problems that an operator has to solve before writes fail: a line each, with the way out."""
+        """Return the problems to solve before writes fail: one line each, with the remedy."""
         ...
 
     async def close(self) -> None:
-        """Let go of connections and files; watches end. Leases are left to expire."""
+        """Close connections and files; watches end. Leases are left to expire."""
         ...
 
 
@@ -210,5 +211,5 @@ class Driver(Store, Protocol):
     """The object that a driver returns for a URL. It bounds its history without being asked."""
 
     async def compact(self, revision: Revision) -> None:
-        """Forget the history before `revision` now, so that a test needn't wait for it."""
+        """Compact the history before `revision` now, so that a test need not wait for it."""
         ...

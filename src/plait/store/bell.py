@@ -23,9 +23,9 @@ class Bell:
         self._fd = -1
 
     def hold(self) -> None:
-        """Open the bell, or make it with the database's owner and mode: who may write one may ring the other.
+        """Open the bell, or create it with the database's owner and mode, so that every writer can ring it.
 
-        Call it before every commit: from then on this process rings at its death. Raises OSError.
+        Call it before every commit: from then on the bell rings when this process dies. Raises OSError.
         """
         if self._is_current():
             return
@@ -47,13 +47,13 @@ class Bell:
             self.release()
 
     def release(self) -> None:
-        """Let go of the file (which rings once more)."""
+        """Close the file, which rings once more."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
     def _is_current(self) -> bool:
-        """Whether other processes listen to this file; it may have been removed and made anew."""
+        """Whether other processes listen to this file; it may have been removed and recreated."""
         if self._fd < 0:
             return False
         try:
@@ -63,5 +63,5 @@ class Bell:
 
 
 def bell_of(database: Path) -> Path:
-    """Return where the bell of a database is."""
+    """Return the path of a database's bell."""
     return database.with_name(database.name + "-bell")

@@ -56,7 +56,8 @@ class Listener:
     def watch_files(self) -> bool:
         """Listen to the files as they are now; True if one of them is new, so that a ring may be missed.
 
-        Somebody may remove the bell, and the next to commit makes a new one. Raises StoreError.
+        The bell's file may be removed, and the next process that commits creates a new one. Raises
+        StoreError.
         """
         before = self._watched
         self._watched = {self._watch(path, mask) for path, mask in self._masks}

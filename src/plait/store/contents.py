@@ -87,7 +87,7 @@ class Contents:
         return History(Batch(Revision(at), tuple(found)), more=at < self.revision)
 
     def compact(self, revision: Revision) -> None:
-        """Forget the history up to and with `revision`."""
+        """Discard the history up to and including `revision`."""
         while self._history and self._compacted < revision:
             self._history.popleft()
 
@@ -127,7 +127,7 @@ class Contents:
                 return all(self.items[key].revision <= revision for key in self._keys_under(prefix))
 
     def apply(self, writes: Iterable[Write]) -> None:
-        """One commit: writes that change nothing make no revision."""
+        """Apply one commit. Writes that change nothing create no revision."""
         effective = [write for write in writes if isinstance(write, Put) or write.key in self.items]
         if not effective:
             return

@@ -54,9 +54,9 @@ _MOD, _GREATER, _LESS = pb.Compare.MOD, pb.Compare.GREATER, pb.Compare.LESS
 class EtcdStore:
     """The store contract on the etcd cluster at `endpoints` ("host:port"); connects at first use.
 
-    `timeout_s` bounds a request, `patience_s` how long a watch waits for a lost server, `buffer_bytes` what
-    a watch holds for a slow reader, `history_s` how much history the clients that have leases leave in etcd.
-    Raises StoreError if a file of `tls` can't be used.
+    `timeout_s` bounds a request, `patience_s` how long a watch waits for an unreachable server,
+    `buffer_bytes` what a watch holds for a slow reader, `history_s` how much history the clients that have
+    leases leave in etcd. Raises StoreError if a file of `tls` can't be used.
     """
 
     def __init__(
@@ -99,7 +99,7 @@ class EtcdStore:
             try:
                 return await self._reading.read(prefixes, most=most)
             except grpc.aio.AioRpcError as error:
-                # Compacted between two requests: all begins again, at a newer revision.
+                # The revision was compacted between two requests: start again at a newer one.
                 if error.code() is not grpc.StatusCode.OUT_OF_RANGE:
                     raise
 
@@ -179,7 +179,7 @@ class EtcdStore:
         return await self._condition.problems()
 
     async def compact(self, revision: Revision) -> None:
-        """Have etcd forget the history before `revision`."""
+        """Make etcd compact the history before `revision`."""
         self._check_open()
         try:
             await self._client.ask(COMPACT, pb.CompactionRequest(revision=revision, physical=True))
@@ -215,7 +215,7 @@ def _fill_compare(message: pb.Compare, compare: Compare) -> None:
             message.key = compare.key.encode()
             message.result, message.mod_revision = _GREATER, compare.revision - 1
         case PrefixUnchanged():
-            # Over a range the compare holds if it holds for every key in it; so it does for none.
+            # Over a range the compare holds if it holds for every key in it, so it holds for an empty one.
             message.key, message.range_end = range_of(compare.prefix)
             message.result, message.mod_revision = _LESS, compare.revision + 1
         case _:

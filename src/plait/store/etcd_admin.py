@@ -15,7 +15,7 @@ Q = TypeVar("Q", bound=Message)
 A = TypeVar("A", bound=Message)
 
 ROOT = "root"
-"""The user, and its role, that etcd wants before it has any others."""
+"""The user and role that etcd requires before any others."""
 
 _ADD = Method("/etcdserverpb.Cluster/MemberAdd", pb.MemberAddRequest, pb.MemberAddResponse)
 _UPDATE = Method("/etcdserverpb.Cluster/MemberUpdate", pb.MemberUpdateRequest, pb.MembersResponse)
@@ -38,7 +38,7 @@ _PERMIT = Method("/etcdserverpb.Auth/RoleGrantPermission", pb.AuthRoleGrantPermi
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member of the cluster; one that was only announced has no name and no client's addresses yet."""
+    """A member of the cluster; one that was only announced has no name and no client addresses yet."""
 
     id: int
     name: str
@@ -75,7 +75,7 @@ class EtcdAdmin:
         return _members((await self._client.ask_once(_ADD, question)).members)
 
     async def promote(self, member: int) -> None:
-        """Let a learner vote. Raises StoreError until it has all that the leader has."""
+        """Let a learner vote. Raises StoreError until it has caught up with the leader."""
         await self._client.ask_once(_PROMOTE, pb.MemberPromoteRequest(ID=member))
 
     async def move(self, member: int, peer_url: str) -> None:
@@ -89,7 +89,7 @@ class EtcdAdmin:
         return set((await self._client.ask(USERS, pb.AuthRequest())).users)
 
     async def roles_of(self, user: str) -> set[str] | None:
-        """Return None if there is no such user."""
+        """Return a user's roles; None if there is no such user."""
         found = await self._unless("not found", _USER, pb.AuthNameRequest(name=user))
         return None if found is None else set(found.roles)
 
@@ -111,7 +111,7 @@ class EtcdAdmin:
         await self._unless("not found", _DELETE_USER, pb.AuthUserDeleteRequest(name=name))
 
     async def set_role(self, name: str, ranges: Set[Range]) -> None:
-        """Have a role with exactly these rights; new ones are granted first."""
+        """Create or update a role with exactly these rights; new ones are granted first."""
         found = await self._unless("not found", _ROLE, pb.AuthNameRequest(name=name))
         if found is None:
             await self._unless("already exists", _ADD_ROLE, pb.AuthRoleAddRequest(name=name))
@@ -130,14 +130,14 @@ class EtcdAdmin:
         await self._unless("not found", _DELETE_ROLE, pb.AuthNameRequest(name=name))
 
     async def close_to_strangers(self) -> None:
-        """From now on etcd answers its users only."""
+        """Enable authentication: from now on etcd answers only its users."""
         await self._client.ask(_ENABLE, pb.AuthRequest())
 
     async def close(self) -> None:
         await self._client.close()
 
     async def _unless(self, refusal: str, method: Method[Q, A], question: Q) -> A | None:
-        """Return the answer; None if etcd refuses in these words, as when another manager was faster."""
+        """Return the answer; None if etcd refuses with this text, as when another manager was faster."""
         try:
             return await self._client.ask(method, question)
         except StoreError as error:

@@ -1,11 +1,11 @@
-"""Asking one of several etcd endpoints: connecting, failing over, logging in.
+"""Requests to one of several etcd endpoints: connecting, failing over, logging in.
 
 Rule 1: a read may go to any endpoint that can be connected to, again and again, until its time is up.
 Rule 2: a write goes out once. It is repeated only if no server can have begun it: else a commit that was
 done would come back as a conflict with itself.
-Rule 3: every request says that it needs a leader, so a member that is cut off from the others refuses it.
+Rule 3: every request requires a leader, so a member that is cut off from the others refuses it.
 
-A connection is watched by HTTP/2 pings, so a server that is gone without a word is noticed within 15 s.
+A connection is watched by HTTP/2 pings, so a server that disappears silently is noticed within 15 s.
 """
 
 import asyncio
@@ -92,7 +92,7 @@ that changes would be taken for another watch's, or be lost."""
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """PEM files: the authority of the servers' certificates (default: known ones), and this client's own."""
+    """PEM files: the CA of the servers' certificates (default: known ones), and this client's own."""
 
     ca: Path | None = None
     cert: Path | None = None
@@ -120,7 +120,7 @@ class Endpoint:
 
     @contextmanager
     def in_use(self) -> Iterator[None]:
-        """Inside the block the connection is not given up for a new one."""
+        """Keep the connection from being replaced inside the block."""
         self._users += 1
         try:
             yield
@@ -192,7 +192,7 @@ async def unary(
     metadata: Metadata,
     timeout_s: float,
 ) -> _Answer:
-    """One question, one answer. Raises AioRpcError."""
+    """Send one request and return its answer. Raises AioRpcError."""
     call = endpoint.channel().unary_unary(
         method.path,
         request_serializer=method.question.SerializeToString,
@@ -210,7 +210,7 @@ def stream(
     metadata: Metadata,
     timeout_s: float | None = None,
 ) -> Any:
-    """Questions and answers, each a stream; the caller holds the endpoint in use."""
+    """Open a bidirectional stream; the caller keeps the endpoint in use."""
     call = endpoint.channel().stream_stream(
         method.path,
         request_serializer=method.question.SerializeToString,
@@ -228,7 +228,7 @@ async def _first_answer(
 ) -> _Answer:
     first: _Answer | None = None
     with endpoint.in_use():
-        # To the end, which follows: a stream that is left before leaves tasks of gRPC's behind.
+        # Read to the end, which follows: a stream that is abandoned earlier leaves gRPC tasks behind.
         async with aclosing(aiter(stream(endpoint, method, [question], metadata, timeout_s))) as answers:
             async for answer in answers:
                 first = first or answer
@@ -241,7 +241,7 @@ _Send = Callable[[Endpoint, Method[_Question, _Answer], _Question, Metadata, flo
 
 
 class EtcdClient:
-    """Asks whichever of `endpoints` ("host:port") answers. Every request ends within `timeout_s`."""
+    """A client that uses whichever of `endpoints` ("host:port") answers. Requests end within `timeout_s`."""
 
     def __init__(
         self,
@@ -277,7 +277,7 @@ class EtcdClient:
         ]
 
     async def ask(self, method: Method[_Question, _Answer], question: _Question) -> _Answer:
-        """The answer to a question that may be asked twice: a read, or a write that does nothing more then.
+        """Return the answer to a request that may be repeated: a read, or an idempotent write.
 
         Raises StoreUnavailable when no endpoint answers in time, StoreError, and AioRpcError for what is not
         found or out of range: only the caller knows what that means.
@@ -296,7 +296,7 @@ class EtcdClient:
         return await self._request(unary, method, question, is_surely_not_done)
 
     async def connected(self) -> tuple[Endpoint, Metadata]:
-        """An endpoint that can be asked now, and what goes with a request to it. Raises StoreError."""
+        """Return an endpoint that is usable now, and the metadata for a request to it. Raises StoreError."""
         deadline = self._now() + self._timeout_s
         endpoint = await self._connect(deadline)
         try:
@@ -311,7 +311,7 @@ class EtcdClient:
             self._at = (self._at + 1) % len(self._endpoints)
 
     def forget_login(self, metadata: Metadata) -> None:
-        """The token in `metadata` is no good any more; with a newer one this does nothing."""
+        """Discard the token in `metadata`, which is no longer valid; do nothing if there is a newer one."""
         if (self._token or None) == dict(metadata).get("token"):
             self._token = None
 

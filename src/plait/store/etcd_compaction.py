@@ -1,13 +1,13 @@
 """Compacting etcd's history, which etcd by default keeps for ever.
 
-The agents of a cluster share the work, and none of them leads. Every step one of them, whichever comes first,
-adds the store's revision to a record, and compacts to the revision that was added an hour ago.
+The agents of a cluster share the work, without a leader. Every step one of them, whichever comes first, adds
+the store's revision to a record, and compacts to the revision that was added an hour ago.
 
 Rule 1: no clocks are compared. An agent takes a turn after it has seen the record unchanged for a step.
 Rule 2: a turn is a compare-and-swap of the record, so two agents can't take the same one.
 Rule 3: history that fills the database is compacted up to the last turn, however young it is.
 Rule 4: where something else compacts (etcd's --auto-compaction-retention, another program), agents leave it
-to that, and look again after half a day.
+to that, and check again after half a day.
 Rule 5: a store without writes gets no turns either.
 Rule 6: a host that may not read the record takes no turns. In a `plait cluster` none may, and etcd compacts.
 """
@@ -43,15 +43,15 @@ HISTORY_S = 3600.0
 STEPS = 30
 _LEFT_TO_OTHERS = 12 * STEPS
 _LONGEST_STEP = 1.25
-"""Agents look after one to so many steps: they must not come all at once."""
+"""Agents check after one to this many steps, so that they don't all check at once."""
 
 
 class Turns(msgspec.Struct, frozen=True):
-    """The record.
+    """The record by which agents share the compaction.
 
-    `revisions`: the store's at the last turns, each a step or more after the one before.
-    `kept_from`: no agent has compacted beyond this revision. If it is gone, something else compacts.
-    `left_to_others`: for how many turns agents compact nothing.
+    `revisions`: the store's at the last turns, each a step or more after the one before. `kept_from`: no
+    agent has compacted beyond this revision. If it is gone, something else compacts. `left_to_others`: for
+    how many turns agents compact nothing.
     """
 
     revisions: tuple[int, ...] = ()
@@ -64,9 +64,9 @@ class Turns(msgspec.Struct, frozen=True):
 
 
 def take_turn(turns: Turns, now: int, *, is_gone: bool, is_crowded: bool) -> tuple[Turns, int | None]:
-    """The record after a turn at revision `now`, and the revision to compact to, if any.
+    """Return the record after a turn at revision `now`, and the revision to compact to, if any.
 
-    `is_gone`: whether `turns.kept_from` is; `is_crowded`: whether the database is filling up.
+    `is_gone`: whether `turns.kept_from` was compacted; `is_crowded`: whether the database is filling up.
     """
     revisions = (*turns.revisions, now)[-STEPS - 1 :]
     if not turns.revisions:
@@ -106,7 +106,7 @@ class Compaction:
         self._has_complained = False
 
     async def run(self) -> None:
-        """For ever."""
+        """Take turns at compacting, for ever."""
         while True:
             await asyncio.sleep(self._step_s * random.uniform(1, _LONGEST_STEP))
             try:

@@ -20,13 +20,13 @@ DEFAULT_QUOTA_BYTES = 2 << 30
 
 CROWDED = 0.5
 NEARLY_FULL = 0.8
-"""Shares of a quota in use: above the first, history is kept shorter; above the second, status warns."""
+"""Fractions of a quota in use: above the first, history is kept shorter; above the second, status warns."""
 
 _LARGEST = 0.95
 """How much of its quota a file may have, free pages included: they are not always used first."""
 
 TIMEOUT_S = 2.0
-"""How long a member may take before it counts as away."""
+"""How long a member may take before it counts as unavailable."""
 
 _QUOTA = b"etcd_server_quota_backend_bytes "
 
@@ -44,7 +44,7 @@ class Database(msgspec.Struct, frozen=True):
 
     @property
     def problem(self) -> str | None:
-        """The problem with its space, and the way out; None if there is room."""
+        """The problem with its space, and the remedy; None if there is enough."""
         if self.quota_bytes < 0:
             return None
         size = f"its database has {_mib(self.size_bytes)} of at most {_mib(self.quota_bytes)}"
@@ -57,14 +57,14 @@ class Database(msgspec.Struct, frozen=True):
 
 
 class EtcdCondition:
-    """Looks at the cluster of `client`."""
+    """Inspects the cluster of `client`."""
 
     def __init__(self, client: EtcdClient) -> None:
         self._client = client
         self._quotas: dict[str, int] = {}
 
     async def problems(self) -> tuple[str, ...]:
-        """One line for each thing that is wrong, with the way out. Raises StoreUnavailable."""
+        """Return one line for each problem, with the remedy. Raises StoreUnavailable."""
         members = self._client.members(timeout_s=TIMEOUT_S)
         found = await asyncio.gather(*map(self._problem, members))
         return (*await self._alarms(), *filter(None, found), *await self._never_started())
@@ -99,7 +99,7 @@ class EtcdCondition:
         for member in self._client.members(timeout_s=TIMEOUT_S):
             with suppress(StoreError):
                 if (await self._database(member)).is_crowded:
-                    # Somebody may raise them.
+                    # An operator may raise them.
                     self._quotas.clear()
                     return True
         return False

@@ -14,7 +14,7 @@ _NOT_DONE = (
     "etcdserver: no leader",
     "etcdserver: not leader",
     "etcdserver: too many requests",
-    # Its users changed while the request was on its way; with certificates there is no login to renew.
+    # Its users changed while the request was in flight; with certificates there is no login to renew.
     "etcdserver: revision of auth store is old",
 )
 _REASONS = (
@@ -43,7 +43,7 @@ WAY_OUT = "check that etcd runs and that the store URL is right"
 
 
 def short(details: str | None) -> str:
-    """The cause in gRPC's long-winded `details`, in a few words and without control characters."""
+    """Return the cause in gRPC's long `details`, in a few words and without control characters."""
     text = details or "no reason given"
     for pattern, reason in _REASONS:
         if re.search(pattern, text) and not text.startswith("etcdserver:"):
@@ -52,18 +52,18 @@ def short(details: str | None) -> str:
 
 
 def wants_new_login(details: str | None) -> bool:
-    """The request was refused before it was carried out, for a token that has expired or is outdated."""
+    """Whether the request was refused before it ran, because its token has expired or is outdated."""
     return any(text in (details or "") for text in _RENEW_LOGIN)
 
 
 def is_surely_not_done(error: grpc.aio.AioRpcError) -> bool:
-    """No server has begun the request, so that even a write may be sent to another one."""
+    """Whether no server has begun the request, so that even a write may be sent to another one."""
     details = error.details() or ""
     return details in _NOT_DONE or details.startswith("failed to connect to all addresses")
 
 
 def is_elsewhere_better(error: grpc.aio.AioRpcError) -> bool:
-    """Another endpoint, or the same a little later, may well answer."""
+    """Whether another endpoint, or the same one a little later, is likely to answer."""
     return (
         error.code()
         in (
@@ -71,7 +71,7 @@ def is_elsewhere_better(error: grpc.aio.AioRpcError) -> bool:
             grpc.StatusCode.DEADLINE_EXCEEDED,
             grpc.StatusCode.CANCELLED,
             grpc.StatusCode.UNKNOWN,
-            # gRPC's own, when a connection ends while a call begins; etcd never says it.
+            # gRPC raises this when a connection ends while a call begins; etcd never returns it.
             grpc.StatusCode.INTERNAL,
         )
         or (error.details() or "") in _NOT_DONE

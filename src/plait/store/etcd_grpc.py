@@ -1,8 +1,8 @@
 """gRPC without its own log.
 
 Its C core writes lines of its own to stderr (a failed TLS handshake, for one), in the midst of a command's
-output; the same comes to us as an error. The variable counts only before gRPC's first import, so everybody
-in this layer imports it from here.
+output; Plait receives the same information as an exception. The variable counts only before gRPC's first
+import, so all modules of this layer import gRPC from here.
 """
 
 import asyncio

@@ -30,8 +30,10 @@ _REQUESTS_AT_ONCE = 2
 
 _KEYS_PER_S = 20_000
 _FREE_KEYS = 1500
-"""How fast many prefixes are read, after so many keys at once; one prefix is read as fast as its pages come.
-Two hundred networks of a router are read without a pause, ten thousand endpoints in half a second."""
+"""How fast many prefixes are read, after a first burst of this many keys; one prefix is read as fast as its
+pages come. Two hundred networks of a router are read without a pause, ten thousand endpoints in half a
+second.
+"""
 
 _RANGES_AT_ONCE = 20
 """Prefixes in one request (etcd allows 128 by default). Each may bring five keys at first: a network with two
@@ -88,7 +90,7 @@ class _Range:
 
 
 def _behind(head: bytes) -> bytes:
-    """The first key behind those that begin with `head`; text has no byte 255 that could not be raised."""
+    """Return the first key after those that begin with `head`; UTF-8 has no byte 255 that would overflow."""
     return head[:-1] + bytes((head[-1] + 1,))
 
 
@@ -142,12 +144,12 @@ def _portion(waiting: deque[_Range]) -> Iterator[tuple[_Range, int]]:
 
 
 def item(kv: pb.KeyValue) -> Item:
-    """A key's value as the contract says it."""
+    """Convert etcd's key-value pair to the contract's `Item`."""
     return Item(kv.value, Revision(kv.mod_revision))
 
 
 async def latest_revision(client: EtcdClient, prefix: str) -> Revision:
-    """Where the whole cluster stands, by a linearizable read of one key under `prefix`. Raises StoreError."""
+    """Return the cluster's revision, by a linearizable read of one key under `prefix`. Raises StoreError."""
     first, end = range_of(prefix)
     read = pb.RangeRequest(key=first, range_end=end, limit=1, keys_only=True)
     answer = await client.ask(TXN, pb.TxnRequest(success=[pb.RequestOp(request_range=read)]))

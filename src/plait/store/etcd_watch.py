@@ -10,8 +10,8 @@ has read its buffer: etcd stores the history, until it compacts it.
 Rule 4: a watch begins *at* the revision it already has and skips the changes it knows. Etcd before 3.4.34
 (#18089) forgets a deletion at the very revision that it was compacted to, and would not report that to a
 watch that begins right there.
-Rule 5: a server behind the revision of a watch either lags or came back from a backup. A linearizable read,
-which shows the revision of the whole cluster, decides.
+Rule 5: a server behind the revision of a watch either lags or was restored from a backup. A linearizable
+read, which shows the revision of the whole cluster, decides.
 Rule 6: a backlog stays in etcd, because the stream's window is small. etcd sends a message for each commit
 and watch while the client keeps up, and else one for all commits that a watch has missed (`syncWatchers`).
 
@@ -93,7 +93,7 @@ class _Watch:
         if events:
             self._keep(events)
         elif not (response.created or response.fragment):
-            # A progress notice: nothing up to here concerns us.
+            # A progress notice: no change up to here concerns this watch.
             self.after = max(self.after, Revision(response.header.revision))
 
     def _keep(self, events: Sequence[pb.Event]) -> None:
@@ -221,7 +221,7 @@ class EtcdWatches:
         self._unanswered.append(create.create_request.watch_id)
 
     async def _stream_for_ever(self) -> None:
-        """Holds a stream, and makes a new one when it is lost, as long as the server doesn't stay away."""
+        """Keep a stream open, and open a new one when it breaks, unless the server stays unavailable."""
         lost_at = self._now()
         retry = Retry(first_s=_FIRST_RETRY_S)
         while True:
@@ -244,7 +244,7 @@ class EtcdWatches:
             await asyncio.sleep(retry.next_delay_s())
 
     async def _stream(self) -> None:
-        """One stream, until it is lost or refused (raises StoreError) or needs a new login (returns)."""
+        """Run one stream until it breaks or is refused (raises StoreError) or needs a new login (returns)."""
         endpoint, metadata = await self._client.connected()
         with endpoint.in_use():
             await self._stream_from(endpoint, metadata)
@@ -294,7 +294,7 @@ class EtcdWatches:
         if response.created:
             watch.refused_login = False
             if response.header.revision < watch.after and await self._is_restored(watch):
-                # From a revision of its future this watch would be silent for a long time.
+                # A watch from a future revision would be silent for a long time.
                 self._end(watch)
                 watch.fail(
                     Compacted(
@@ -309,7 +309,7 @@ class EtcdWatches:
         return True
 
     async def _is_restored(self, watch: _Watch) -> bool:
-        """Whether the cluster, and not only the member that was asked, stands behind `watch`.
+        """Whether the cluster, and not only the member that was asked, is behind `watch`.
 
         A member that lags sends the watch all changes once it has caught up.
         """
@@ -325,7 +325,7 @@ class EtcdWatches:
                 f"{watch.prefix!r} stands at {watch.after}: take a new snapshot"
             )
         elif self._client.user and not watch.refused_login:
-            # Etcd 3.4 says "permission denied" for an expired token too, so one new login decides.
+            # Etcd 3.4 returns "permission denied" for an expired token too, so one new login decides.
             watch.refused_login = True
             self._client.forget_login(metadata)
             return False

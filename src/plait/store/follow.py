@@ -3,7 +3,7 @@
 Rule 1: a caller that applies `Full` and then every `Changes` in order has the contents of the store.
 Rule 2: an outage withdraws nothing. Delivered state stays valid; afterwards only the difference is delivered.
 Rule 3: a snapshot is read at the start and when the history is gone, never after a short outage.
-Rule 4: a store restored from a backup counts as one that was away, however fast it returned.
+Rule 4: a store restored from a backup counts as one that had an outage, however fast it returned.
 
 A follower remembers keys without values: a key written after its revision has changed, and a known key that
 is missing was removed. So a thousand followers cost little beside the data that their callers keep.
@@ -38,7 +38,7 @@ class Changes(msgspec.Struct, frozen=True):
 
 
 class Unavailable(msgspec.Struct, frozen=True):
-    """The store can't be reached; reported once for every outage. `reason` says why and what to do."""
+    """The store can't be reached; reported once for every outage. `reason` has the cause and the remedy."""
 
     reason: str
 
@@ -49,7 +49,7 @@ class Available(msgspec.Struct, frozen=True):
 
 Followed = Full | Changes | Unavailable | Available
 ReadSnapshots = Callable[[Sequence[str]], Coroutine[None, None, list[Snapshot]]]
-"""`Store.snapshots`, or its like."""
+"""`Store.snapshots`, or a function like it."""
 
 
 class Together:

@@ -3,7 +3,7 @@
 Three things distinguish a store from the one that a host knows:
 
     identity    random, written once by compare-and-swap: another store, or an emptied one, does not have it
-    last write  the revision of the last lasting write of this host: a store that was restored from an older
+    last write  the revision of the last durable write of this host: a store that was restored from an older
                 backup lacks it, whatever its revision is by now
     revision    never falls in one store; a lower one shows lost changes of other hosts, too
 
@@ -22,9 +22,9 @@ from plait.store.api import ABSENT, Snapshot, StoreError
 
 
 class StoreIdentity(Entity, frozen=True, kw_only=True, gc=False):
-    """A store's name for programs. `restored` is the id that it had before it came back from a backup.
+    """A store's name for programs. `restored` is the id that it had before it was restored from a backup.
 
-    `seal`: why it takes no writes, with the way out (`seal.py`).
+    `seal`: why it is frozen and accepts no writes, with the remedy (`seal.py`).
     """
 
     kind: ClassVar[str] = "store identity"
@@ -69,9 +69,10 @@ class Known(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Difference(msgspec.Struct, frozen=True):
-    """Why a store is not the known one. `is_rollback`: it is, as it was at an earlier revision.
+    """Why a store is not the known one.
 
-    `is_seal`: the store is sealed, and `reason` has the way out.
+    `is_rollback`: it is the known store, but at an earlier revision. `is_seal`: the store is frozen, and
+    `reason` has the remedy.
     """
 
     reason: str

@@ -61,7 +61,7 @@ class Watch:
     def end_reading(self, up_to: Revision, *, more: bool) -> None:
         """Everything up to and including `up_to` is read; with `more`, further changes follow at once.
 
-        Changes behind `up_to` that arrived during the reading stay to be read.
+        Changes after `up_to` that arrived during the reading stay to be read.
         """
         self.after = max(self.after, up_to)
         if more or self._touched_to > self.after:

@@ -4,38 +4,38 @@ Ports are not below their network: an agent follows whole networks, but only the
 (`bound/`). The locations of all others come from a reach plane.
 
     net/<n>/info, subnet/<s>, router/<r>/<s>   a network; its subnets; routers' interfaces on it (copies)
-    net/<n>/service/<s>, floating/<f>          names of its services; floating addresses of its ports (copies)
+    net/<n>/service/<s>, floating/<f>          names of its services; floating IPs of its ports (copies)
     net/<n>/publication/<p>                    published ports of an external network (copies)
     net/<n>/mirror/<m>                         mirrors, as far as they concern a network (copies)
     port/<n>/<p>                               a port
     bound/<host>/<p>                           a copy of the port below its host
     metadata/<p>/info                          metadata of the guest at a port, which only its host reads
     router/<r>/info, if/<s>, peer/<other>      a router; its interfaces; its requests to peer with others
-    group/<g>/info, rule/<rule>                a group; its rules
+    group/<g>/info, rule/<rule>                a security group; its rules
     addresses/<a>/info, entry/<prefix>         an address group; its prefixes
     service/<s>/info, backend/<p>, health/<p>  a service; its backends; their health, written by their hosts
     function/<f>/info                          a function with its members
     chain/<c>/info, step/<f>, health/<f>/<p>   a chain; its functions (copies); their members' health
     net/<n>/chain/<c>/<f>                      chains that have a function in a network
-    floating/<f>, publication/<p>              floating addresses; published ports
+    floating/<f>, publication/<p>              floating IPs; published ports
     mirror/<m>/info                            a mirror
     external/<physical>/<n>                    external networks, by physical network
-    exit/<host>/<n>                            a host's addresses on external networks
+    exit/<host>/<n>                            a host's SNAT addresses on external networks
     gateway/<n>/<r>                            routers, by the external network of their gateway
     gateway-host/<h>/<r>                       routers, by gateway host
-    used/<p>/<kind>/<id>                       uses of a port or service: floating addresses, subports, …
+    used/<p>/<kind>/<id>                       uses of a port or service: floating IPs, subports, …
     called/<n>/<name>/<p>                      ports by the names that they have besides their own
-    member/<g>/<p>                             members of a group
-    referred/<g>/<of>/<rule>                   rules, by the group or address group that they refer to
+    member/<g>/<p>                             members of a security group
+    referred/<g>/<of>/<rule>                   rules, by the security or address group that they refer to
     asked/<r>/<by>                             requests to peer with a router
     pair/<n>/<p>                               address pairs of ports
     docker/<host>/<id>, docked/<n>/<host>/<id> Docker networks, by host and by network
     swarm/<pool>/<address>                     addresses that the managers of a Docker swarm gave to tasks
     swarm-labels/<swarm>                       labels of a swarm's services, which only managers can read
-    titled/<kind>/<project>/<digest>/<id>      things by their titles
+    titled/<kind>/<project>/<digest>/<id>      objects by their titles
     name/, alloc/, cursor/                     taken names, addresses, MACs, devices and VNIs
     inventory/<host>                           hosts
-    admitted/<host>                            hosts that have a certificate of the cluster's
+    admitted/<host>                            hosts that have a certificate from the cluster's CA
     pool/host/<host>                           hosts without an agent, with their certificates' fingerprints
     pool/controller/<name>, claim/<host>       controllers; the one that drives a host; under their leases
     cluster/settings, permit/<digest>          what hosts that join need to know; the tokens that admit them
@@ -48,15 +48,15 @@ Ports are not below their network: an agent follows whole networks, but only the
     announced/<host>/<n>/<p>                   the same locations, by host
     listed/<n>/<subject>/<p>/<host>            ports by unclaimed addresses, under leases of their agents
     api/token/<name>                           tokens of the API, with their hashes
-    observation/<number>                       questions to all hosts about packets, under observers' leases
+    observation/<number>                       requests to all hosts for packets, under observers' leases
     observed/<host>/<id>                       a host's report for one of them, under a lease of its agent
     cluster/test/<id>                          a connectivity test, under its command's lease
     leftover/<id>                              a connectivity test that may still have objects
     gossip/keys                                the keys that encrypt gossip
     elected/<work>                             the frontend that works for all of its kind, under a lease
     store/identity                             the store's identity
-    store/sealed                               why the store takes no writes, during and after a move
-    store/written/<host>                       the last lasting write of a host's agent
+    store/sealed                               why the store is frozen, during and after a move
+    store/written/<host>                       the last durable write of a host's agent
     store/epoch/<host>                         fences an agent's unanswered commits, under a lease
     store/held/<host>                          hosts that keep their flows instead of following this store
     store/accepted/<host>                      hosts that may follow it, whichever store they followed before
@@ -80,7 +80,7 @@ def host(name: str) -> str:
 
 
 def inventory(host: str) -> str:
-    """A host that the cluster knows, whether it lives or not."""
+    """A host that the cluster knows, alive or not."""
     return INVENTORY + host
 
 
@@ -187,7 +187,7 @@ ADDRESS_GROUPS = ROOT + "addresses/"
 
 
 def group_prefix(group: str) -> str:
-    """A group with its rules; every host with a port in it follows this prefix."""
+    """A security group with its rules; every host with a port in it follows this prefix."""
     return f"{GROUPS}{group}/"
 
 
@@ -217,7 +217,7 @@ def address_entry_prefix(group: str) -> str:
 
 
 def address_entry(group: str, prefix: str) -> str:
-    """`prefix` as text; its '/' stands as '_' in the key."""
+    """`prefix` as text; its '/' is written as '_' in the key."""
     return f"{ADDRESS_GROUPS}{group}/entry/{prefix.replace('/', '_')}"
 
 
@@ -228,7 +228,7 @@ PAIRS = ROOT + "pair/"
 
 
 def member_prefix(group: str) -> str:
-    """The members of a group, found without reading every port."""
+    """The members of a security group, found without reading every port."""
     return f"{MEMBERS}{group}/"
 
 
@@ -238,7 +238,7 @@ def member(group: str, port: str) -> str:
 
 
 def reference_prefix(group: str) -> str:
-    """The rules that refer to a group or address group."""
+    """The rules that refer to a security group or address group."""
     return f"{REFERENCES}{group}/"
 
 
@@ -284,7 +284,7 @@ def metadata_prefix(port: str) -> str:
 
 
 def metadata(port: str) -> str:
-    """There while the port's own record says so (`has_metadata`)."""
+    """Exists while the port's own record has `has_metadata` set."""
     return f"{METADATA}{port}/info"
 
 
@@ -292,7 +292,7 @@ CALLED = ROOT + "called/"
 
 
 def called_prefix(network: str, name: str) -> str:
-    """The ports of a network that go by a name (lower-case) that is not just their own (`name`)."""
+    """The ports of a network that have a DNS name (lower-case) besides their own `name`."""
     return f"{CALLED}{network}/{name}/"
 
 
@@ -333,7 +333,7 @@ def services_on_network_prefix(network: str) -> str:
 
 
 def service_on_network(network: str, service: str) -> str:
-    """The names that the service is found by, with spaces between; for agents that follow the network."""
+    """The service's DNS names, separated by spaces; for agents that follow the network."""
     return f"{NETWORKS}{network}/service/{service}"
 
 
@@ -343,7 +343,7 @@ def used_prefix(port: str) -> str:
 
 
 def used(port: str, kind: str, id: str) -> str:
-    """The name of the thing of that kind; written with it."""
+    """The name of the object of that kind; written with it."""
     return f"{USED}{port}/{kind}/{id}"
 
 
@@ -356,7 +356,7 @@ def function(function: str) -> str:
 
 
 def chain_prefix(chain: str) -> str:
-    """A chain with its functions; hosts of its groups' ports and of its functions' networks follow it."""
+    """A chain with its functions; hosts with its security groups or its functions' networks follow it."""
     return f"{CHAINS}{chain}/"
 
 
@@ -405,8 +405,7 @@ def floating(floating: str) -> str:
 
 
 def floating_of_network(network: str, floating: str) -> str:
-    """The same record as `floating`, below the network of the port that it leads to, or below its own if a
-    router has it."""
+    """A copy of `floating`, below the network of its target port, or its own if a router holds it."""
     return f"{NETWORKS}{network}/floating/{floating}"
 
 
@@ -425,8 +424,7 @@ def publication_on_network(network: str, publication: str) -> str:
 
 
 def published(network: str, protocol: str, number: int, holder: str | None) -> str:
-    """A port of an external network that is taken: at one host or floating address, or (`holder` None) at all
-    hosts."""
+    """A port of an external network that is taken: at one host or floating IP, or (`holder` None) at all."""
     return f"{published_prefix(network, protocol, number)}{holder or '*'}"
 
 
@@ -455,7 +453,7 @@ def vlan(physical: str, number: int) -> str:
 
 
 def exit_prefix(host: str) -> str:
-    """A host's own addresses on external networks."""
+    """A host's SNAT addresses on external networks."""
     return f"{EXITS}{host}/"
 
 
@@ -464,7 +462,7 @@ def exit(host: str, network: str) -> str:
 
 
 def gateway_prefix(network: str) -> str:
-    """The routers that lead to an external network, found without reading every router."""
+    """The routers with a gateway on an external network, found without reading every router."""
     return f"{GATEWAYS}{network}/"
 
 
@@ -522,7 +520,7 @@ def docked(network: str, host: str, id: str) -> str:
 
 
 def swarm_prefix(pool: str) -> str:
-    """The addresses of a pool (a prefix) that a Docker swarm has given; '/' stands as '_'."""
+    """The addresses of a pool (a prefix) that a Docker swarm has assigned; '/' is written as '_'."""
     return f"{SWARM}{pool.replace('/', '_')}/"
 
 
@@ -542,7 +540,7 @@ def service_labels(swarm: str) -> str:
 
 
 UNREAD_SERVICE_LABELS = SERVICE_LABELS + "unread"
-"""There while a manager of a swarm could not read labels that a new task may have; the value is `{}`."""
+"""Exists while a manager of a swarm could not read labels that a new task may have; the value is `{}`."""
 
 
 BOUND = ROOT + "bound/"
@@ -599,7 +597,7 @@ LISTED = ROOT + "listed/"
 
 
 def listed_prefix(network: str, subject: str) -> str:
-    """The ports that have an address or MAC without a claim, for hosts that ask; each as <port>/<host>."""
+    """The ports that have an unclaimed address or MAC, for on-demand lookup; each as <port>/<host>."""
     return f"{LISTED}{network}/{subject}/"
 
 
@@ -608,7 +606,7 @@ def name(kind: str, project: str, name: str) -> str:
 
 
 def names(kind: str, project: str) -> str:
-    """The names of a project's things of one kind."""
+    """The names of a project's objects of one kind."""
     return f"{NAMES}{kind}/{project}/"
 
 
@@ -616,13 +614,13 @@ TITLED = ROOT + "titled/"
 
 
 def titled_prefix(kind: str, project: str, title: str) -> str:
-    """The things of a kind with this title, whose text is no part of the key."""
+    """The objects of a kind with this title, whose text is not part of the key."""
     digest = hashlib.blake2b(title.encode(), digest_size=8).hexdigest()
     return f"{TITLED}{kind.replace(' ', '-')}/{project}/{digest}/"
 
 
 def titled(kind: str, project: str, title: str, id: str) -> str:
-    """The thing's name; written with it."""
+    """The object's name; written with it."""
     return titled_prefix(kind, project, title) + id
 
 
@@ -670,7 +668,7 @@ OBSERVED = ROOT + "observed/"
 
 
 def observation(number: int) -> str:
-    """A question about packets; every agent follows all of them."""
+    """A request to observe packets; every agent follows all of them."""
     return f"{OBSERVATIONS}{number}"
 
 
@@ -699,7 +697,7 @@ ETCD_RESTART = ELECTED + "etcd-restart"
 
 
 def elected(work: str) -> str:
-    """The process that does a work which one of many frontends has to do; under its lease."""
+    """The process that is elected for a task which one of many frontends has to do; under its lease."""
     return ELECTED + work
 
 
@@ -711,7 +709,7 @@ WRITTEN = STORE + "written/"
 
 
 def written(host: str) -> str:
-    """Empty; written in every commit by which the host's agent leaves something, so it has its revision."""
+    """Empty; written in each of the agent's commits that stores something durable, to record its revision."""
     return WRITTEN + host
 
 
@@ -751,7 +749,7 @@ def connectivity_test(id: str) -> str:
 
 
 def leftover(id: str) -> str:
-    """Empty; there while the project of a connectivity test may have objects."""
+    """Empty; exists while the project of a connectivity test may have objects."""
     return LEFTOVERS + id
 
 
@@ -771,12 +769,12 @@ CLAIMS = POOL + "claim/"
 
 
 def agentless(host: str) -> str:
-    """A host whose switch may call the pool."""
+    """A host whose switch may connect to the pool."""
     return AGENTLESS + host
 
 
 def controller(name: str) -> str:
-    """A living controller with the hosts that call it, under its lease."""
+    """A live controller with the hosts that are connected to it, under its lease."""
     return CONTROLLERS + name
 
 

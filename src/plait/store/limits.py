@@ -67,7 +67,7 @@ def check_ttl(ttl_s: float) -> None:
 
 
 def after_prefix(prefix: str) -> str | None:
-    """The first text, in code point order, behind every key that starts with `prefix`; None if there is none.
+    """The first text, in code point order, after every key that starts with `prefix`; None if there is none.
 
     Code point order is the order of UTF-8 bytes, so it holds for SQLite's BINARY collation and for etcd.
     """

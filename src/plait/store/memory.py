@@ -106,7 +106,7 @@ class MemoryStore:
         self._interest.wake_all()
 
     async def compact(self, revision: Revision) -> None:
-        """Forget the history up to and with `revision`, as engines do from time to time by themselves."""
+        """Discard the history up to and including `revision`, as engines do from time to time."""
         await self._turn()
         self._contents.compact(revision)
 
@@ -134,7 +134,7 @@ class MemoryStore:
             self._end_lease(lease)
 
     def _arm(self) -> None:
-        """Look at the leases again when the first of them is due."""
+        """Check the leases again when the first of them is due."""
         if self._timer is not None:
             self._timer.cancel()
         if self._leases:

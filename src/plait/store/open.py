@@ -88,9 +88,9 @@ def refuse_missing(url: str) -> None:
 
 
 def without_password(url: str) -> str:
-    """`url` as it may be shown and logged.
+    """Return `url` as it may be shown and logged.
 
-    Hides up to the last "@": a password whose "/" or "@" isn't escaped must not show for that.
+    Hides everything up to the last "@", so that a password with an unescaped "/" or "@" is hidden too.
     """
     return re.sub(r"^(?!sqlite:)([^:]*://[^:@]*):.*@", r"\1:***@", url, flags=re.DOTALL)
 

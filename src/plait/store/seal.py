@@ -1,4 +1,4 @@
-"""A sealed store takes no writes: it has moved, or is not filled yet (`moving/`).
+"""A frozen ("sealed") store accepts no writes: it has moved, or is not filled yet (`moving/`).
 
 The seal is written twice in one commit. Agents find it in the store's identity, which fences their commits
 anyway. Frontends compare that the key `SEALED` is absent, which costs them no read.
@@ -13,7 +13,7 @@ _NO_SEAL = KeyAt(keys.SEALED, ABSENT)
 
 
 class Unsealed:
-    """`store` for a frontend: commits raise StoreUnavailable while it is sealed."""
+    """`store` for a frontend: commits raise StoreUnavailable while it is frozen."""
 
     def __init__(self, store: Store) -> None:
         self._store = store

@@ -35,13 +35,13 @@ _T = TypeVar("_T")
 _Args = TypeVarTuple("_Args")
 
 LEAST_FREE_BYTES = 2 * HISTORY_BYTES
-"""Room on the disk for a history that fills up, and for the write-ahead log."""
+"""Free disk space for a history that fills up, and for the write-ahead log."""
 
 
 class SqliteStore:
     """The store contract over the file `path`; its directory must exist.
 
-    The first commit, lease or watch makes the file; until then reads find an empty store.
+    The first commit, lease or watch creates the file; until then reads find an empty store.
 
     `synchronous`: "full" waits for the disk at every commit; "normal" may lose the last at a power cut.
     """
@@ -91,7 +91,8 @@ class SqliteStore:
         self._check_open()
         watch = Watch(prefix, after)
         with self._interest.following(watch):
-            # The follower has to stand before the first read: else a commit between the two would be lost.
+            # The follower has to be running before the first read: else a commit between the two would be
+            # lost.
             if not await self._follow():
                 return
             if self._followed_to <= after:
@@ -128,7 +129,7 @@ class SqliteStore:
         return (f"the disk of {self._path} has {free_bytes >> 20} MiB left: free some space",)
 
     async def compact(self, revision: Revision) -> None:
-        """Forget the history up to and with `revision`; it is also held to its size without being asked."""
+        """Discard the history up to and including `revision`; its size is also bounded automatically."""
         await self._run(self._file.compact, revision)
 
     async def close(self) -> None:

@@ -232,7 +232,7 @@ class SqliteFile:
         self._write(lambda db: self._end_lease(db, lease))
 
     def compact(self, revision: Revision) -> None:
-        """Forget the history up to and with `revision`."""
+        """Discard the history up to and including `revision`."""
         self._write(lambda db: _forget(db, min(revision, _revision(db))))
 
     def _read(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
@@ -260,7 +260,7 @@ class SqliteFile:
         return result
 
     def _hold_log_to_size(self) -> None:
-        """Begin the write-ahead log anew if it has become large.
+        """Restart the write-ahead log if it has become large.
 
         SQLite does so by itself once there is no reader. With readers at all times, the log would only grow.
         """
@@ -283,7 +283,7 @@ class SqliteFile:
         return not is_busy
 
     def _transact(self, begin: str, work: Callable[[sqlite3.Connection], _T]) -> _T:
-        """Run `work` in a transaction of its own, from its start again while others are in the way."""
+        """Run `work` in a transaction of its own, and restart it while other processes hold the lock."""
         deadline = time.monotonic() + self._patience_s
         while True:
             try:
@@ -352,7 +352,7 @@ class SqliteFile:
         db.execute("DELETE FROM leases WHERE id = ?", (lease,))
 
     def _apply(self, db: sqlite3.Connection, writes: Sequence[Write]) -> None:
-        """One commit: items, history and revision. Writes that change nothing make no revision."""
+        """Apply one commit to items, history and revision. Writes that change nothing create no revision."""
         revision = _revision(db) + 1
         changes: list[tuple[int, str, bytes | None]] = []
         for write in writes:
@@ -375,7 +375,7 @@ class SqliteFile:
         self._trim(db)
 
     def _trim(self, db: sqlite3.Connection) -> None:
-        """Hold the history to its size: forget a little of its oldest part whenever it has grown over it."""
+        """Bound the history's size: discard a little of its oldest part whenever it exceeds the limit."""
         (size_bytes,) = db.execute("SELECT history_bytes FROM state").fetchone()
         if size_bytes <= self._history_bytes:
             return

@@ -34,7 +34,7 @@ class SqliteReader:
         return self._file.get(keys)
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the file."""
         self._file.close()
 
 

@@ -1,4 +1,4 @@
-"""The tables of the SQLite store, opening a file of unknown origin, and errors with the way out."""
+"""The tables of the SQLite store, opening a file of unknown origin, and errors with their remedies."""
 
 import os
 import sqlite3
@@ -44,9 +44,9 @@ COMMIT;
 
 
 def open_database(path: Path, synchronous: str) -> tuple[sqlite3.Connection, os.stat_result]:
-    """The database at `path`, made if there is none, and the file that it is.
+    """Return the database at `path`, created if there is none, and the identity of its file.
 
-    Raises StoreError if it is not ours or newer than this program, sqlite3.Error as `explain` reads it.
+    Raises StoreError if it is not Plait's or newer than this program, sqlite3.Error as `explain` reads it.
     """
     _check_directory(path)
     try:
@@ -80,17 +80,17 @@ def empty_database() -> sqlite3.Connection:
 
 
 def _make(path: Path) -> None:
-    """An empty file, readable by owner and group alone; SQLite gives its side files the same mode.
+    """Create an empty file, readable by owner and group alone; SQLite gives its side files the same mode.
 
-    Made under another name: to open the file itself and close it would drop the locks that another store of
-    this process may have on it by then (fcntl(2), POSIX locks). Raises OSError.
+    It is created under another name: to open the file itself and close it would drop the locks that another
+    store of this process may have on it by then (fcntl(2), POSIX locks). Raises OSError.
     """
     new = path.with_name(f"{path.name}-new-{os.urandom(8).hex()}")
     os.close(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o640))
     try:
         os.link(new, path)
     except FileExistsError:
-        pass  # Another was first.
+        pass  # Another process created it first.
     finally:
         os.unlink(new)
 
@@ -107,7 +107,7 @@ def _check_directory(path: Path) -> None:
 
 
 def _check_origin(db: sqlite3.Connection, path: Path) -> None:
-    # One transaction: between two, another process may make the tables that the first didn't see.
+    # One transaction: between two, another process may create the tables that the first didn't see.
     db.execute("BEGIN")
     application_id, version = _pragma(db, "application_id"), _pragma(db, "user_version")
     (tables,) = db.execute("SELECT count(*) FROM sqlite_schema").fetchone()
@@ -126,7 +126,7 @@ def _pragma(db: sqlite3.Connection, name: str) -> int:
 
 
 def explain(path: Path, error: sqlite3.Error) -> StoreError:
-    """Return SQLite's error in an operator's words, with the way out. Source: sqlite.org/rescode.html."""
+    """Return SQLite's error in an operator's words, with the remedy. Source: sqlite.org/rescode.html."""
     match getattr(error, "sqlite_errorcode", 0) & 0xFF:
         case sqlite3.SQLITE_NOTADB:
             return StoreError(f"store {path} is no SQLite database: name another file, or move this one away")

@@ -38,7 +38,7 @@ class Address(NamedTuple):
 
 
 class Tls(msgspec.Struct, frozen=True):
-    """PEM files; without `ca` the system's authorities count. `verify`: "full", or "ca" for any host name."""
+    """PEM files; without `ca` the system's CAs are trusted. `verify`: "full", or "ca" for any host name."""
 
     ca: str | None = None
     cert: str | None = None

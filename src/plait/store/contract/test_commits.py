@@ -231,7 +231,7 @@ async def test_a_commit_takes_as_many_writes_and_compares_as_promised_and_no_mor
     assert again == Conflict(tuple(compares))
     assert len(await store_keys(store, root)) == MAX_COMMIT_OPS
     assert len((await store.get([write.key for write in writes])).items) == MAX_COMMIT_OPS
-    # An agent adds its fence to what it was asked for.
+    # An agent adds its fence to the requested operations.
     fence = [f"{root}more{number}" for number in range(FENCE_OPS)]
     assert (await store.get([*(write.key for write in writes), *fence])).items
     writes += [Put(key, b"") for key in fence]

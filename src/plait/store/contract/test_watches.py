@@ -22,7 +22,7 @@ from plait.store.contract.engine import Engine, put
 
 
 async def changes_until(batches: AsyncIterator[Batch], key: str) -> list[Change]:
-    """Everything a watch tells, up to and with a change of `key`."""
+    """Return all changes that a watch yields, up to and including a change of `key`."""
     changes: list[Change] = []
     async for batch in batches:
         changes += batch.changes
@@ -78,7 +78,7 @@ async def test_a_watch_receives_whole_commits_when_it_catches_up(store: Driver, 
 
 
 async def test_a_watch_after_a_revision_to_come_tells_nothing_before_it(store: Driver, root: str) -> None:
-    """It waits, or says `Compacted`, as a store does that takes itself for one restored from a backup."""
+    """The watch waits, or raises `Compacted` if the store assumes that it was restored from a backup."""
     now = (await store.snapshot(root)).revision
     async with aclosing(store.watch(root, Revision(now + 2))) as watch:
         first = asyncio.ensure_future(anext(watch))

@@ -1,4 +1,4 @@
-"""Which records travel to another store, and the writes that bring them there."""
+"""Which records are copied to another store, and the writes that copy them."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -38,7 +38,7 @@ def is_portable(key: str) -> bool:
 
 
 def has_intent(snapshot: Snapshot) -> bool:
-    """Return whether users have made anything in this store."""
+    """Return whether users have created anything in this store."""
     return any(key.startswith((keys.NAMES, keys.NETWORKS)) for key in snapshot.items)
 
 

@@ -1,10 +1,10 @@
 """Dump a store, load a dump, and move a running cluster. All functions raise StoreError.
 
-Rule 1: a target is sealed until it is complete and was read back, so no host follows half a store.
-Rule 2: a source is sealed before it is read for the last time, so each acknowledged write arrives.
-Rule 3: after an interruption at any point the same call goes on. The later of two calls fences the earlier.
-Rule 4: hosts that have moved and hosts that have not keep their ways to each other. A sealed store counts as
-away, and the target has the live records of all hosts under a lease.
+Rule 1: a target is frozen until it is complete and was read back, so no host follows half a store.
+Rule 2: a source is frozen before it is read for the last time, so each acknowledged write arrives.
+Rule 3: after an interruption at any point the same call resumes. The later of two calls fences the earlier.
+Rule 4: hosts that have moved and hosts that have not can still reach each other. A frozen store counts as
+unavailable, and the target has the live records of all hosts under a lease.
 """
 
 from collections.abc import Iterable
@@ -60,7 +60,7 @@ async def load(store: Store, backup: Dump) -> None:
 async def copy(source: Store, store: Store, *, name: str, grace_s: float) -> Copied:
     """Move all of `source` into `store`, which has no intent and is shown as `name`.
 
-    Hosts that live now count as alive there for `grace_s`, or until their agents have arrived.
+    Hosts that are alive now count as alive there for `grace_s`, or until their agents have arrived.
     """
     moved = f"this store has moved to {name}: set option store to that, and restart agents and servers"
     found = await source.snapshot(keys.ROOT)
@@ -88,7 +88,7 @@ async def copy(source: Store, store: Store, *, name: str, grace_s: float) -> Cop
 
 
 async def reopen(store: Store) -> bool:
-    """Remove the seal of a store that was copied; False if it has none."""
+    """Unfreeze a store that was copied; False if it is not frozen."""
     found = await store.get([keys.STORE_IDENTITY, keys.SEALED])
     if (seal := _seal_of(found)) == FILLING:
         raise StoreError(FILLING)
@@ -98,7 +98,7 @@ async def reopen(store: Store) -> bool:
 
 
 class _Target:
-    """A store that this call has sealed, and alone may write."""
+    """A store that this call has frozen, and that only this call may write."""
 
     def __init__(self, store: Store, identity: StoreIdentity, sealed_at: Revision) -> None:
         self.identity = identity
@@ -112,7 +112,7 @@ class _Target:
             return cls(store, *await _seal(store, found, FILLING))
         if _seal_of(found) is None and is_unused(found):
             target = cls(store, *await _seal(store, found, FILLING))
-            # A command may have come between the read and the seal.
+            # A command may have written between the read and the freeze.
             if is_unused(await store.snapshot(keys.ROOT)):
                 return target
             await target.open()
@@ -152,7 +152,7 @@ def _check_source(found: Snapshot, moved: str) -> None:
 
 
 def _followers(source: Snapshot) -> list[str]:
-    """Return the hosts of a sealed store, except those that had refused it before: it lacks their ports."""
+    """Return the hosts of a frozen store, except those that had refused it before: it lacks their ports."""
     hosts = (key.removeprefix(keys.INVENTORY) for key in source.items if key.startswith(keys.INVENTORY))
     held = (decode(HeldHost, item.value) for key, item in source.items.items() if key.startswith(keys.HELD))
     return sorted(set(hosts) - {each.host for each in held if not each.is_by_seal})
@@ -169,7 +169,7 @@ def _sealing(identity: StoreIdentity, seal: str | None) -> list[Write]:
 
 
 async def _seal(store: Store, found: Snapshot, seal: str | None) -> tuple[StoreIdentity, Revision]:
-    """Write or remove the seal, if the store's identity is still as in `found`."""
+    """Freeze or unfreeze the store, if its identity is still as in `found`."""
     identity, item = (
         identity_in(found) or StoreIdentity(id=str(uuid4())),
         found.items.get(keys.STORE_IDENTITY),

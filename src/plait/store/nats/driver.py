@@ -42,7 +42,7 @@ def open_store(text: str) -> Driver:
 
 
 class NatsLog:
-    """A stream, by way of one server. A new stream gets so many `replicas`."""
+    """A stream, accessed through one server. A new stream gets this many `replicas`."""
 
     def __init__(self, url: ServerUrl, address: Address, *, replicas: int) -> None:
         self.name = f"nats {address}"

@@ -31,9 +31,12 @@ from plait.store.url import Address
 
 LOAD_TIMEOUT_S = 30.0
 RENEWAL_TIMEOUT_S = 3.5
-"""If one member hangs, the clients of the others see no outage. So its own must leave within their leases."""
+"""If one member hangs, the clients of the others see no outage.
+
+So the clients of the hanging member must leave it before their leases expire.
+"""
 CLOCKS_DIFFER_S = 60.0
-"""How far the clocks of hosts may be apart before `problems` takes a lease for abandoned."""
+"""How far the clocks of hosts may be apart before `problems` reports a lease as abandoned."""
 
 _ID_BITS = 63
 

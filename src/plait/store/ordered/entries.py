@@ -19,7 +19,7 @@ class Commit(_Tagged, frozen=True):
 
 
 class Renew(_Tagged, frozen=True):
-    """Start a lease's time again; with `ttl_s`, grant it. `unix_s` is the holder's clock, for diagnosis.
+    """Renew a lease; with `ttl_s`, grant it. `unix_s` is the holder's clock, for diagnosis.
 
     `short_ttl_s` and `has_pulses`: see `Lease`.
     """

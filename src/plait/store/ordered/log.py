@@ -32,7 +32,7 @@ class Log(Protocol):
         ...
 
     async def trim(self, up_to: int) -> None:
-        """Remove the entries up to and with this position, the oldest first."""
+        """Remove the entries up to and including this position, the oldest first."""
         ...
 
     async def problems(self) -> list[str]:

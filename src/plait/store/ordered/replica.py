@@ -2,7 +2,7 @@
 
 Rule 1: contents depend on the entries alone, so all clients have the same at the same position.
 Rule 2: no clocks are compared. A client that has seen a lease unrenewed for its time appends its end.
-Rule 3: checkpoints are entries, too, and the list is trimmed only behind a whole one. A client that finds the
+Rule 3: checkpoints are entries, too, and the list is trimmed only before a whole one. A client that finds the
 list trimmed reads on to that checkpoint, and begins there.
 Rule 4: the writer of the entry that makes a checkpoint due writes it.
 Rule 5: each entry has a digest of the list as its writer has read it. So readers notice if the servers of a
@@ -31,7 +31,7 @@ CHECKPOINT_EVERY_BYTES = 1_000_000
 """Entries between two checkpoints of a small store. A large one waits for twice its checkpoint's size."""
 
 _ENTRY_COST_BYTES = 1000
-"""A new client needs about as long for one more entry as for so many more bytes."""
+"""A new client needs about as long for one more entry as for this many more bytes."""
 
 _DIGEST_FACTOR, _DIGEST_MODULUS = 1_000_003, 2**61 - 1
 

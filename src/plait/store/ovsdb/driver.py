@@ -48,7 +48,7 @@ def open_store(text: str) -> Driver:
 
 
 class OvsdbLog:
-    """The table `Entry` on one server, while that leads."""
+    """The table `Entry` on one server, while that server is the leader."""
 
     def __init__(self, url: ServerUrl, address: Address) -> None:
         self.name = f"ovsdb {address}"

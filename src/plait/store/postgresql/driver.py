@@ -65,7 +65,7 @@ _WAYS_OUT = {
     "54": "use a shorter name",
     "55P03": "another commit hangs, check its disk and its synchronous standby",
 }
-"""Refusals by the beginning of their SQLSTATE (the manual's appendix A). Other errors end the connection."""
+"""Remedies by the beginning of their SQLSTATE (the manual's appendix A). Other errors end the connection."""
 
 _READ = r"""
     SELECT revision, stamp, ARRAY(

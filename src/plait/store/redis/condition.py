@@ -26,7 +26,7 @@ def require_master(info: Mapping[str, str]) -> None:
 
 
 def problems(info: Mapping[str, str], *, awaited_replicas: int) -> Iterator[str]:
-    """Yield each problem with its way out. `info` has INFO's fields, and `appendfsync` if that is known."""
+    """Yield each problem with its remedy. `info` has INFO's fields, and `appendfsync` if that is known."""
     if info.get("aof_enabled") == "0":
         yield "a restart loses commits: set appendonly yes"
     elif info.get("appendfsync", "always") != "always":

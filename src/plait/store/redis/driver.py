@@ -84,7 +84,7 @@ async def _follow_sentinels(url: ServerUrl, master: Address) -> None:
 
 
 async def _master(url: ServerUrl, sentinel: Address) -> Address:
-    """Ask a Sentinel for the master, with the master's login if it wants one."""
+    """Ask a Sentinel for the master, with the master's login if it requires one."""
     name = url.options["sentinel"]
 
     async def ask(pipeline: Pipeline) -> Any:
@@ -104,7 +104,7 @@ async def _master(url: ServerUrl, sentinel: Address) -> Address:
 
 
 class RedisConnection(Connection):
-    """Two sockets to a master, for commands and for messages. Commits wait for so many `replicas`."""
+    """Two sockets to a master, for commands and for messages. Commits wait for this many `replicas`."""
 
     def __init__(self, url: ServerUrl, address: Address, *, replicas: int) -> None:
         super().__init__(f"redis {address}")

@@ -29,7 +29,7 @@ _WAYS_OUT = {
 
 
 class _Socket(Connection):
-    """A connection with Plait's TLS context: redis-py's own also trusts all authorities of the system."""
+    """A connection with Plait's TLS context: redis-py's own also trusts all CAs of the system."""
 
     context: ssl.SSLContext | None = None
 

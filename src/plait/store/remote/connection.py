@@ -27,7 +27,7 @@ from plait.store.interest import History, Interest, Watch
 T = TypeVar("T")
 
 ANSWER_TIMEOUT_S = 10.0
-"""How long a request may take before its connection counts as lost."""
+"""How long a request may take before its connection counts as broken."""
 
 HISTORY_BYTES = 16 << 20
 """The history that a server keeps for watches. A watch that lags further begins with a new snapshot."""
@@ -91,11 +91,11 @@ class Connection(ABC):
 
     @abstractmethod
     async def grant(self, lease: LeaseId, ttl_s: float) -> None:
-        """Make the lease; it may exist already."""
+        """Create the lease; it may exist already."""
 
     @abstractmethod
     async def keep_alive(self, lease: LeaseId) -> bool:
-        """Start the lease's time again; False if it is gone."""
+        """Renew the lease; False if it is gone."""
 
     @abstractmethod
     async def revoke(self, lease: LeaseId) -> None:

@@ -1,4 +1,4 @@
-"""The store contract over connections that come and go.
+"""The store contract over connections that may break at any time.
 
 Rule 1: a commit is sent once. All other requests are repeated on the next connection.
 Rule 2: a new connection counts only if its history has the last commit that this client saw. Otherwise every

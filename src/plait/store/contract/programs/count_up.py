@@ -1,4 +1,4 @@
-"""Counts a key of a store up: argv is its URL, the key, and how often."""
+"""Increments a key of a store: argv is its URL, the key, and the number of increments."""
 
 import asyncio
 import sys

@@ -1,4 +1,4 @@
-"""Writes a key under a lease, says so, and stays: argv is a store's URL and the key."""
+"""Writes a key under a lease, reports that, and keeps running: argv is a store's URL and the key."""
 
 import asyncio
 import sys

@@ -1,4 +1,4 @@
-"""Commits ten equal values at a time until it is killed, says what is done: argv is a URL and a prefix."""
+"""Commits ten equal values at a time until killed, and prints its progress: argv is a URL and a prefix."""
 
 import asyncio
 import itertools
