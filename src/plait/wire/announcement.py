@@ -35,7 +35,7 @@ class Announcement(msgspec.Struct, frozen=True, gc=False):
 
 
 def decode_announcement(frame: bytes) -> Announcement:
-    """Return the announcement in an Ethernet frame. Raises MalformedMessage, also if the frame is none."""
+    """Return the announcement in an Ethernet frame. Raises MalformedMessage, also if the frame has none."""
     match frame[12:14]:
         case b"\x08\x06":
             address = _arp(frame)
@@ -47,7 +47,7 @@ def decode_announcement(frame: bytes) -> Announcement:
 
 
 def encode_announcement(announcement: Announcement) -> bytes:
-    """Return the Ethernet frame by which all receivers learn, or learn anew, where the address is."""
+    """Return the Ethernet frame from which all receivers learn the address's current MAC."""
     mac = bytes.fromhex(announcement.mac.replace(":", ""))
     address = ipaddress.ip_address(announcement.address).packed
     if len(address) == 4:

@@ -24,7 +24,7 @@ from plait.wire.resolution import decode_question
 
 PROTO_ROUTING, PROTO_FRAGMENT, PROTO_DESTINATION, PROTO_SCTP = 43, 44, 60, 132
 MAX_EXTENSIONS = 8
-"""Extension headers that are looked through: a packet with more of them is shown without ports."""
+"""The most extension headers that are skipped: a packet with more of them is shown without ports."""
 
 _NAMES = {PROTO_TCP: "tcp", PROTO_UDP: "udp", PROTO_SCTP: "sctp", PROTO_ICMP: "icmp", PROTO_ICMPV6: "icmpv6"}
 _WITH_PORTS = (PROTO_TCP, PROTO_UDP, PROTO_SCTP)

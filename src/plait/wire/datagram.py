@@ -1,4 +1,4 @@
-"""UDP datagrams in Ethernet frames, IPv4 and IPv6, there and back; the first segment of TCP, and a ping.
+"""UDP datagrams in Ethernet frames, IPv4 and IPv6, encoded and decoded; the first segment of TCP, and a ping.
 
 Source: RFC 791, section 3.1; RFC 8200, section 3; RFC 768; RFC 9293, section 3.1.
 """
@@ -46,9 +46,9 @@ class Datagram(msgspec.Struct, frozen=True, gc=False):
 
 
 def decode_datagram(frame: bytes) -> Datagram:
-    """The UDP datagram of an Ethernet frame; a frame's padding is left out.
+    """Return the UDP datagram of an Ethernet frame; a frame's padding is left out.
 
-    Fragments and IPv6 extension headers are refused. Checksums are not looked at: on a virtual link the
+    Fragments and IPv6 extension headers are refused. Checksums are not verified: on a virtual link the
     sender's kernel may have left them to a network card that is not there. Raises MalformedMessage.
     """
     match frame[12:14]:
@@ -95,7 +95,7 @@ def _v6(frame: bytes) -> tuple[int, int, bytes, bytes]:
 
 
 def encode_datagram(datagram: Datagram) -> bytes:
-    """The frame; the family is that of the addresses. IPv4 may not be fragmented on its way."""
+    """Return the frame, in the IP version of its addresses. IPv4 packets get "don't fragment"."""
     length = _UDP_HEADER_BYTES + len(datagram.payload)
     ports = datagram.source_port, datagram.destination_port
     total = _checksum(datagram, PROTO_UDP, _UDP.pack(*ports, length, 0) + datagram.payload)
@@ -128,7 +128,7 @@ def encode_ping(datagram: Datagram) -> bytes:
 
 
 def _checksum(ends: Datagram, protocol: int, payload: bytes) -> int:
-    """Return that of a payload with the pseudo header of either family."""
+    """Return the checksum of a payload with the pseudo header of either IP version."""
     numbers = protocol.to_bytes(2, "big") + len(payload).to_bytes(2, "big")
     return checksum(ends.source + ends.destination + numbers + payload)
 

@@ -1,4 +1,4 @@
-"""DHCP messages (RFC 2131, section 2) and options (RFC 2132), there and back.
+"""DHCP messages (RFC 2131, section 2) and options (RFC 2132), encoded and decoded.
 
 offset  bytes  field
      0      1  op: 1 from clients, 2 from servers
@@ -31,7 +31,7 @@ from plait.wire.errors import MalformedMessage
 SERVER_PORT, CLIENT_PORT = 67, 68
 NO_ADDRESS = bytes(4)
 MAX_MESSAGE_BYTES = 1472
-"""The room in an Ethernet frame of usual size; longer messages are refused, which bounds the work."""
+"""The payload of an Ethernet frame of usual size; longer messages are refused, which bounds the work."""
 LEAST_ROOM_BYTES = 576 - 20 - 8 - 240
 """The size of options that every client accepts (RFC 2131, section 2)."""
 
@@ -92,7 +92,7 @@ class Option(IntEnum):
 class Bootstrap(msgspec.Struct, frozen=True, gc=False):
     """Where a client that boots from the network gets its program: the fields siaddr, sname and file.
 
-    `server` is packed. A name that does not fit into its field with a zero behind it is left out.
+    `server` is packed. A name that does not fit into its field with a terminating zero is left out.
     """
 
     server: bytes = NO_ADDRESS
@@ -179,7 +179,7 @@ def encode_message(
     relay: bytes = NO_ADDRESS,
     bootstrap: Bootstrap = _NOTHING_TO_BOOT,
 ) -> bytes:
-    """A message with `options`, which are encoded already, behind its type."""
+    """Return a message with its type option, followed by `options`, which are encoded already."""
     op = 1 if is_request else 2
     flags = _BROADCAST if wants_broadcast else 0
     fixed = _FIXED.pack(op, _ETHERNET, 6, 0, xid, 0, flags, client, yours, bootstrap.server, relay, mac)

@@ -1,4 +1,4 @@
-"""DHCPv6 messages (RFC 8415, sections 8 and 21), there and back.
+"""DHCPv6 messages (RFC 8415, sections 8 and 21), encoded and decoded.
 
 offset  bytes  field
      0      1  message type
@@ -16,7 +16,7 @@ from plait.wire.errors import MalformedMessage
 
 SERVER_PORT, CLIENT_PORT = 547, 546
 MAX_MESSAGE_BYTES = 1452
-"""The room in an Ethernet frame of usual size; longer messages are refused, which bounds the work."""
+"""The payload of an Ethernet frame of usual size; longer messages are refused, which bounds the work."""
 MAX_OPTIONS = 64
 """The most options read in one message, or inside one option; more of them are refused."""
 
@@ -147,7 +147,7 @@ def _duid(value: bytes, at: int) -> bytes:
 
 
 def _association(code: int, value: bytes, at: int) -> Association:
-    """IA_NA and IA_PD have two times behind their id, IA_TA has none."""
+    """IA_NA and IA_PD have two times after their id; IA_TA has none."""
     options_at = 4 if code == Option.IA_TA else _ASSOCIATION.size
     if len(value) < options_at:
         raise MalformedMessage("identity association", at, f"{len(value)} bytes, {options_at} are needed")
@@ -190,7 +190,7 @@ def encode_association(
 
 
 def ntp_servers(addresses: Iterable[bytes]) -> bytes:
-    """The value of option 56: one suboption 1 an address (RFC 5908, section 4.1)."""
+    """Return the value of option 56: one suboption 1 for each address (RFC 5908, section 4.1)."""
     return b"".join(encode_option(1, address) for address in addresses)
 
 

@@ -33,7 +33,7 @@ class Accept(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Refuse(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The sender has no connection with `number`, or no room for one."""
+    """The sender has no connection with `number`, or no capacity for one."""
 
     number: _Port
 
@@ -49,7 +49,7 @@ def encode_message(message: Message) -> bytes:
 
 
 def decode_message(payload: bytes) -> Message:
-    """Raises MalformedMessage."""
+    """Decode the payload of a datagram. Raises MalformedMessage."""
     if len(payload) > MAX_MESSAGE_BYTES:
         raise MalformedMessage("direct message", MAX_MESSAGE_BYTES, f"{len(payload)} bytes are too many")
     try:

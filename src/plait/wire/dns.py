@@ -25,7 +25,7 @@ HEADER_BYTES = 12
 LEAST_SIZE_BYTES = 512
 """The size that every client accepts by UDP (RFC 1035, 4.2.1)."""
 MAX_SIZE_BYTES = 1232
-"""A size that no link has to fragment, so that we neither send nor ask for more by UDP."""
+"""A size that no link has to fragment, so Plait neither sends nor requests more by UDP."""
 MAX_MESSAGE_BYTES = 65535
 
 QR, AA, TC, RD, RA, AD, CD = 0x8000, 0x0400, 0x0200, 0x0100, 0x0080, 0x0020, 0x0010
@@ -233,9 +233,11 @@ def refusal(query: Query, code: int) -> bytes:
 
 
 def format_error(data: bytes) -> bytes | None:
-    """Return the answer to bytes that are no question: their header with FORMERR, or with NOTIMP if they ask
-    for another operation. None for a response, since two servers could refuse each other for ever, and for
-    bytes without a whole header."""
+    """Return the answer to bytes that are not a query: their header with FORMERR or NOTIMP.
+
+    NOTIMP is for another operation. Returns None for a response, because two servers could refuse each other
+    for ever, and for bytes without a whole header.
+    """
     if len(data) < HEADER_BYTES or data[2] & 0x80:
         return None
     flags = int.from_bytes(data[2:4], "big") & (OPCODE | RD | CD)

@@ -1,4 +1,4 @@
-"""Fragments: to which datagram one belongs, the port that only the first one has, and making them.
+"""IP fragments: the datagram that one belongs to, the port in the first one, and fragmentation.
 
 Source: RFC 791, section 3.2; RFC 8200, section 4.5.
 """

@@ -1,7 +1,7 @@
-"""The little of HTTP that a health check needs: a request, and the answer's first line.
+"""The part of HTTP that a health check needs: a request, and the answer's first line.
 
-A client of HTTP/1.0 gets no interim answers (RFC 9110, 15.2), so the first line decides.
-Source: RFC 9112, sections 3 and 4; RFC 1945.
+A client of HTTP/1.0 gets no interim answers (RFC 9110, 15.2), so the first line decides. Source: RFC 9112,
+sections 3 and 4; RFC 1945.
 """
 
 from plait.wire.errors import MalformedMessage

@@ -1,7 +1,7 @@
-"""Pings: the number that tells one from another, and the answer to one.
+"""Pings: their identifier, and the reply to one.
 
 Both families: type, code, checksum, identifier, sequence number (RFC 792; RFC 4443, section 4). Extension
-headers are not looked behind.
+headers are not skipped.
 """
 
 from plait.wire.errors import MalformedMessage

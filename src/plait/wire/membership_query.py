@@ -18,13 +18,13 @@ _ROUTER_ALERT_V6 = bytes((PROTO_ICMPV6, 0, 5, 2, 0, 0, 1, 0))
 _IGMP_QUERY, _MLD_QUERY = 0x11, 130
 _ANSWERED_WITHIN_TENTHS, _ANSWERED_WITHIN_MS = 10, 1000
 ROBUSTNESS, INTERVAL_S = 2, 125
-"""The defaults of RFC 3376, section 8. A query has room for an interval below 128 s as it is."""
+"""The defaults of RFC 3376, section 8. A query encodes an interval below 128 s directly."""
 
 
 def igmp_query(mac: bytes, source: bytes = bytes(4), interval_s: int = INTERVAL_S) -> bytes:
     """Return the frame that asks an endpoint for its IPv4 groups.
 
-    No bridge behind the endpoint takes the `source` 0.0.0.0 for a querier that stays.
+    With the `source` 0.0.0.0, no bridge behind the endpoint treats the sender as a permanent querier.
     """
     body = bytes((_IGMP_QUERY, _ANSWERED_WITHIN_TENTHS, 0, 0)) + bytes(4) + _about_all_groups(interval_s)
     message = body[:2] + checksum(body).to_bytes(2, "big") + body[4:]

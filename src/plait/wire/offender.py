@@ -1,8 +1,8 @@
 """The packet that an ICMP error is about, as far as the error needs it; and whether an error is allowed.
 
-No error about: an ICMP error, so that none breeds others; a fragment other than the first, which could belong
-to an error; a packet to many receivers, or without a single sender.
-Source: RFC 1122, section 3.2.2; RFC 4443, section 2.4 (e).
+No error is sent about an ICMP error, so that errors cause no further errors; a fragment other than the first,
+which could belong to an error; a packet to many receivers, or without a single sender. Source: RFC 1122,
+section 3.2.2; RFC 4443, section 2.4 (e).
 """
 
 from struct import Struct

@@ -20,7 +20,7 @@ class Origin(msgspec.Struct, frozen=True, gc=False):
 
 
 _ADDRESS_AT = {internet.ETH_ARP: (14, 4), internet.ETH_IPV4: (12, 4), internet.ETH_IPV6: (8, 16)}
-"""By ethertype: where the sender's address begins behind the Ethernet header, and its size in bytes."""
+"""By ethertype: where the sender's address begins after the Ethernet header, and its size in bytes."""
 
 
 def origin_of(frame: bytes) -> Origin:

@@ -1,4 +1,4 @@
-"""Who has this address on this link? Questions and answers of ARP and neighbour discovery.
+"""Address resolution: the requests and replies of ARP and neighbour discovery.
 
 Source: RFC 826; RFC 5227, section 3; RFC 4861, sections 4.3, 4.4, 7.1.2 and 7.2.
 """

@@ -34,7 +34,7 @@ _HOPS = 64
 
 
 class Prefix(msgspec.Struct, frozen=True, gc=False):
-    """A prefix of the link, and whether endpoints make their address from it."""
+    """A prefix of the link, and whether endpoints generate their address from it (SLAAC)."""
 
     prefix: IPv6Network
     is_autonomous: bool
@@ -45,8 +45,8 @@ class Prefix(msgspec.Struct, frozen=True, gc=False):
 class Advertisement(msgspec.Struct, frozen=True, gc=False):
     """A router's settings for its link. `is_managed`: addresses by DHCPv6; `has_other`: other settings by it.
 
-    `lifetime_s` 0: it is no default router. `routes` lead through it all the same. `extra_s`: how long
-    routes, DNS servers and search list count.
+    `lifetime_s` 0: it is not a default router, but `routes` still use it. `extra_s`: how long routes, DNS
+    servers and search list count.
     """
 
     mac: bytes

@@ -33,7 +33,7 @@ MIN_BYTES, MAX_BYTES = _BODY.size, 16_000
 
 
 class TunnelProbe(msgspec.Struct, frozen=True, kw_only=True):
-    """A question, or its answer; see the module's docstring."""
+    """A probe of a tunnel, or the far agent's answer to it."""
 
     number: int
     host: str
@@ -44,7 +44,7 @@ class TunnelProbe(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def encode_probe(probe: TunnelProbe, size_bytes: int) -> bytes:
-    """Return the frame, with `size_bytes` behind its Ethernet header."""
+    """Return the frame, with `size_bytes` after its Ethernet header."""
     body = _BODY.pack(
         probe.is_answer,
         probe.number,

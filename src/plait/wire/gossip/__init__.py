@@ -1,2 +1,1 @@
-"""The messages between hosts that gossip, in packets (`messages.py`), and the key ring that seals them
-(`sealing.py`)."""
+"""The messages of gossip (`messages.py`), and the key ring that encrypts them (`sealing.py`)."""

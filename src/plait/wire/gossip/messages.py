@@ -14,7 +14,7 @@ from plait.wire.errors import MalformedMessage
 from plait.wire.gossip.signing import SIGNATURE_BYTES
 
 MAX_DATAGRAM_BYTES = 1400
-"""The size of a sealed packet that no underlay fragments."""
+"""The size of an encrypted packet that no underlay fragments."""
 
 MAX_NAME_LENGTH = 255
 
@@ -63,8 +63,9 @@ class PingFor(Message, tag=3, frozen=True):
 
 
 class Accusation(Message, tag=4, frozen=True):
-    """`target` does not answer `accuser`, or has been dead for so many seconds. Void once `target` has sent
-    anything newer than `version`.
+    """`target` does not answer `accuser`, or has been dead for this many seconds.
+
+    The accusation is void once `target` has sent anything newer than `version`.
     """
 
     target: Name

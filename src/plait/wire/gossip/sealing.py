@@ -1,4 +1,4 @@
-"""Gossip is sealed by AES-GCM with a ring of keys: the first seals, all of them open.
+"""Gossip is encrypted by AES-GCM with a key ring: the first key encrypts, and all of them decrypt.
 
     offset  bytes
     0       4      which key: the first bytes of its SHA-256
@@ -10,10 +10,10 @@ Rule 1: a session has a key of its own (HMAC-SHA256 of the ring's key over the s
 share key and nonce, and no random nonce can repeat.
 Rule 2: a number counts once in its session; numbers older than the last `WINDOW` are refused, as in IPsec
 (RFC 4303, section 3.4.3).
-Rule 3: keys are changed without loss in three steps: every host gets the new one behind the old, then the new
+Rule 3: keys are changed without loss in three steps: every host gets the new one after the old, then the new
 one moves to the front, then the old one is removed.
 
-A recorded packet opens again if the receiver has forgotten its session. It changes nothing, because its
+A replayed packet is accepted if the receiver has forgotten its session. It changes nothing, because its
 versions are old (`reach/gossip/log.py`).
 """
 
@@ -37,7 +37,7 @@ _MOST_SESSIONS = 20_000
 
 
 class Refused(StrEnum):
-    """Why a packet did not open."""
+    """Why a packet was refused at decryption."""
 
     SHORT = "it is too short to be sealed"
     UNKNOWN_KEY = "it is sealed by a key that is not in the ring"
@@ -46,7 +46,7 @@ class Refused(StrEnum):
 
 
 class Unsealable(Exception):
-    """The packet did not open; `reason` is one of a few, so that it can be counted."""
+    """The packet was refused at decryption; `reason` is one of a few, so that it can be counted."""
 
     def __init__(self, reason: Refused) -> None:
         super().__init__(reason.value)
@@ -115,7 +115,7 @@ class Seal:
             opened = session.cipher.decrypt(_nonce(number), data[_HEAD.size :], data[: _HEAD.size])
         except InvalidTag:
             raise Unsealable(Refused.FORGED) from None
-        # Only genuine packets may take room here.
+        # Only authentic packets may use memory here.
         session.take(number)
         self._sessions[id, name] = session
         self._sessions.move_to_end((id, name))

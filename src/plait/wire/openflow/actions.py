@@ -1,9 +1,8 @@
 """Actions as bytes, each in the form in which Open vSwitch 3.1 prints it back.
 
 A list of actions is their concatenation; `instructions(apply(...), goto(...))` is what a flow does. To drop
-is to do nothing: no instruction at all. Instructions, connection tracking, learning and the way back from
-bytes have their own modules and are offered here too.
-Source: OpenFlow 1.4.0, 7.2.5; Nicira's extensions: ovs-actions(7).
+is to do nothing: no instruction at all. Instructions, connection tracking, learning and decoding have their
+own modules and are offered here too. Source: OpenFlow 1.4.0, 7.2.5; Nicira's extensions: ovs-actions(7).
 """
 
 from struct import Struct
@@ -192,7 +191,7 @@ def controller(
     pause: bool = False,
     meter_id: int | None = None,
 ) -> bytes:
-    """Send the packet to a controller with `userdata` to tell why (NXAST_CONTROLLER2).
+    """Send the packet to a controller with the reason in `userdata` (NXAST_CONTROLLER2).
 
     A packet that is paused waits for the controller's resume message. `meter_id` bounds the rate.
     """
@@ -237,9 +236,10 @@ def multipath(
 ) -> bytes:
     """Set bits of a field to one of 0 to `n_links` - 1, the same for all packets of a connection.
 
-    Both directions come to the same: the hash is over addresses, protocol and ports, or over both addresses,
-    and symmetric; or it is over the source's address alone. Another `basis` (16 bits) makes another choice.
-    By highest random weight (RFC 2992), so that another number of links moves few connections.
+    Both directions get the same value: the hash is over addresses, protocol and ports, or over both
+    addresses, and symmetric; or it is over the source's address alone. Another `basis` (16 bits) makes
+    another choice. By highest random weight (RFC 2992), so that another number of links moves few
+    connections.
     """
     where = Bits(field, ofs, bits)
     if not 1 <= n_links <= min(1 << bits, 1 << 16):

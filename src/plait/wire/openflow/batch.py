@@ -6,8 +6,8 @@
 Rule 1: a barrier closes what was sent; only after its reply is it known that no error will come.
 Rule 2: everything is sent at once, so a change costs one answer of the switch. It commits a bundle without
 the messages that it refused as they came; if it refuses one when committing, nothing is done.
-Rule 3: a modification that OpenFlow has no room for is an error like one that the switch refuses. It is not
-sent, and the others are.
+Rule 3: a modification that does not fit into an OpenFlow message is an error like one that the switch
+refuses. It is not sent, and the others are.
 
 A batch owns a block of xids: the first for OPEN, one for each modification, then COMMIT and the barrier. This
 is how an error names the modification that caused it.
@@ -31,7 +31,7 @@ STEPS: Final = 3
 class ModError(msgspec.Struct, frozen=True):
     """The switch refused `mod`, which was `mods[index]`; both are None when it refused the bundle as a whole.
 
-    `text` is the name of the error, like OFPBAC_BAD_OUT_GROUP, or says why `mod` can't be encoded.
+    `text` is the name of the error, like OFPBAC_BAD_OUT_GROUP, or the reason why `mod` can't be encoded.
     """
 
     index: int | None

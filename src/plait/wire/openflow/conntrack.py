@@ -96,5 +96,5 @@ def nat(
 
 
 def ct_clear() -> bytes:
-    """Forget the connection of the packet: ct_state and the rest become zero."""
+    """Clear the packet's connection state: ct_state and the other ct fields become zero."""
     return nicira(43, b"")

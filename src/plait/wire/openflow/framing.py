@@ -116,5 +116,5 @@ def frame(kind: int, xid: int, body: bytes = b"") -> bytes:
 
 
 def too_long(length: int) -> ValueError:
-    """Return the error about a message for whose length its header has no room."""
+    """Return the error for a message that is too long for the length field of its header."""
     return ValueError(f"a message of {length} bytes: OpenFlow ends at 65,535, split it")

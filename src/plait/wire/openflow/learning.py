@@ -33,7 +33,7 @@ def learn(
 ) -> bytes:
     """Add a flow to `table`, made of `specs`: learned_match, learned_load and learned_output.
 
-    `limit` bounds the flows learned (0: no bound); `result`, one bit, says whether there was room.
+    `limit` bounds the flows learned (0: no bound); `result`, one bit, is set if the limit allowed the flow.
     """
     extra = b""
     if result is not None:

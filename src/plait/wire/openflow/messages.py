@@ -87,7 +87,7 @@ class Features(msgspec.Struct, frozen=True):
 class Fragments(IntEnum):
     """How the switch matches fragments.
 
-    NORMAL takes ports and ICMP types of fragments for 0, so that they pass any rule about these; with
+    NORMAL treats the ports and ICMP types of fragments as 0, so that they pass any rule about these; with
     NX_MATCH, Open vSwitch's own, the first fragment has its true ones. Source: ovs-ofctl(8), set-frags.
     """
 
@@ -189,7 +189,7 @@ class ForeignGroupChange(msgspec.Struct, frozen=True):
 
 
 class MultipartPart(msgspec.Struct, frozen=True):
-    """One part of an answer; `has_more` says whether others follow."""
+    """One part of a reply; `has_more` is true if others follow."""
 
     type: int
     has_more: bool

@@ -55,7 +55,7 @@ class GroupCommand(IntEnum):
 
 
 class GroupType(IntEnum):
-    """Which buckets a packet meets: all, one by weight, the only one, the first that lives (7.3.4.2)."""
+    """Which buckets a packet takes: all, one by weight, the only one, the first live one (7.3.4.2)."""
 
     ALL = 0
     SELECT = 1
@@ -174,7 +174,7 @@ class MeterMod(msgspec.Struct, frozen=True):
 
 
 class FlushZone(msgspec.Struct, frozen=True):
-    """Forget all connections in a zone of the connection tracker (NXT_CT_FLUSH_ZONE); not for bundles."""
+    """Flush all connections in a conntrack zone (NXT_CT_FLUSH_ZONE); not for bundles."""
 
     zone: int
 
@@ -192,11 +192,11 @@ class OneWay(msgspec.Struct, frozen=True):
 
 
 class FlushConnections(msgspec.Struct, frozen=True):
-    """Forget the matching connections of a zone (NXT_CT_FLUSH, Open vSwitch 3.1); not for bundles.
+    """Flush the matching connections of a zone (NXT_CT_FLUSH, Open vSwitch 3.1); not for bundles.
 
-    `zone` None: all zones. `original` is the first packet before its translation, `reply` an answer as it
-    comes in. `protocol` 0: any. Ports need a protocol (ValueError), since the switch would ignore them. IPv6
-    addresses need one, too, and not ICMPv6: Open vSwitch 3.1 aborts when it forgets a connection of that
+    `zone` None: all zones. `original` is the first packet before its translation, `reply` a reply as it
+    arrives. `protocol` 0: any. Ports need a protocol (ValueError), since the switch would ignore them. IPv6
+    addresses need one, too, and not ICMPv6: Open vSwitch 3.1 aborts when it flushes a connection of that
     protocol this way (reverse_icmp_type() knows types of ICMP alone). It also skips some of many connections:
     send the message again and again.
     """

@@ -1,8 +1,7 @@
-"""Questions with answers in parts: flows, groups, meters, ports and the rest.
+"""Multipart requests and replies: flows, groups, meters, ports and the rest.
 
-Every kind of question has a request with `encode(xid)`, and a decoder from the body of one part to a list
-of entries; the parts of an answer are independent, the last one has no "more" flag.
-Source: OpenFlow 1.4.0, 7.3.5.
+Every kind of request has `encode(xid)`, and a decoder from the body of one part to a list of entries; the
+parts of a reply are independent, the last one has no "more" flag. Source: OpenFlow 1.4.0, 7.3.5.
 """
 
 from collections.abc import Iterator
@@ -49,7 +48,7 @@ class MultipartType(IntEnum):
 
 
 class MultipartRequest(msgspec.Struct, frozen=True):
-    """Any question: its type and its body."""
+    """Any multipart request: its type and its body."""
 
     type: int
     body: bytes = b""
@@ -77,7 +76,7 @@ class FlowStats(msgspec.Struct, frozen=True):
 
 
 class Aggregate(msgspec.Struct, frozen=True):
-    """The number of flows that matched the question, and of the packets and bytes that matched them."""
+    """The number of flows that matched the request, and of the packets and bytes that matched them."""
 
     n_packets: int
     n_bytes: int
@@ -85,7 +84,7 @@ class Aggregate(msgspec.Struct, frozen=True):
 
 
 class TableStats(msgspec.Struct, frozen=True):
-    """How full a table is, how often it was asked and how often it had an answer."""
+    """The number of a table's flows, lookups and matches."""
 
     table: int
     n_flows: int
@@ -132,7 +131,7 @@ class PortDesc(msgspec.Struct, frozen=True):
 
 
 class SwitchDesc(msgspec.Struct, frozen=True):
-    """The switch in its maker's words; 256 bytes each, the serial number 32 (OpenFlow 1.4.0, 7.3.5.1)."""
+    """The switch's description; 256 bytes each, the serial number 32 (OpenFlow 1.4.0, 7.3.5.1)."""
 
     manufacturer: str
     hardware: str

@@ -42,7 +42,7 @@ def checked_header(where: Bits) -> bytes:
 
 
 def short_header(where: Bits) -> bytes:
-    """The same, for actions whose layout has room for a header of 4 bytes only."""
+    """The same, for actions whose layout allows only a header of 4 bytes."""
     header = checked_header(where)
     if len(header) != 4:
         raise ValueError(f"{where.field} has a long OXM header that this action can't carry: use move()")

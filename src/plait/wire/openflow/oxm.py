@@ -64,7 +64,7 @@ def match_by(name: str, **fields: Value) -> Callable[[int], bytes]:
 
 
 def field_of(name: str) -> Field:
-    """The field of that name; raises ValueError with the way out for a name that doesn't exist."""
+    """Return the field of that name. Raises ValueError with the remedy for a name that doesn't exist."""
     try:
         return FIELDS[name]
     except KeyError:
@@ -193,7 +193,7 @@ def _check(chosen: list[Field], fields: dict[str, Value]) -> None:
 
 
 def _explain(fields: dict[str, Value]) -> ValueError:
-    """Which value does not fit: looked for only after the fast path stumbled over it."""
+    """Return the error for the value that does not fit; called only after the fast path has failed."""
     for name, value in fields.items():
         field = field_of(name)
         for part in value if isinstance(value, tuple) else (value,):

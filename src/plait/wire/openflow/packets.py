@@ -1,4 +1,4 @@
-"""Packets on their way to the controller and back.
+"""Packets that the switch sends to the controller, and those that the controller sends back.
 
 Source: OpenFlow 1.4.0, 7.3.7 and 7.4.1; NXT_PACKET_IN2.
 """
@@ -53,7 +53,7 @@ class PacketOut(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def fits(self) -> bool:
-        """Whether a message has room for it."""
+        """Whether it fits into a message."""
         return HEADER_BYTES + _PACKET_OUT.size + len(self.actions) + len(self.data) <= LONGEST_BYTES
 
     def encode(self, xid: int) -> bytes:
@@ -131,7 +131,7 @@ def decode_packet_in2(body: bytes) -> PacketIn:
 
 
 def _number(values: dict[int, bytes], kind: int, size: int, default: int) -> int:
-    """A number stands at the end of its property; before one of 8 bytes there are 4 of padding."""
+    """A number is at the end of its property; one of 8 bytes follows 4 bytes of padding."""
     value = values.get(kind)
     if value is None:
         return default

@@ -2,7 +2,7 @@
 
 Rule 1: every state change of a connection happens in this file.
 Rule 2: time enters as `now` (monotonic seconds).
-Rule 3: whatever bytes come, `receive` does not raise; a peer that breaks the protocol is lost, with a reason.
+Rule 3: whatever bytes come, `receive` does not raise; a protocol error ends the connection, with a reason.
 
     GREETING --hello--> LEARNING --features--> READY
     any of them --broken protocol, silence, hang-up--> LOST
@@ -109,7 +109,7 @@ _PART_DECODERS: Final[dict[int, Callable[[bytes], list[Any]]]] = {
 
 
 class State(Enum):
-    """How far a connection has come; see the module's docstring."""
+    """The state of a connection: it exchanges hellos, reads the switch's features, is ready, or has ended."""
 
     GREETING = auto()
     LEARNING = auto()
@@ -197,7 +197,7 @@ class Session:
     def request(self, message: Request) -> int:
         """Send a request that gets an `Answer` or a `Refusal`; returns the xid that both carry.
 
-        Raises ValueError for a multipart question whose answer this codec can't read.
+        Raises ValueError for a multipart request whose answer this codec can't read.
         """
         if isinstance(message, MultipartRequest) and message.type not in _PART_DECODERS:
             raise ValueError(

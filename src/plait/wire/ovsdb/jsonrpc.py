@@ -42,7 +42,7 @@ class Reply(msgspec.Struct, frozen=True):
 
 
 class Notification(msgspec.Struct, frozen=True):
-    """A call that wants no reply (a monitor's update, say)."""
+    """A call that expects no reply, such as a monitor's update."""
 
     method: str
     params: Sequence[Any]
@@ -91,7 +91,7 @@ def decode(data: bytes, *, offset: int = 0) -> Message:
 
 
 class Splitter:
-    """Cuts a stream into messages. After MalformedMessage the stream is lost: close it."""
+    """Cuts a stream into messages. After MalformedMessage the stream is unusable: close it."""
 
     def __init__(self, *, max_message_bytes: int = MAX_MESSAGE_BYTES) -> None:
         self._max_message_bytes = max_message_bytes

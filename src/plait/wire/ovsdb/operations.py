@@ -41,23 +41,23 @@ def insert(table: str, row: Mapping[str, Any], *, named: str | None = None) -> O
 
 
 def update(table: str, where: Sequence[Condition], row: Mapping[str, Any]) -> Operation:
-    """Columns set in all rows that meet `where`."""
+    """Set columns in all rows that meet `where`."""
     return {"op": "update", "table": table, "where": _encode_where(where), "row": _encode_row(row)}
 
 
 def mutate(table: str, where: Sequence[Condition], mutations: Sequence[tuple[str, str, Any]]) -> Operation:
-    """Columns changed in place: (column, "insert" | "delete" | "+=" …, value)."""
+    """Change columns in place: (column, "insert" | "delete" | "+=" …, value)."""
     encoded = [[column, mutator, encode_value(value)] for column, mutator, value in mutations]
     return {"op": "mutate", "table": table, "where": _encode_where(where), "mutations": encoded}
 
 
 def delete(table: str, where: Sequence[Condition]) -> Operation:
-    """Rows removed."""
+    """Remove the rows that meet `where`."""
     return {"op": "delete", "table": table, "where": _encode_where(where)}
 
 
 def select(table: str, where: Sequence[Condition], columns: Sequence[str]) -> Operation:
-    """Rows read."""
+    """Read the rows that meet `where`."""
     return {"op": "select", "table": table, "where": _encode_where(where), "columns": list(columns)}
 
 
@@ -82,10 +82,10 @@ def is_row(uuid: Uuid | NamedUuid) -> list[Condition]:
 
 
 def decode_results(operations: Sequence[Operation], raw: Any) -> list[OperationResult]:
-    """One result an operation.
+    """Return one result for each operation.
 
-    Raises OvsdbError for the first refusal, MalformedMessage if the reply does not have the form of
-    RFC 7047 section 4.1.3.
+    Raises OvsdbError for the first refusal, MalformedMessage if the reply does not have the form of RFC 7047
+    section 4.1.3.
     """
     if not isinstance(raw, list):
         raise MalformedMessage("transact", 0, "the result is no array")

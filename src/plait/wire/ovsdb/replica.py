@@ -107,12 +107,12 @@ def _patch_value(_old: Value | None, difference: Value) -> Value:
 
 
 def _patch_set(old: Value | None, difference: Value) -> Value:
-    """Elements that the difference names come if they were away, and go if they were there."""
+    """Add the elements of the difference that are missing, and remove those that are present."""
     return as_set(old) ^ as_set(difference)
 
 
 def _patch_map(old: Value | None, difference: Value) -> Value:
-    """A pair that is there goes; any other pair comes or gives its key a new value."""
+    """Remove the pairs of the difference that are present; add the others, or update their keys' values."""
     if difference != EMPTY and not isinstance(difference, dict):
         raise MalformedMessage("map", 0, "the difference of a map is no map")
     new: dict[Atom, Atom] = dict(as_map(old))

@@ -8,7 +8,7 @@
 | ["set", [atom, …]]        | frozenset; a set of one atom is the atom  |
 | ["map", [[key, value], …]]| dict                                      |
 
-A set of one and a single value look the same on the wire; `as_set` and `optional` say how a column is meant.
+A set of one and a single value look the same on the wire; `as_set` and `optional` interpret a column.
 """
 
 from collections.abc import Collection, Mapping
