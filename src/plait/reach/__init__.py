@@ -1,1 +1,1 @@
-"""Reach: where endpoints live. `api.py` is the contract; every other file is a plane or a part of one."""
+"""Reach: the locations of endpoints. `api.py` is the contract; the other files implement the planes."""

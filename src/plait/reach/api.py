@@ -20,13 +20,13 @@ Place = tuple[str, str]
 
 
 class Announced(msgspec.Struct, frozen=True, gc=False):
-    """`endpoint` now lives at `endpoint.host`; replaces earlier events of this port."""
+    """`endpoint` is now on `endpoint.host`; replaces earlier events of this port."""
 
     endpoint: Endpoint
 
 
 class Withdrawn(msgspec.Struct, frozen=True, gc=False):
-    """The port lives nowhere that is known."""
+    """The port has no known location."""
 
     network: str
     port: str
@@ -48,7 +48,7 @@ class Left(msgspec.Struct, frozen=True, gc=False):
 
 
 class Away(msgspec.Struct, frozen=True, gc=False):
-    """A carrier can't be reached. Don't wait for networks that are not in sync yet: they will be late.
+    """A carrier is unavailable. Don't wait for networks that are not in sync yet: they will be late.
 
     Endpoints that were announced before stay.
     """
@@ -98,21 +98,21 @@ class Interest:
 class Reach(Protocol):
     """A plane, as one host sees it. `opening.py` opens those that are configured.
 
-    `announce`, `withdraw` and `own_records` raise `ReachUnavailable` when the carrier can't be asked: the
+    `announce`, `withdraw` and `own_records` raise `ReachUnavailable` when the carrier is unavailable: the
     caller tries again. An announced endpoint stays until it is withdrawn: if the carrier loses it, the plane
     announces it again by itself.
     """
 
     async def run(self) -> None:
-        """The plane's own work, for ever; a plane that has none returns at once."""
+        """Run the plane's background work for ever; a plane that has none returns at once."""
         ...
 
     async def announce(self, *endpoints: Endpoint) -> None:
-        """Announce that these endpoints live on this host. Announcing one again costs nothing."""
+        """Announce that these endpoints are on this host. Announcing one again costs nothing."""
         ...
 
     async def withdraw(self, *endpoints: Endpoint) -> None:
-        """Withdraw endpoints that no longer live on this host; other hosts' records stay."""
+        """Withdraw endpoints that are no longer on this host; other hosts' records stay."""
         ...
 
     async def own_records(self) -> dict[Place, Endpoint]:
@@ -135,7 +135,7 @@ class Reach(Protocol):
 
 
 def require_own(host: str, endpoints: Iterable[Endpoint]) -> list[Endpoint]:
-    """`endpoints`, if all of them live on `host`; else raises ValueError."""
+    """Return `endpoints` if all of them are on `host`; else raise ValueError."""
     own = list(endpoints)
     for endpoint in own:
         if endpoint.host != host:

@@ -1,4 +1,4 @@
-"""The living hosts of the cluster, followed in the store: for planes that go by leases, and for tunnels."""
+"""The live hosts of the cluster, followed in the store: for planes that go by leases, and for tunnels."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Set
@@ -44,13 +44,13 @@ class HostsKnown(msgspec.Struct, frozen=True):
 HostEvent = HostUp | HostDown | HostsKnown | Unavailable | Available
 
 Living = Callable[[], AsyncGenerator[HostEvent, None]]
-"""Yields the living hosts to each caller, then every change: to planes, because only records of living hosts
+"""Yields the live hosts to each caller, then every change: to planes, because only records of live hosts
 count, and to the agent, for tunnels. All use the same function (`opening.py`). A plane that knows more hosts
 than leases have, or knows them sooner, wraps the function that it gets.
 """
 
 OnLosses = Callable[[Losses, Set[str]], None]
-"""Gets the records of all hosts, also of lost ones, and the hosts whose verdict may have changed."""
+"""Gets the records of all hosts, also of unreachable ones, and the hosts whose verdict may have changed."""
 
 
 async def living_hosts(
@@ -62,10 +62,10 @@ async def living_hosts(
     refusals: Refusals | None = None,
     on_losses: OnLosses = lambda losses, touched: None,
 ) -> AsyncGenerator[HostEvent, None]:
-    """Yield every living host, then every change, until the store is closed. `Liveness` decides on deaths.
+    """Yield every live host, then every change, until the store is closed. `Liveness` decides on deaths.
 
     `assumed_alive`: hosts that were alive before the caller restarted. They are yielded at once, and have the
-    grace period to appear in the store, because the store may have been away meanwhile.
+    grace period to appear in the store, because the store may have been unavailable meanwhile.
     """
     clock = asyncio.get_running_loop().time
     hosts = LeasedHosts(Liveness(grace_s), refusals or Refusals(), on_losses)

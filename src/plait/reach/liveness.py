@@ -1,25 +1,27 @@
-"""The living hosts, by their leased records. No clock: time enters as `now` (monotonic seconds).
+"""The live hosts, by their leased records. No clock: time enters as `now` (monotonic seconds).
 
 Rule 1: when a record expires or is removed, its host is dead at once.
-Rule 2: while the store is away, no host is declared dead.
+Rule 2: while the store is unavailable, no host is declared dead.
 Rule 3: after an outage records expire because leases could not be renewed, not because hosts died. So for
 `grace_s` after the outage, a host may write its expired record again, and is declared dead only if it has not
 done so by then.
-Rule 4: a host that is lost by probes (`model/losses.py`) is dead `HEARING_S` later, unless it has denied.
-Rule 5: other testimony begins the hearing anew, because denials may wait behind it in a busy store.
+Rule 4: a host that probes show as unreachable (`model/losses.py`) is dead `HEARING_S` later, unless it has
+denied that.
+Rule 5: a report on another matter restarts this wait (the "hearing"), because denials may wait behind it in a
+busy store.
 Rule 6: a hearing passes in steps that never catch up, because an agent reads no denials while it stalls.
 """
 
 from plait.model.entities import LiveHost
 
 HEARING_S = 0.5
-"""The time for a running agent to read that it is missed, and to write its denial."""
+"""The time for a running agent to read that its host is reported unreachable, and to write its denial."""
 _STEPS = 4
 _STEP_S = HEARING_S / _STEPS
 
 
 class Liveness:
-    """The living hosts. Methods return what changed: (name, record), or (name, None) for a death."""
+    """The live hosts. Methods return what changed: (name, record), or (name, None) for a death."""
 
     def __init__(self, grace_s: float) -> None:
         self._grace_s = grace_s
@@ -32,15 +34,15 @@ class Liveness:
 
     @property
     def alive(self) -> frozenset[str]:
-        """Names of the living hosts, those that are missing but not declared dead among them."""
+        """The names of the live hosts, including those that are missing but not declared dead."""
         return frozenset(self._alive)
 
     def outage_began(self) -> None:
-        """Note that the store is away: declare no host dead from now on."""
+        """Note that the store is unavailable: declare no host dead from now on."""
         self._is_away = True
 
     def outage_ended(self, now: float) -> None:
-        """The store is back: the grace begins."""
+        """Note that the store is available again: the grace period begins."""
         self._is_away = False
         self._lenient_until = now + self._grace_s
         self._begin_hearing(now)
@@ -48,13 +50,13 @@ class Liveness:
     def assume_alive(self, record: LiveHost, now: float) -> list[tuple[str, LiveHost | None]]:
         """Count a host as alive that was alive before this agent restarted.
 
-        The store may have been away meanwhile, so the host has the grace period to renew its lease.
+        The store may have been unavailable meanwhile, so the host has the grace period to renew its lease.
         """
         self._lenient_until = now + self._grace_s
         return self.seen(record)
 
     def seen(self, record: LiveHost) -> list[tuple[str, LiveHost | None]]:
-        """Take in a host's record."""
+        """Store a host's record."""
         self._missing.discard(record.name)
         self._in_hearing.discard(record.name)
         if self._alive.get(record.name) == record:
@@ -72,13 +74,13 @@ class Liveness:
         return self._bury([host])
 
     def lost(self, host: str, now: float) -> None:
-        """Note that the host is lost by probes, until it is `seen` again."""
+        """Note that probes show the host as unreachable, until it is `seen` again."""
         if host in self._alive and host not in self._in_hearing:
             self._in_hearing.add(host)
             self._begin_hearing(now)
 
     def testified(self, before: LiveHost, after: LiveHost, now: float) -> None:
-        """Note a change of a host's record. One more witness against a host in the hearing is no news."""
+        """Note a change of a host's record. One more report against a host in its hearing changes nothing."""
         if before.denies != after.denies or not {*before.misses} ^ {*after.misses} <= self._in_hearing:
             self._begin_hearing(now)
 

@@ -1,10 +1,10 @@
 """Merge the endpoints that several planes announce in the same networks. Pure.
 
-Rule 1: the record with the highest rank decides where a port lives (`records.py`). If two planes have records
-of the same rank, the later one counts, because the owner has changed it.
+Rule 1: the record with the highest rank decides where a port is (`records.py`). If two planes have records of
+the same rank, the later one counts, because the owner has changed it.
 Rule 2: a plane's record stays until the plane withdraws it, or does not repeat it after a loss. Losing a
 plane withdraws nothing.
-Rule 3: a network is in sync when all awaited planes have announced all of it. If one of them is away,
+Rule 3: a network is in sync when all awaited planes have announced all of it. If one of them is unavailable,
 listeners get `Away` meanwhile.
 Rule 4: during a plane's `Outage`, its records of covered hosts don't count in the networks that were in sync,
 because these hosts can withdraw an endpoint on the other plane only.
@@ -21,7 +21,7 @@ from plait.reach.records import outranks
 
 
 class MergedEndpoints:
-    """See the rules above; `awaited` are names of planes."""
+    """The merged endpoints of several planes; `awaited` are the names of those needed to be in sync."""
 
     def __init__(self, awaited: Collection[str]) -> None:
         self._awaited = frozenset(awaited)

@@ -1,7 +1,7 @@
 """Opens the reach planes that a host is configured with.
 
 A new plane is a name in `Plane` and a function in `_OPENERS`; its arguments are in `PlaneOptions`. A plane
-that knows more living hosts than `PlaneOptions.living`, or knows them sooner, returns its own function in
+that knows more live hosts than `PlaneOptions.living`, or knows them sooner, returns its own function in
 `Opened.living`.
 """
 
@@ -23,7 +23,7 @@ from plait.store.api import Store
 
 
 class Plane(StrEnum):
-    """The ways to learn the places of endpoints."""
+    """The channels by which hosts learn the locations of endpoints."""
 
     WATCH = "watch"
     GOSSIP = "gossip"
@@ -34,7 +34,7 @@ class Plane(StrEnum):
 class PlaneOptions:
     """The arguments for opening planes.
 
-    `living`: the living hosts, by leases and the planes opened before. `vtep`: this host's underlay address.
+    `living`: the live hosts, by leases and the planes opened before. `vtep`: this host's underlay address.
     `on_state` gets a plane's state: "ok", or the problem. `gobgp` and `segments`: see reach/evpn. `on_gone`
     gets the value of `LiveHost.gone` for this host's record. `gossip`: this host's options for gossip.
     `is_one`: only one plane is opened. `covered`: see `Opened`. `refusals` returns a plane's decoder.
@@ -55,7 +55,7 @@ class PlaneOptions:
 
 
 Inspect = Callable[[], Awaitable[Any]]
-"""Answers a question of people with plain JSON values."""
+"""A function that answers an operator's query with plain JSON values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ class Opened:
 
 
 def open_reach(chosen: Sequence[Plane], options: PlaneOptions) -> Opened:
-    """Opens `chosen`, one at least."""
+    """Open the `chosen` planes, at least one."""
     options = replace(options, is_one=len(set(chosen)) == 1)
     opened: dict[str, Opened] = {}
     for name in (name for name in _OPENERS if name in chosen):
@@ -149,4 +149,4 @@ _OPENERS: dict[Plane, Callable[[PlaneOptions], Opened]] = {
     Plane.EVPN: _open_evpn,
     Plane.WATCH: _open_watch,
 }
-"""In the order of opening: planes that add living hosts come first."""
+"""In the order of opening: planes that add live hosts come first."""

@@ -1,7 +1,7 @@
 """The hosts' records of their endpoints, and the winner for each port. Pure; every plane uses it.
 
 Rule 1: the record of a port with the highest `sequence` wins, at equal sequence the greater host name.
-Rule 2: only records of living hosts count; those of a dead host are kept, for its return.
+Rule 2: only records of live hosts count; those of a dead host are kept, for its return.
 Rule 3: an event is yielded only when the winning record of a port changes.
 
 The carrier keeps the order of one host's records of one port: the last one given here counts.
@@ -26,10 +26,9 @@ def outranks(one: Endpoint, other: Endpoint) -> bool:
 
 
 class Records:
-    """All records of some networks, and which hosts are alive; see the rules above.
+    """All records of some networks, and which hosts are alive.
 
-    Every method that changes something returns the events that follow from it, which the caller has to
-    pass on.
+    Every method that changes something returns the resulting events, which the caller has to pass on.
     """
 
     def __init__(self) -> None:
@@ -38,18 +37,18 @@ class Records:
         self._alive: set[str] = set()
 
     def __len__(self) -> int:
-        """How many records there are, of living and of dead hosts."""
+        """Return the number of records, of live and of dead hosts."""
         return sum(len(ports) for networks in self._places.values() for ports in networks.values())
 
     def winner(self, network: str, port: str) -> Endpoint | None:
-        """Return the port's winning record; None if no living host has one."""
+        """Return the port's winning record; None if no live host has one."""
         for claim in self._claims.get(network, {}).get(port, ()):
             if claim.host in self._alive:
                 return claim
         return None
 
     def winners(self, network: str) -> Iterator[Endpoint]:
-        """Every endpoint of `network` that lives somewhere."""
+        """Yield every endpoint of `network` that is on a live host."""
         for port in self._claims.get(network, ()):
             if (endpoint := self.winner(network, port)) is not None:
                 yield endpoint

@@ -1,4 +1,4 @@
-"""One follower of the living hosts for all parts of an agent, so that the store sends each record once."""
+"""One follower of the live hosts for all parts of an agent, so that the store sends each record once."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
@@ -58,7 +58,7 @@ class SharedHosts:
             case HostUp(record):
                 self._hosts[record.name] = event
             case HostDown(name) if name in self._first or not self._known:
-                # A later caller may have the host from the last view.
+                # A later caller may know the host from the state cache.
                 self._hosts[name] = event
             case HostDown(name):
                 self._hosts.pop(name, None)

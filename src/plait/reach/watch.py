@@ -7,8 +7,8 @@ new writes.
 A member of a cluster may write only keys that begin with its name. It puts its records there, and managers
 copy them to their networks (`cluster/reports.py`). Readers see no difference.
 
-While the store is away all endpoints stay, and following resumes by itself: `events` ends only when the store
-object is closed. `announce` and `withdraw` raise `ReachUnavailable` at once instead.
+While the store is unavailable all endpoints stay, and following resumes by itself: `events` ends only when
+the store object is closed. `announce` and `withdraw` raise `ReachUnavailable` at once instead.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
@@ -91,7 +91,7 @@ class WatchReach:
         return self._problem
 
     async def run(self) -> None:
-        """Nothing to do: the store carries."""
+        """Return at once, because the store does the work."""
 
     async def announce(self, *endpoints: Endpoint) -> None:
         """Write new endpoints in one round trip, many in one commit; skip those that are stored already.
@@ -106,7 +106,7 @@ class WatchReach:
             await self._within_rights(partial(self._announce, portion))
 
     async def withdraw(self, *endpoints: Endpoint) -> None:
-        """Many in one commit."""
+        """Withdraw endpoints, many in one commit."""
         own = require_own(self.host, endpoints)
         self._refuse_in_outage()
         places = [(endpoint.network, endpoint.port) for endpoint in own]
@@ -197,7 +197,7 @@ def _place(rest: str) -> Place:
 
 
 def _portions(records: Iterable[tuple[Place, bytes]]) -> Iterator[dict[Place, bytes]]:
-    """Yield portions of records that fit into one commit, with room for keys."""
+    """Yield portions of records that fit into one commit, leaving space for their keys."""
     portion: dict[Place, bytes] = {}
     size = 0
     for place, value in records:

@@ -22,7 +22,7 @@ from plait.store.follow import Available, Changes, Followed, Full, Unavailable, 
 _QUEUE_LENGTH = 64
 
 _HOSTS = ""
-"""The source of host events; no network is called so."""
+"""The name of the source of host events; no network has this name."""
 
 
 class _Ended:
@@ -91,7 +91,7 @@ class WatchEvents:
         return []
 
     def _follow_only(self, networks: frozenset[str]) -> list[str]:
-        """Follow these; returns those that are no longer followed."""
+        """Follow exactly these networks; return those that are no longer followed."""
         left = [name for name in self._sources if name != _HOSTS and name not in networks]
         for network in left:
             task = self._sources.pop(network)
@@ -133,7 +133,7 @@ class Joined:
         self.refusals = refusals
         self._host = host
         self._records = Records()
-        # This host lives as far as it knows, whether the store has its record or not.
+        # This host counts itself as alive, whether the store has its record or not.
         self._records.host_up(host)
         self._hosts_known = False
         self._complete: set[str] = set()

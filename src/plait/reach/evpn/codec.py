@@ -75,11 +75,11 @@ _COMMUNITIES: Mapping[str, Any] = {
 
 _Nlri = pb.EVPNMACIPAdvertisementRoute | pb.EVPNInclusiveMulticastEthernetTagRoute | pb.EVPNIPPrefixRoute
 _ONE_WAY = pb.EthernetSegmentIdentifier(type=0, value=bytes(9))
-"""All zero: the endpoint is reached by one way only (RFC 7432, 5)."""
+"""All zero: the endpoint is single-homed (RFC 7432, 5)."""
 
 
 class Withdrawal(msgspec.Struct, frozen=True):
-    """The route with this key is no more."""
+    """The route with this key was withdrawn."""
 
     key: Key
 
@@ -295,7 +295,7 @@ def _route(nlri: _Nlri, attributes: _Attributes, wrapping: Wrapping) -> Route:
 
 @lru_cache(_REMEMBERED)
 def _address(text: str) -> str:
-    """In canonical form; "" if there is none. Nobody has one for all or for many."""
+    """Return the address in canonical form; "" if there is none. Refuses unspecified and multicast ones."""
     if text in ("", "<nil>"):
         return ""
     address = checks.ip(text)
@@ -324,7 +324,7 @@ def _decode_distinguisher(data: bytes, wrapping: Wrapping) -> str:
 
 
 def _target(target: str) -> tuple[str, Message]:
-    """A route target as a community, and of which kind that is."""
+    """Return a route target as an extended community, and the community's kind."""
     admin, _, number = target.rpartition(":")
     if "." in admin:
         return "IPv4AddressSpecificExtended", pb.IPv4AddressSpecificExtended(

@@ -1,12 +1,13 @@
-"""Endpoints that leave this host while no BGP neighbour is connected. The host's record in the store lists
-them instead, because other hosts keep the routes of a lost neighbour (`stale_routes.py`). No clock: `now` is
-monotonic seconds.
+"""Endpoints that leave this host while no BGP neighbour is connected. No clock: `now` is monotonic seconds.
+
+The host's record in the store lists them instead, because other hosts keep the routes of a disconnected
+neighbour (`stale_routes.py`).
 """
 
 from collections.abc import Callable, Iterable
 
 MOST = 100
-"""The record lists at most so many, the latest, because all hosts read it."""
+"""The record lists at most this many, the latest, because all hosts read it."""
 
 
 class Departures:

@@ -1,4 +1,4 @@
-"""Turns routes into the events for one listener: the places of endpoints. Pure."""
+"""Turns routes into the events for one listener: the locations of endpoints. Pure."""
 
 from collections.abc import Collection, Iterator, Mapping
 

@@ -22,7 +22,7 @@ M = TypeVar("M", bound=Message)
 
 
 class GobgpError(Exception):
-    """The daemon can't be reached, or ended the connection; the message says which, and why."""
+    """The daemon can't be reached, or ended the connection; the message has the reason."""
 
 
 class Version(msgspec.Struct, frozen=True):
@@ -41,7 +41,7 @@ VERSIONS = (Version("apipb.GobgpApi", InAny(), 0), Version("api.GoBgpService", I
 
 
 class Gobgp:
-    """One connection, to be opened first and closed at last. Methods raise GobgpError."""
+    """One connection, to be opened before use and closed afterwards. Methods raise GobgpError."""
 
     def __init__(self, address: str) -> None:
         self.asn = 0
@@ -52,7 +52,7 @@ class Gobgp:
 
     @property
     def wrapping(self) -> Wrapping:
-        """How this daemon's version wraps things."""
+        """How this daemon's version wraps messages."""
         return self._version.wrapping
 
     def is_enabled(self, peer: pb.PeerState) -> bool:
@@ -147,7 +147,7 @@ class Gobgp:
 
 
 def _reason(error: grpc.aio.AioRpcError) -> str:
-    """In a few words, and without control characters."""
+    """Return the reason in a few words, and without control characters."""
     details = error.details() or "no reason given"
     for known in ("Connection refused", "No such file or directory", "No route to host"):
         if known in details:

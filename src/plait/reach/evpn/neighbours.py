@@ -24,7 +24,7 @@ def is_established(session: int) -> bool:
 
 
 class Neighbours:
-    """See above; one object for one connection to the daemon."""
+    """The neighbours of one connection to the daemon, and whether each has sent all its routes."""
 
     def __init__(self) -> None:
         self._has_changed = False
@@ -33,7 +33,7 @@ class Neighbours:
         self._waits_until = inf
 
     def update(self, address: str, *, is_enabled: bool, session: int, now: float) -> None:
-        """Take in the state of a neighbour's session."""
+        """Record the state of a neighbour's session."""
         self._has_changed = True
         if not is_enabled:
             self._complete_at.pop(address, None)

@@ -36,7 +36,7 @@ _MAX_RECORD_BYTES = 2000
 
 
 _DISPENSABLE: dict[str, Any] = {"multicast": (), "names": (), "learned": (), "macs": ()}
-"""Left out of a record that is too large: its addresses are reached, if at the port's own MAC."""
+"""The fields left out of a record that is too large. Addresses at the port's own MAC stay reachable."""
 
 
 class OwnRoutes:
@@ -54,8 +54,9 @@ class OwnRoutes:
         self._placeless: set[Place] = set()
 
     def begin(self, router_id: str) -> None:
-        """Begin with a newly connected daemon, whose routes are still unknown. `router_id`: its IPv4 address,
-        for distinguishers, which have no room for an IPv6 address.
+        """Begin with a newly connected daemon, whose routes are still unknown.
+
+        `router_id`: its IPv4 address, for route distinguishers, which are too short for an IPv6 address.
         """
         self.ledger.begin()
         if ":" in self._vtep:

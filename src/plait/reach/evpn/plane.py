@@ -4,10 +4,12 @@
     endpoints, segments, interest --> routes announced to GoBGP (`_send_changes`)
 
 Rule 1: the table has GoBGP's routes, this host's own included; no other source writes it.
-Rule 2: while GoBGP is away all its routes stay. It gets the announcements made meanwhile when it is back.
+Rule 2: while GoBGP is unavailable all its routes stay. It gets the announcements made meanwhile when it is
+back.
 Rule 3: a GoBGP that has just started has no routes. Networks are in sync only when all its neighbours have
 sent theirs (`neighbours.py`).
-Rule 4: routes to living hosts of ours stay, even if GoBGP lost them with a neighbour (`stale_routes.py`).
+Rule 4: routes to live hosts of this cluster stay, even if GoBGP lost them with a neighbour
+(`stale_routes.py`).
 """
 
 import asyncio
@@ -46,7 +48,7 @@ log = structlog.get_logger("plait.reach")
 _END_OF_INIT = 2
 """WatchEventResponse.PeerEvent.Type: the list of neighbours is complete."""
 _PORTION = 200
-"""Routes taken in before other tasks get a turn: about 10 ms."""
+"""The routes processed before other tasks get a turn: about 10 ms."""
 _NAMELESS = ("", "<nil>", "invalid IP")
 """The neighbour that GoBGP 3 and 4 report for `LOCAL`."""
 
@@ -100,7 +102,7 @@ class EvpnReach:
 
     @property
     def living(self) -> Living:
-        """The living hosts, including those that only BGP knows."""
+        """The live hosts, including those that only BGP knows."""
         return self.vteps.living
 
     async def run(self) -> None:
@@ -110,7 +112,7 @@ class EvpnReach:
             tasks.create_task(self._follow_gobgp(), name="routes from GoBGP")
 
     async def neighbours(self) -> list[dict[str, Any]]:
-        """See report.py. Raises ReachUnavailable while GoBGP is away."""
+        """See report.py. Raises ReachUnavailable while GoBGP is unavailable."""
         async with self._calling:
             if self._gobgp is None:
                 raise ReachUnavailable(f"GoBGP at {self._address} can't be reached")
@@ -183,7 +185,7 @@ class EvpnReach:
             self._requested = wanted
             self._own.ledger.sent(announce, withdraw)
             for path, reason in refused:
-                # Tried again with the next news: it may have been late.
+                # The route is tried again at the next event, which may have been late.
                 route = decode(path, wrap)
                 if route is not None:
                     self.refusals.refuse(f"own {route_name(route.key)}", reason)
@@ -266,7 +268,7 @@ class EvpnReach:
         self._segments_changed()
 
     async def _change(self, gobgp: Gobgp, paths: Sequence[pb.Path]) -> None:
-        """Take in changes by portions, with turns for other tasks between them."""
+        """Process changes in portions, with turns for other tasks between them."""
         await self._find_lost_neighbours(gobgp, {path.neighbor_ip for path in paths if path.is_withdraw})
         for start in range(0, len(paths), _PORTION):
             spots: set[Spot] = set()
@@ -356,7 +358,7 @@ class EvpnReach:
     # -- listeners, and the hosts behind VTEPs
 
     async def events(self, interest: Interest) -> AsyncGenerator[ReachEvent, None]:
-        """See `Reach.events`. Raises ReachUnavailable as long as GoBGP was not there once."""
+        """See `Reach.events`. Raises ReachUnavailable until GoBGP has been reached once."""
         await self._is_tried.wait()
         if not self._was_connected:
             raise ReachUnavailable(f"GoBGP at {self._address} can't be reached")

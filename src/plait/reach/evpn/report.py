@@ -38,9 +38,9 @@ def neighbours(peers: Iterable[pb.Peer], refused: Mapping[str, int]) -> Iterator
 def routes(
     table: Table, importers: Mapping[str, Segment | Learner], vteps: Vteps
 ) -> Iterator[dict[str, Any]]:
-    """A row for each route; `network` is the id of the network or router here that takes it, if any.
+    """A row for each route; `network` is the id of the network or router here that imports it, if any.
 
-    `refused`: the reason why none takes it, although the route target matches.
+    `refused`: the reason why none imports it, although the route target matches.
     """
     for route in sorted(table, key=lambda route: route.key):
         taking = (
@@ -73,7 +73,7 @@ def log_unused_routes(table: Table, importers: Mapping[str, Segment | Learner]) 
 
 
 def _address(route: Route) -> str | None:
-    """The address or prefix that a route is about."""
+    """Return the address or prefix that a route announces."""
     if isinstance(route, PrefixRoute):
         return route.prefix
     return route.ip or None if isinstance(route, MacRoute) else None

@@ -112,7 +112,7 @@ class RoutedSubnet(msgspec.Struct, frozen=True, kw_only=True):
     """A subnet whose endpoints a router announces, with `exports`, in its `vni`.
 
     `gateway`: the router's address there, which it has on every host. `behind`: (next hop, prefix) of the
-    router's routes that lead there.
+    router's routes whose next hop is there.
     """
 
     prefix: str
@@ -129,7 +129,7 @@ class RoutedSubnet(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Learner(msgspec.Struct, frozen=True, kw_only=True):
-    """A router as BGP sees it that takes prefixes with one of `imports`."""
+    """A router as BGP sees it: it learns the prefixes that have one of `imports`."""
 
     vni: int
     imports: Targets

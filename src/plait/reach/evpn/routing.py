@@ -1,4 +1,4 @@
-"""The prefixes that this host's routers learn from routers elsewhere. Pure."""
+"""The prefixes that this host's routers learn from external routers. Pure."""
 
 from collections.abc import Collection, Iterator, Mapping
 from ipaddress import ip_address

@@ -6,7 +6,7 @@ from plait.model.view.facets import RemotePrefix
 from plait.reach.evpn.routes import Learner, Segment
 
 Learned = Mapping[str, RemotePrefix | None]
-"""By id; None: it is no more."""
+"""By id; None: the prefix was withdrawn."""
 
 
 class Segments:

@@ -1,10 +1,10 @@
-"""Routes that a lost neighbour announced: its session has ended, or GoBGP has restarted. Pure.
+"""Routes of a disconnected neighbour: its session has ended, or GoBGP has restarted. Pure.
 
-Rule 1: a route to a host of this cluster stays while that host lives and does not list it as gone, by its
+Rule 1: a route to a host of this cluster stays while that host is alive and does not list it as gone, by its
 record in the store. The routes of a dead host are set aside, and used again when it returns.
 Rule 2: a route that the neighbour does not repeat after it reconnects is removed.
 Rule 3: a route to any other device is removed with its neighbour: no other source knows whether that device
-lives.
+is alive.
 """
 
 from collections import Counter
@@ -32,7 +32,7 @@ class StaleRoutes:
         """Stale routes that are not in the table, because their hosts are dead."""
 
     def received(self, route: Route, neighbour: str) -> set[Spot]:
-        """Take in a route from `neighbour`."""
+        """Store a route from `neighbour`."""
         self._sources[route.key] = neighbour
         self._stale.discard(route.key)
         self._aside.pop(route.key, None)

@@ -28,7 +28,7 @@ from plait.reach.evpn.vteps import Vteps
 from plait.reach.refusals import Refusals
 
 _FOREIGN = "mac-"
-"""So begin the ids of ports that are made up for MACs."""
+"""The prefix of the port ids that are generated for foreign MACs."""
 
 Spot = tuple[str, str]
 """A route target and a MAC or a prefix: where something changed."""
@@ -146,7 +146,7 @@ class Table:
         return {prefix for target in targets for prefix in self._prefixes.get(target, ())}
 
     def ways(self, targets: Targets, prefix: str) -> list[PrefixRoute]:
-        """Return the routes to a prefix with one of `targets`."""
+        """Return the routes to a prefix that have one of `targets`."""
         return [way for target in targets for way in self._prefixes.get(target, {}).get(prefix, {}).values()]
 
     def macs(self, targets: Targets) -> set[str]:

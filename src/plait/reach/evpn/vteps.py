@@ -1,4 +1,4 @@
-"""The hosts behind VTEPs, and the living ones: those with a lease, and those that BGP has routes to.
+"""The hosts behind VTEPs, and the live ones: those with a lease, and those that BGP has routes to.
 
 A VTEP that no host of this cluster ever had gets a host named after it: a router or switch in a rack, or a
 host of another cluster.
@@ -16,7 +16,7 @@ _FOREIGN = "vtep-"
 
 
 class Vteps:
-    """Takes in leases and the VTEPs of routes; `living` yields the hosts of both. `here` is this host."""
+    """Combines leases and the VTEPs of routes; `living` yields the hosts of both. `here` is this host."""
 
     def __init__(self, here: LiveHost) -> None:
         self._here = here.vtep
@@ -38,14 +38,14 @@ class Vteps:
         return vtep in self._owners
 
     def is_valid(self, route: Route) -> bool:
-        """Whether a route leads to a living host of this cluster whose record does not list it as gone."""
+        """Whether a route points to a live host of this cluster whose record does not list it as gone."""
         owner = self._owners.get(route.vtep)
         if owner is None or owner.name not in self._leased:
             return False
         return not isinstance(route, MacRoute) or route.place not in owner.gone
 
     def update(self, event: HostEvent) -> bool:
-        """Take in an event of a lease. Return True if a VTEP has another name from now on."""
+        """Process an event of a lease. Return True if a VTEP has another name from now on."""
         is_renamed = False
         match event:
             case HostUp(record) if record.name.startswith(_FOREIGN):

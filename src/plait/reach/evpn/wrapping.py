@@ -1,4 +1,4 @@
-"""How GoBGP wraps what can be of several kinds: version 3 in `google.protobuf.Any`, version 4 in a `oneof`.
+"""How GoBGP wraps fields of several kinds: version 3 in `google.protobuf.Any`, version 4 in a `oneof`.
 
 A kind is called by its message's name in version 3. Names and numbers: osrg/gobgp, api/nlri.proto,
 attribute.proto, extcom.proto and common.proto of both versions.
@@ -45,16 +45,16 @@ _WANTED_NUMBERS: Mapping[str, int] = {
     "IPv4AddressSpecificExtended": 2,
     "FourOctetAsSpecificExtended": 3,
 }
-"""Those of message RouteTarget, which is a community only where it says what is wanted (RFC 4684)."""
+"""The fields of message RouteTarget, which is a community only in membership routes (RFC 4684)."""
 
 _LENGTH_DELIMITED = 2
 """The wire type of an embedded message (protobuf.dev, "Encoding")."""
 
 
 class Wrapping(Hashable, Protocol):
-    """Both ways; `unwrap` raises ValueError or DecodeError, and "" is a kind that is not known here.
+    """Wraps and unwraps; `unwrap` raises ValueError or DecodeError, and "" is a kind that is not known here.
 
-    `wrap_wanted` is for a route target that says which routes are wanted.
+    `wrap_wanted` is for the route target of a membership route.
     """
 
     def wrap(self, kind: str, message: Message) -> bytes: ...
@@ -110,7 +110,7 @@ def _varint(number: int) -> bytes:
 
 
 def _read_varint(data: bytes, start: int) -> tuple[int, int]:
-    """The number, and where it ends."""
+    """Return the number, and the offset at which it ends."""
     number = 0
     for index, byte in enumerate(data[start : start + 10]):
         number |= (byte & 0x7F) << 7 * index

@@ -1,4 +1,4 @@
-"""The plane "gossip": hosts exchange the living members and the places of endpoints, without the store.
+"""The plane "gossip": hosts exchange the live members and the locations of endpoints, without the store.
 
     log.py         one host's records on one topic, by versions
     authors.py     signatures of logs
@@ -8,15 +8,15 @@
     detector.py    failure detection: SWIM with Lifeguard
     rumours.py     logs with recent changes, and how often each was sent
     exchange.py    comparing two hosts' logs, and sending the missing changes
-    lost.py        members out of reach that may return
+    lost.py        unreachable members that may return
     outbox.py      messages, joined into packets
     node.py        one host, all of the above joined: bytes and time in, packets and events out
     shell.py       the same with sockets (net/gossip.py) and a clock
     ring.py        the keys that encrypt packets, in the store and on disk
     identity.py    the key by which this host signs
-    living.py      the living hosts, by leases and by gossip
+    living.py      the live hosts, by leases and by gossip
     plane.py       the `Reach` protocol on top of it
 
 Up to node.py everything is pure: no sockets, no clock; randomness is injected. So thousands of hosts can be
-played through in one process (`tests/support/gossip`).
+simulated in one process (`tests/support/gossip`).
 """

@@ -1,7 +1,7 @@
 """The signatures of logs: every log is signed by its owner, so that a host that passes it on can't change it.
 
 Rule 1: the store maps each host to its public key (`stored_keys`). If the store has no key for a host, or is
-away, the first key on the host's card counts; no other key is accepted for that host while the card is
+unavailable, the first key on the host's card counts; no other key is accepted for that host while the card is
 remembered.
 Rule 2: the signature covers the sum of the whole log, not a single message. So the same signature is valid
 for every receiver, whatever it had before, and proves that nothing is missing.
@@ -27,7 +27,7 @@ class Authors:
         return self._signer.public
 
     def signed(self, topic: str, log: Log) -> Log:
-        """This host's own log, fit to be passed on."""
+        """Return this host's own log with its signature."""
         return log.with_signature(self._signer.sign(_signed_bytes(topic, log)))
 
     def key_of(self, owner: str, card: Log) -> bytes | None:

@@ -1,6 +1,6 @@
 """Failure detection: SWIM with Lifeguard's additions. Decides for this host alone, and sends no verdicts.
 
-    SWIM        Das, Gupta, Motivala, DSN 2002: one member at a time is pinged, also by way of others
+    SWIM        Das, Gupta, Motivala, DSN 2002: one member at a time is pinged, also through others
     Lifeguard   arXiv:1707.00788: local health (IV-A), suspicion that shrinks (IV-B), the buddy system (IV-C)
 
 Rule 1: only a host whose own pings got no answer may accuse a member, and only an accuser may declare it
@@ -30,7 +30,7 @@ CONFIRMATIONS = 3
 _ASKED_TO_CONFIRM = 6
 """How many of all members, on average, ping an accused one at once."""
 _PINGS = 3
-"""So many unanswered pings are enough to accuse a member, or to accept its death from another host."""
+"""This many unanswered pings are enough to accuse a member, or to accept its death from another host."""
 _IN_TURN = 10
 _WORST = 8
 _MOST_RELAYS = 1000
@@ -75,7 +75,7 @@ class _Suspicion(msgspec.Struct, gc=False):
     """The accusation by which another host declares it dead."""
 
     def ask(self, number: int, now: float) -> None:
-        """Begin to ping it ourselves."""
+        """Begin to ping the member from this host."""
         self.number = number
         self.asked_at = self.next_ping = self.next_knock = now
 
@@ -89,7 +89,7 @@ class _Relay(msgspec.Struct, gc=False):
 
 
 class Detector:
-    """`others`: living members but this one; `find`: a member's address and version, None if unknown."""
+    """`others`: the live members except this one; `find`: a member's address and version, None if unknown."""
 
     def __init__(
         self,
@@ -115,9 +115,9 @@ class Detector:
         self.due = 0.0
         """When `tick` has something to do."""
         self.knocks: list[tuple[str, str]] = []
-        """Members, with their addresses, of which it is to be found out whether their host lives."""
+        """The members, with their addresses, whose hosts have to be checked for life."""
         self.health = 0
-        """0: well; up to 8: this host itself is slow or cut off, and so many times more patient."""
+        """0: healthy; up to 8: this host itself is slow or cut off, and waits that many times longer."""
 
     # -- messages from other hosts
 
@@ -130,7 +130,7 @@ class Detector:
             self.due = min(self.due, now + self._timing.answer_s)
 
     def answered(self, number: int) -> None:
-        """Take in an Ack."""
+        """Process an Ack."""
         if self._probe is not None and self._probe.number == number:
             self._probe = None
             self.health = max(0, self.health - 1)
@@ -144,12 +144,12 @@ class Detector:
                     return
 
     def denied(self, number: int) -> None:
-        """Take in a Nack: the helper works, and so does this host."""
+        """Process a Nack: the helper works, and so does this host."""
         if self._probe is not None and self._probe.number == number:
             self._probe.nacks += 1
 
     def suspect(self, accusation: Accusation, now: float) -> bool:
-        """Take in an accusation by another host. Return False if it is already known."""
+        """Process an accusation by another host. Return False if it is already known."""
         target, accuser = accusation.target, accusation.accuser
         suspicion = self._suspicions.get(target)
         if suspicion is None or suspicion.version < accusation.version:
@@ -256,7 +256,7 @@ class Detector:
         self._out.send(found[0], encode(Ping(self._probe.number, target)))
 
     def _continue_probe(self, probe: _Probe, now: float) -> list[Accusation]:
-        """Ping again, also by way of other members; accuse the member after the third unanswered ping."""
+        """Ping again, also through other members; accuse the member after the third unanswered ping."""
         found = self._find(probe.target)
         if found is None:
             self._probe = None

@@ -2,8 +2,8 @@
 
     Compare(sum) --same--> Told
                  --other--> Heads(all) or, of many owners, Parts(sums) --> Heads(of what differs)
-    Heads --> what I have newer: Delta; what I lack: Want --> Delta
-    Ask --> all, and Told behind it
+    Heads --> newer here: Delta; missing here: Want --> Delta
+    Ask --> all, and then Told
 
 Rule 1: a topic is compared often while it changes, and ever more seldom while all hosts agree.
 Rule 2: changes requested from one host are not requested from another one at once.
@@ -22,7 +22,7 @@ from plait.reach.gossip.topic import ALL_PARTS, PARTS, Topic, part_of
 from plait.wire.gossip.messages import Ask, Compare, Delta, Heads, Parts, UpToDate, Want, encode
 
 _FEW_OWNERS = 40
-"""Up to so many owners, send all their versions at once."""
+"""Up to this many owners, send all their versions at once."""
 _ASKED_AT_ONCE = 2
 _HEAD_BYTES = 13
 """The size of a log's head without the name of its owner."""

@@ -1,7 +1,7 @@
-"""The key by which this host signs what it gossips. It is made once and kept on the host's disk.
+"""The key with which this host signs its gossip. It is created once and kept on the host's disk.
 
-A host that lost the key with its disk makes another one. Other hosts accept the new key as soon as they read
-it in the store, where the host writes it under its lease.
+A host that lost the key with its disk creates another one. Other hosts accept the new key as soon as they
+read it in the store, where the host writes it under its lease.
 """
 
 import secrets
@@ -16,7 +16,7 @@ log = structlog.get_logger("plait.gossip")
 
 
 def identity(path: Path | None) -> Ed25519Signer:
-    """The one in that file, or a new one."""
+    """Return the key in that file, or a new one."""
     kept = read_secret(path)
     if kept is not None:
         if len(kept) == SECRET_BYTES:

@@ -1,4 +1,4 @@
-"""All logs that a host has, its own and those of other hosts, and the living members. Changes become events.
+"""All logs that a host has, its own and those of other hosts, and the live members. Changes become events.
 
 Rule 1: only this file writes a host's own logs. After a restart the host recovers them from other hosts while
 it joins a topic. If another host has a newer version from before the restart later, this host gives its own
@@ -77,7 +77,7 @@ Event = Changed | Up | Down | Complete | Closed | Contradicted | Unsigned
 
 
 class Outcome(Enum):
-    """The result of taking in a delta."""
+    """The result of applying a delta."""
 
     APPLIED = auto()
     OLD = auto()
@@ -113,7 +113,7 @@ class Knowledge:
         copy of them later, that copy is wrong.
         """
         self.up: set[str] = set()
-        """The living hosts without this one, as reported by events."""
+        """The live hosts except this one, as reported by events."""
 
     # -- this host's logs
 
@@ -137,8 +137,9 @@ class Knowledge:
         return card.version
 
     def remember(self, version: int) -> int | None:
-        """Take in a version that this host wrote in an earlier life. Return the card's version before, if the
-        card had to be written again.
+        """Record a version that this host wrote in an earlier life.
+
+        Return the card's previous version, if the card had to be written again.
         """
         return None if version <= self.cards.get(self.host).version else self.renew_card(version)
 
@@ -150,7 +151,7 @@ class Knowledge:
     # -- logs from other hosts
 
     def take(self, delta: Delta) -> Outcome:
-        """Take in a delta, and return the result."""
+        """Apply a delta, and return the result."""
         topic = self.topics[delta.topic]
         mine = topic.get(delta.owner)
         if delta.version <= mine.version:

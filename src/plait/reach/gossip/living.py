@@ -1,12 +1,12 @@
-"""The living hosts, by leases and by gossip: gossip knows sooner, and also while the store is away.
+"""The live hosts, by leases and by gossip: gossip knows sooner, and also while the store is unavailable.
 
-    alive by gossip     the host lives, whether it reaches the store or not
+    alive by gossip     the host is alive, whether it reaches the store or not
     dead by gossip      the host is dead, at once; if its lease still exists `grace_s` later, its agent has
                         stopped gossiping, and the lease decides
     unknown to gossip   the lease decides
     unattended          gossip's verdict does not count, until the agent has its lease and gossips again
 
-While the store is away leases are not known, so gossip decides alone.
+While the store is unavailable, leases are not known, so gossip decides alone.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ class Gossiped:
 
 
 class HostStates:
-    """The table above. No clock: time enters as `now` (monotonic seconds)."""
+    """Decides on each host's state by leases and gossip. No clock: `now` is monotonic seconds."""
 
     def __init__(self, gossiped: Gossiped, grace_s: float) -> None:
         self._gossiped = gossiped
@@ -84,7 +84,7 @@ class HostStates:
         return [HostDown(name) if record is None else HostUp(record)]
 
     def tick(self, now: float) -> list[HostEvent]:
-        """Leases may count again."""
+        """End the periods in which leases are ignored, and return the resulting events."""
         return [event for name in list(self._ignored_until) for event in self.update(name, now)]
 
     def next_deadline(self, now: float) -> float | None:
@@ -103,7 +103,7 @@ class HostStates:
 
 
 class GossipLiving:
-    """Yields the living hosts to each caller, as `Living` demands; `leased`: the living hosts by leases.
+    """Yields the live hosts to each caller, as `Living` demands; `leased`: the live hosts by leases.
 
     `on_leased` gets the hosts with leases, because gossip can reach other members there.
     """

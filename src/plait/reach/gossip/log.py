@@ -3,8 +3,8 @@
 Rule 1: only the owner writes, and every write has a higher version than all before it, on any topic.
 Rule 2: a copy at version v has the right value of every key that last changed at v or before. So it lacks
 exactly the changes since v, and no removed key can return.
-Rule 3: removed keys are remembered (None) for hosts that were away; at most as many as there are other keys.
-A host with a copy from before `floor` gets the whole log. No timer, no "grace" for tombstones.
+Rule 3: removed keys are remembered (None) for hosts that were unreachable; at most as many as there are other
+keys. A host with a copy from before `floor` gets the whole log. No timer, no "grace" for tombstones.
 
 Rule 4: a restarted owner may not know its last writes, and may count from an earlier version. So every
 version has the owner's life in its last bits, and a copy from another life is replaced by the whole log.
@@ -35,7 +35,7 @@ _MARKS = 2**64
 
 
 class Log(msgspec.Struct, frozen=True):
-    """See the rules above. `entries` are in the order of their versions."""
+    """One host's log on one topic, immutable. `entries` are in the order of their versions."""
 
     owner: str
     version: int
@@ -78,7 +78,7 @@ class Log(msgspec.Struct, frozen=True):
         return version % LIVES == self.version % LIVES
 
     def written(self, changes: Iterable[Change], version: int, signature: bytes = b"") -> "Log":
-        """With `changes`, which were made at `version`."""
+        """Return the log with `changes`, which were made at `version`."""
         entries = self.entries.copy()
         total = self.sum - _sum_of_version(self.owner, self.version) + _sum_of_version(self.owner, version)
         for key, value in changes:

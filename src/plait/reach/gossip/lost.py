@@ -1,5 +1,7 @@
-"""Hosts out of reach: dead ones may have returned, unknown ones may answer at a known address, and an agent
-that was stopped on purpose may be overdue. Every second a few of them are tried.
+"""Unreachable hosts, a few of which are tried every second.
+
+Dead hosts may have returned, unknown ones may answer at a known address, and an agent that was stopped on
+purpose may be overdue.
 """
 
 from collections.abc import Iterable

@@ -3,7 +3,8 @@
     at          the address and port at which it receives gossip
     host        its `LiveHost` record: the far end of tunnels
     keys        the keys by which it can decrypt packets
-    rests       its agent was stopped on purpose, its traffic goes on: for so many seconds it need not answer
+    rests       its agent was stopped on purpose, its traffic goes on: for this many seconds it need not
+    answer
     +<topic>    it takes part there, since this version
 
 The version of a card is SWIM's incarnation: an accused host writes any change, and the higher version clears
@@ -25,7 +26,7 @@ TAKES_PART = "+"
 
 
 def topics_of(card: Log) -> list[str]:
-    """Where its host takes part."""
+    """Return the topics in which the card's host takes part."""
     return [key[1:] for key, _ in card.records() if key.startswith(TAKES_PART)]
 
 
@@ -48,7 +49,7 @@ def place_of(card: Log) -> tuple[str, int] | None:
 class Members:
     """The cluster's members; `cards` is the topic "", which other files write to.
 
-    `others`: the living, awake members without this host, unordered; `awake`: the same with their addresses.
+    `others`: the live, awake members without this host, unordered; `awake`: the same with their addresses.
     """
 
     def __init__(self, host: str, cards: Topic) -> None:
@@ -59,7 +60,7 @@ class Members:
         self._peers: dict[str, list[str]] = {}
 
     def find(self, name: str) -> tuple[str, int] | None:
-        """Address and version of a member that can be talked to."""
+        """Return the address and version of a reachable member."""
         return self.awake.get(name)
 
     def peers(self, topic: str) -> list[str]:
@@ -85,7 +86,7 @@ class Members:
         self._peers.pop(topic, None)
 
     def changed(self, card: Log, changes: Iterable[Change]) -> None:
-        """Take in changes of a member's card."""
+        """Apply changes of a member's card."""
         name = card.owner
         if name == self.host or name in self.cards.dead or card.get(RESTS) is not None:
             self.sleep(name)
@@ -103,7 +104,7 @@ class Members:
                     peers.append(name)
 
     def sleep(self, name: str) -> None:
-        """It can't be talked to."""
+        """Note that the member can't be reached."""
         if name in self.awake:
             del self.awake[name]
             self.others.remove(name)

@@ -2,7 +2,7 @@
 
 Rule 1: time enters as `now` (monotonic seconds), randomness as `random`; there is no socket here.
 Rule 2: after every `receive` and `tick` the shell sends what `take_output` gives, and calls `tick` again when
-`next_deadline` is there.
+`next_deadline` is reached.
 Rule 3: a change is sent at once to a few members, which send it to a few others; hosts missed are found by
 comparing.
 """
@@ -50,8 +50,10 @@ from plait.wire.gossip.messages import (
 
 _INFORMED_AT_PARTING = 10
 _MOST_AHEAD_MS = 20 * 365 * 86_400_000
-"""How far ahead of this host's clock a version may be: who overrules a lie goes beyond its version, and must
-not come to one that nobody reads."""
+"""How far ahead of this host's clock a version may be.
+
+A host overrides a forged log with a higher version, which must stay in the range that other hosts accept.
+"""
 
 
 class Node:
@@ -91,7 +93,7 @@ class Node:
 
     @property
     def health(self) -> int:
-        """0: this host is well; up to 8: it is slow, or cut off."""
+        """0: this host is healthy; up to 8: it is slow, or cut off."""
         return self._detector.health
 
     @property
@@ -107,7 +109,7 @@ class Node:
         self._lost.set_seeds(self._exchange.seeds)
 
     def describe(self, records: Iterable[Change], now: float) -> None:
-        """Records of this host's card, for all members."""
+        """Write records to this host's card, which all members receive."""
         self._card.update(records)
         if self._is_in:
             self._write(CLUSTER, records, now)
@@ -151,7 +153,7 @@ class Node:
     # -- in
 
     def receive(self, data: bytes, address: str, now: float) -> None:
-        """Take in a decrypted packet; answers go to `address`.
+        """Process a decrypted packet; answers go to `address`.
 
         Raises MalformedMessage, and keeps the valid parts before the malformed one.
         """
@@ -159,7 +161,7 @@ class Node:
         for message in packet.messages:
             self._handle(message, address, now)
         if packet.sender in self.know.cards.dead and self._is_in:
-            # The sender lives: send it the accusation, so that it refutes it.
+            # The sender is alive: send it the accusation, so that it refutes it.
             if self._exchange.may_ask(CLUSTER, packet.sender, now):
                 self._out.send(address, encode(self.know.accusation(packet.sender, now)))
         elif packet.sender not in self.know.cards.logs and self._is_in:

@@ -9,9 +9,9 @@ from plait.wire.gossip.sealing import OVERHEAD_BYTES
 
 _HEAD_BYTES = 8
 MOST_DATAGRAMS = 8
-"""More than so many datagrams for one receiver go by TCP."""
+"""More than this many datagrams for one receiver go by TCP."""
 _STREAMED_BYTES = 32 * 1024
-"""The receiver does nothing else while it reads so many bytes: some 10 ms, most of it for signatures."""
+"""The receiver does nothing else while it reads this many bytes: some 10 ms, most of it for signatures."""
 
 
 class Outgoing(msgspec.Struct, frozen=True):
@@ -23,7 +23,7 @@ class Outgoing(msgspec.Struct, frozen=True):
 
 
 class Outbox:
-    """`room_bytes`: what messages of one datagram may have together."""
+    """The queues of outgoing messages. `room_bytes`: the total size of the messages in one datagram."""
 
     def __init__(self, sender: str) -> None:
         self._sender = encoded_name(sender)
@@ -32,14 +32,14 @@ class Outbox:
         self._whole: set[str] = set()
 
     def send(self, address: str, *messages: bytes) -> None:
-        """Any of them may be lost, or overtaken by the next."""
+        """Queue messages that may be lost or reordered."""
         if (waiting := self._waiting.get(address)) is None:
             self._waiting[address] = [*messages]
         else:
             waiting += messages
 
     def send_whole(self, address: str, messages: Iterable[bytes]) -> None:
-        """All of them arrive, in this order, or the last does not."""
+        """Queue messages so that the last one arrives only if all arrive, in this order."""
         self.send(address, *messages)
         self._whole.add(address)
 

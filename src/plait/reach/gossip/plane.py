@@ -1,4 +1,4 @@
-"""The plane "gossip": hosts send each other the places of endpoints. It works without the store.
+"""The plane "gossip": hosts send each other the locations of endpoints. It works without the store.
 
 An endpoint is a record on the topic of its network. A host takes part in the networks that it needs or has
 endpoints in, and receives records of no other. Pings decide which hosts are alive, not leases.
@@ -80,7 +80,7 @@ class GossipReach:
     """The plane as `host` sees it, once `run` runs. It listens at `address`, an IP address.
 
     `rings` yields the keys that encrypt packets, and every change of them: all hosts have the same. `leased`:
-    the living hosts by leases. `living` adds those by gossip; `run` waits until a caller follows it, because
+    the live hosts by leases. `living` adds those by gossip; `run` waits until a caller follows it, because
     leases have the addresses of other members. `on_state` gets "ok" or the problem.
     """
 
@@ -268,7 +268,7 @@ class GossipReach:
         return [] if node is None else node.know.topics[topic].get(self.host).records()
 
     async def _until(self, holds: Callable[[], bool]) -> None:
-        """Raises ReachUnavailable if it does not become true soon."""
+        """Wait for a condition. Raises ReachUnavailable if it does not become true soon."""
         try:
             async with asyncio.timeout(PATIENCE_S):
                 while not holds():

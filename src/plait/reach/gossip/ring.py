@@ -1,7 +1,6 @@
-"""The keys that encrypt gossip. The store distributes them, and each host keeps a copy on disk for when the
-store is away.
+"""The keys that encrypt gossip. The store distributes them, and each host keeps a copy on disk for outages.
 
-The first agent that finds no ring makes one. A client that may read the store can read the keys, too: it
+The first agent that finds no ring creates one. A client that may read the store can read the keys, too: it
 could write all that gossip carries as well.
 """
 
@@ -28,7 +27,7 @@ MOST_KEYS = 4
 
 
 class KeyRing(Entity, frozen=True, kw_only=True, gc=False):
-    """Keys as hex digits: the first seals, all of them open."""
+    """Keys as hex digits: the first encrypts, and all of them decrypt."""
 
     kind: ClassVar[str] = "key ring"
 
@@ -52,7 +51,7 @@ class KeyRing(Entity, frozen=True, kw_only=True, gc=False):
 
     @property
     def ids(self) -> tuple[str, ...]:
-        """By which the keys are named in public."""
+        """The public ids of the keys."""
         return tuple(key_id(key).hex() for key in self.raw)
 
 
@@ -61,7 +60,7 @@ def new_key() -> str:
 
 
 async def rings(store: Store, path: Path | None) -> AsyncGenerator[KeyRing, None]:
-    """The ring as this host knows it from before (`path`), then that of the store, and every change."""
+    """Yield the ring that this host has on disk (`path`), then that of the store, and every change."""
     known = _read(path)
     if known is not None:
         yield known
@@ -84,8 +83,9 @@ async def rings(store: Store, path: Path | None) -> AsyncGenerator[KeyRing, None
 
 
 async def _begin(store: Store, known: KeyRing | None) -> None:
-    """The first ring; of two agents that find none, one writes it. A store that was lost gets the ring in
-    use.
+    """Write the first ring; of two agents that find none, one succeeds.
+
+    A store that has lost its data gets the ring that is in use.
     """
     ring = known or KeyRing(keys=(new_key(),))
     with suppress(StoreError):

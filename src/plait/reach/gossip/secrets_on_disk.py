@@ -6,14 +6,14 @@ from pathlib import Path
 
 
 def read_secret(path: Path | None) -> bytes | None:
-    """None if there is none, or it can't be read."""
+    """Return the file's content; None if there is no file, or it can't be read."""
     with suppress(OSError):
         return None if path is None else path.read_bytes()
     return None
 
 
 def write_secret(path: Path, data: bytes) -> None:
-    """All of it or nothing. Raises OSError."""
+    """Write the file atomically. Raises OSError."""
     fresh = path.with_name(path.name + ".new")
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     file = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)

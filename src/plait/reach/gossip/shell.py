@@ -23,7 +23,7 @@ _MOST_LOGGED = 1000
 
 
 class Gossip:
-    """One host on the wire. `refused` counts packets that were not taken in, by reason.
+    """One host on the wire. `refused` counts packets that were refused, by reason.
 
     `on_events` gets the events after every change.
     """
@@ -111,7 +111,7 @@ class Gossip:
             self.go_on()
 
     def go_on(self) -> None:
-        """Do all that is due, and come back when more is."""
+        """Do all that is due, and set the timer for the next deadline."""
         node, now = self.node, self.now
         if node is None:
             return

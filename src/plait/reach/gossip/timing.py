@@ -1,14 +1,14 @@
-"""How fast and how patient a host that gossips is; seconds."""
+"""The intervals and timeouts of gossip, in seconds."""
 
 import msgspec
 
 
 class Timing(msgspec.Struct, frozen=True, kw_only=True):
-    """All hosts of a cluster should have the same.
+    """The timing of gossip. All hosts of a cluster should have the same.
 
-    A host that dies is found after a pause until somebody probes it (`probe_s`, on average), three pings
+    A dead host is detected after the wait until another host probes it (`probe_s`, on average), three pings
     `answer_s` apart, and the suspicion: `suspicion_low_s` when several hosts confirm it, `suspicion_high_s`
-    when nobody does.
+    when none does.
     """
 
     probe_s: float = 0.25
@@ -16,7 +16,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     suspicion_low_s: float = 0.8
     suspicion_high_s: float = 2.0
     agent_s: float = 10.0
-    """How long an agent may be away while its host answers: as long as by its lease."""
+    """How long an agent may be down while its host answers: as long as its lease allows."""
     round_s: float = 0.03
     """The time between two rounds of sending changes; the first begins at once."""
     fanout: int = 3

@@ -67,7 +67,7 @@ class Topic:
         self.faded.add(owner)
 
     def revive(self, owner: str) -> None:
-        """The owner lives after all."""
+        """Mark the owner as alive again."""
         self._weigh(owner)
         self.dead.pop(owner, None)
         self.faded.discard(owner)
