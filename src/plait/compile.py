@@ -1,15 +1,15 @@
-"""From a view to desired flows: everything at once, or only what read what changed.
+"""Compiles a view into desired flows: everything at once, or only the owners whose inputs changed.
 
     owner     a key of the view (a station, a network, the switch) whose apps produce flows
-    reads     what those apps asked for; when one of them changes, the owner is run again
+    reads     the keys that those apps read; when one of them changes, the owner is run again
     desired   key -> entry, of all owners together
 
 Rule 1: desired is a function of the current view alone; `compile_all` is the oracle for `Compiler.update`.
 Rule 2: there is no delete code: what an owner no longer produces is gone.
 Rule 3: if two owners claim the same flow, the owner with the lower key gets it, whichever came first. Claims
 are merged only if all are clauses of conjunctions (two members share an address), or if all do the same.
-Rule 4: an app that meets a value for which OpenFlow has no room makes no flow at all for that owner, and the
-reason is kept in `failures`. Other apps and other owners are not touched by it.
+Rule 4: an app that meets a value that does not fit its OpenFlow field produces no flow at all for that owner,
+and the reason is kept in `failures`. Other apps and other owners are not touched by it.
 Rule 5: while the view has observations, more apps run, and flows that decide get a tap (`apps/taps.py`).
 """
 
@@ -43,14 +43,14 @@ class FlowEntry(msgspec.Struct, frozen=True, gc=False):
 
 
 class GroupEntry(msgspec.Struct, frozen=True, gc=False):
-    """A group of the switch and for whom it is."""
+    """A group of the switch and its owner."""
 
     group: Group
     owner: Key
 
 
 class MeterEntry(msgspec.Struct, frozen=True, gc=False):
-    """A meter of the switch and whose packets it bounds."""
+    """A meter of the switch and the owner whose packets it limits."""
 
     meter: Meter
     owner: Key
@@ -59,7 +59,7 @@ class MeterEntry(msgspec.Struct, frozen=True, gc=False):
 class Touched(msgspec.Struct, frozen=True):
     """The changes of a compile: keys of flows, ids of groups and keys of meters, added, replaced or removed.
 
-    `replaced`: those that were there before. `failures`: owners whose failure is new, another one or over.
+    `replaced`: those that were there before. `failures`: owners whose failure has appeared, changed or ended.
     """
 
     flows: set[bytes]
@@ -93,7 +93,7 @@ def app_of(cookie: int) -> int | None:
 
 
 def cookies_of(app: int) -> tuple[int, int]:
-    """The cookies of all flows of an app: what they begin with, and the mask of that."""
+    """Return the common beginning of the cookies of an app's flows, and its mask."""
     return COOKIE_MARK | app << 40, 0xFFFFFF << 40
 
 
@@ -152,7 +152,7 @@ class Compiler:
         return self.run(self.affected(dirty))
 
     def owners(self) -> list[Key]:
-        """Every owner there is, or was: what `update_all` runs."""
+        """Return every present or former owner: `update_all` runs these."""
         owners = dict.fromkeys(self._view.owners())
         return [*owners, *(self._reads.keys() | self._made.keys()) - owners.keys()]
 
@@ -165,7 +165,7 @@ class Compiler:
             elif key.kind == "observed":
                 owners.update(concerned(self._view))
             elif key.kind == "port" and self._view.count(Observed):
-                owners.add(Key("station", key.id))  # A disabled port is no station, but its drops count.
+                owners.add(Key("station", key.id))  # A disabled port has no station, but its drops count.
             if key in self._readers:
                 owners |= self._readers[key]
         return owners
@@ -267,7 +267,7 @@ class Compiler:
             else:
                 del self._meters[key]
 
-    # -- who reads what
+    # -- readers of keys
 
     def _remember_reads(self, owner: Key, read: set[Key]) -> None:
         read.discard(owner)
@@ -324,7 +324,7 @@ def _together(rivals: Mapping[Key, Entry]) -> bytes | None:
 
 
 def compile_all(view: View) -> Compiler:
-    """Everything from nothing: what an incremental compile has to equal."""
+    """Compile everything from scratch: the result that an incremental compile has to equal."""
     compiler = Compiler(view)
     compiler.update_all()
     return compiler

@@ -1,9 +1,9 @@
 """Reading files that people write, with whatever editor, or name by mistake.
 
-Rule 1: no more is read than such a file can have.
+Rule 1: no more is read than such a file can reasonably hold.
 Rule 2: nothing is waited for longer than `PATIENCE_S`. A pipe with a writer is as good as a file.
-Rule 3: a byte-order mark tells the encoding; without one the text is UTF-8. Notepad and spreadsheets write
-marks, PowerShell writes UTF-16.
+Rule 3: a byte-order mark determines the encoding; without one the text is UTF-8. Notepad and spreadsheets
+write marks, PowerShell writes UTF-16.
 """
 
 import codecs
@@ -33,7 +33,7 @@ _MARKS = (
 
 
 def read_text(path: Path) -> str:
-    """Return the text of a file. Raises OSError, with the way out in `strerror`, and UnicodeDecodeError."""
+    """Return the text of a file. Raises OSError, with the remedy in `strerror`, and UnicodeDecodeError."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC)
     try:
         content = _read(descriptor)
@@ -58,7 +58,7 @@ def read_pem(path: str | Path) -> bytes:
 
 
 def pem_file(path: str | Path) -> AbstractContextManager[str]:
-    """Give a path at which OpenSSL finds `read_pem`, in memory. Raises OSError."""
+    """Provide an in-memory path at which OpenSSL finds the result of `read_pem`. Raises OSError."""
     return _in_memory(read_pem(path))
 
 
@@ -76,7 +76,7 @@ def read_key_pair(certificate: str | Path, key: str | Path) -> tuple[bytes, byte
 
 
 def load_key_pair(context: "SSLContext", certificate: str | Path, key: str | Path) -> None:
-    """Have `context` prove itself by `read_key_pair`. Raises OSError, of which `ssl.SSLError` is one."""
+    """Load the result of `read_key_pair` into `context`. Raises OSError, which includes `ssl.SSLError`."""
     public, private = read_key_pair(certificate, key)
     with _in_memory(public) as chain, _in_memory(private) as secret:
         # Without a password OpenSSL would ask the terminal for that of an encrypted key.

@@ -1,4 +1,4 @@
-"""Child processes that run a module of Plait: a package may keep these out of this system's Python."""
+"""The environment of child processes that run a Plait module, which the system's Python may not find."""
 
 import os
 from pathlib import Path

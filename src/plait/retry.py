@@ -1,7 +1,7 @@
 """When to try again: waits that double from attempt to attempt. No clock, no sockets.
 
 Retry    until an attempt succeeds: requests to a store, a daemon, an engine
-Redial   connections that may end: one that lasted begins anew with the shortest wait
+Redial   connections that may end: after one that lasted, the wait is the shortest again
 """
 
 import logging
@@ -42,7 +42,7 @@ class Retry:
 
     @property
     def level(self) -> int:
-        """How loud the log is to say that an attempt failed: as a warning once, until one succeeds."""
+        """The log level for a failed attempt: a warning only once, until an attempt succeeds."""
         return logging.DEBUG if self._attempts else logging.WARNING
 
     @property
@@ -67,7 +67,7 @@ class Redial:
         self._connected_at: float | None = None
 
     def connected(self, now: float) -> None:
-        """The peer is there."""
+        """Note that the connection is established."""
         self._connected_at = now
 
     def failed(self, now: float) -> float:

@@ -6,7 +6,7 @@ from plait.flows.pipeline import Table
 
 
 class Backlog:
-    """A set of flow keys, grouped by table; taking some costs what is taken, not what waits."""
+    """A set of flow keys, grouped by table. The cost of taking keys does not depend on how many wait."""
 
     def __init__(self) -> None:
         self._tables: dict[int, set[bytes]] = {}

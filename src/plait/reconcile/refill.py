@@ -1,12 +1,12 @@
 """The order in which an empty switch gets many flows: those that packets wait for come first.
 
-Most flows lead to endpoints of other hosts, and few of these are in use. So they are postponed, and a
-scaffold tells the agent which of them packets miss.
+Most flows forward to endpoints of other hosts, and few of these are in use. So they are postponed, and
+temporary flows (the "scaffold") report to the agent which of them packets need.
 
     the scaffold --> all flows but the postponed --> the postponed, missed ones first --> the scaffold goes
 
-Rule 1: meanwhile a packet takes its final way or is dropped. No postponed flow forbids anything, and the
-scaffold hides the flows that would take an endpoint for unknown.
+Rule 1: meanwhile a packet takes its final path or is dropped. No postponed flow forbids anything, and the
+scaffold hides the flows that would treat an endpoint as unknown.
 Rule 2: the scaffold is not desired, so it is removed like any other such flow: after all have been added.
 
 Counters could name the flows in use, too, but would have to be read all the time. New ports, and ARP for the
@@ -28,7 +28,7 @@ from plait.wire.openflow.actions import apply
 from plait.wire.openflow.oxm import match
 
 SCAFFOLD_METER = packets_per_s(Punt.MISSED, 2000, burst=500)
-"""A packet that this meter drops only leaves its flows in their turn."""
+"""If this meter drops a packet, its flows are merely not sent early."""
 
 _ABOVE_ASKING = 20
 """Below the flows of physical networks, whose endpoints on other hosts have no flows."""
@@ -45,9 +45,9 @@ _POSTPONED_APPS = frozenset(app.number for app in WAYS_TO_STATIONS)
 
 
 def can_wait(view: View) -> CanWait:
-    """Return the test for flows that only lead to an endpoint of another host.
+    """Return the test for flows that only forward to an endpoint of another host.
 
-    Those of PEERS wait, too, because they tell other hosts that this one is complete.
+    Those of PEERS wait, too, because they signal to other hosts that this one is complete.
     """
     own = {each.port for each in view.all(Attachment)}
     return lambda key, entry: (

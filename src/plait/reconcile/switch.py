@@ -6,12 +6,12 @@ coalesced or spurious event costs at most a message and never a wrong state.
 
     touched by the compiler --+
     dump after connecting   --+--> out of step --take--> in flight --committed--> in step
-    changed by somebody     --+        ^                     |
+    changed by others       --+        ^                     |
                                        +------ failed -------+
 
 Meters are not part of bundles. They are sent before the flows that name them and removed after these, because
 the switch removes a flow with its meter. After a refused bundle its other flows are sent again; until then,
-flows may stand without one that belongs to them.
+flows may be installed without one that belongs to them.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -31,14 +31,14 @@ POSTPONED_AT_ONCE = 250
 
 
 class PutFlow(msgspec.Struct, frozen=True, gc=False):
-    """Add the flow, or replace what stands under its key."""
+    """Add the flow, or replace the flow with the same key."""
 
     flow: Flow
     cookie: int
 
 
 class DeleteFlow(msgspec.Struct, frozen=True, gc=False):
-    """Remove exactly this flow; one that is not there is no error."""
+    """Remove exactly this flow; a missing flow is not an error."""
 
     key: bytes
 
@@ -50,7 +50,7 @@ class PutGroup(msgspec.Struct, frozen=True, gc=False):
 
 
 class DeleteGroup(msgspec.Struct, frozen=True, gc=False):
-    """Remove the group and every flow that sends to it; one that is not there is no error."""
+    """Remove the group and every flow that sends to it; a missing group is not an error."""
 
     id: int
 
@@ -62,7 +62,7 @@ class PutMeter(msgspec.Struct, frozen=True, gc=False):
 
 
 class DeleteMeter(msgspec.Struct, frozen=True, gc=False):
-    """Remove the meter and every flow that uses it; one that is not there is no error."""
+    """Remove the meter and every flow that uses it; a missing meter is not an error."""
 
     key: MeterKey
 
@@ -79,14 +79,17 @@ class ActualFlow(msgspec.Struct, frozen=True, gc=False):
 
 
 class Refusal(msgspec.Struct, frozen=True):
-    """A modification that the switch does not take; left out until it is desired differently."""
+    """A modification that the switch refuses; it is left out until the desired entry changes."""
 
     mod: Mod
     reason: str
 
 
 class SwitchState:
-    """See the module's docstring. The desired entries belong to the compiler: this class only reads them."""
+    """The difference between one switch's desired and actual entries, and the portion in flight.
+
+    The desired entries belong to the compiler: this class only reads them.
+    """
 
     def __init__(
         self,
@@ -106,11 +109,11 @@ class SwitchState:
         self._flying_keys: set[EntryKey] = set()
         self._refused: dict[EntryKey, Refusal] = {}
 
-    # -- what came to be known
+    # -- inputs
 
     def desired_changed(self, touched: Touched) -> None:
-        """The compiler changed these."""
-        # A flow may have been refused for want of a group or meter: another one is a reason to try all again.
+        """Note that the compiler changed these entries."""
+        # A flow may have been refused for lack of a group or meter, so a new one is a reason to retry all.
         is_other = touched.groups or touched.meters
         again = set(self._refused) if is_other else self._refused.keys() & touched.flows
         for key in again:
@@ -126,7 +129,7 @@ class SwitchState:
         *,
         can_wait: CanWait = lambda key, entry: False,
     ) -> Touched:
-        """All that the switch has; forgets what was known before. Returns what differs.
+        """Replace the known state with a dump of the switch, and return what differs.
 
         Missing flows that `can_wait` are postponed: they are added after all others (`refill.py`).
         """
@@ -156,7 +159,7 @@ class SwitchState:
         return difference
 
     def changed_by_others(self, key: bytes, now: ActualFlow | None) -> bool:
-        """Somebody else added, changed or removed (`None`) a flow. True when that has to be repaired."""
+        """Note that another program added, changed or removed (`None`) a flow; True if that needs repair."""
         wrong = key in self._flows if now is None else not self._is_desired(now)
         if wrong:
             self._loosen((key,))
@@ -192,21 +195,22 @@ class SwitchState:
                 self._postponed.discard(key)
                 self._drops.add(key)
 
-    # -- what to do about it
+    # -- portions to send
 
     def hasten(self, keys: Iterable[EntryKey]) -> None:
         """Send these with the next portion, if they are postponed."""
         self._loosen([key for key in keys if key in self._postponed])
 
     def take(self, limit: int) -> tuple[Mod, ...]:
-        """The next portion, at most `limit` modifications, in an order that is safe when it ends early.
+        """Return the next portion, at most `limit` modifications, in an order that is safe when it ends
+        early.
 
-        Meters are portions of their own, because they are no part of bundles: wanted ones come before flows
+        Meters are portions of their own, because they are not part of bundles: wanted ones come before flows
         that use them, the others when no flow does. New groups come before flows that use them; flows are
-        added from the last table to the first, so that nothing leads into a table that is not ready, and
-        removed from the first to the last; groups are removed at the end. By the flows of PEERS other hosts
-        see that this one can be used: they are added once all others are there.
-        The portion is in flight until `committed`, `refused` or `failed`.
+        added from the last table to the first, so that no flow sends packets to a table that is not ready,
+        and removed from the first to the last; groups are removed at the end. By the flows of PEERS other
+        hosts see that this one can be used: they are added once all others are there. The portion is in
+        flight until `committed`, `refused` or `failed`.
         """
         if self._flying:
             raise RuntimeError("a portion is in flight already")
@@ -246,17 +250,16 @@ class SwitchState:
         self._land()
 
     def failed(self) -> None:
-        """It is not known what became of the portion: everything in it is out of step."""
+        """Note that the portion's outcome is unknown: everything in it is out of step."""
         keys = self._flying_keys
         self._land()
         self._loosen(keys)
 
     def refused(self, reasons: Mapping[int, str]) -> None:
-        """The switch does not take these of the portion (index -> reason); nobody knows whether it took the
-        rest, which is tried again.
+        """Note the modifications of the portion that the switch refused (index -> reason).
 
-        A removal that is refused is not tried again either: what the switch can't even name, it does not
-        have.
+        Whether it applied the rest is unknown, so the rest is tried again. A refused removal is not tried
+        again either: the switch does not have an entry that it can't even parse.
         """
         for index, reason in reasons.items():
             mod = self._flying[index]
@@ -273,7 +276,7 @@ class SwitchState:
     def _land(self) -> None:
         self._flying, self._flying_keys = (), set()
 
-    # -- how it stands
+    # -- status
 
     @property
     def refusals(self) -> Mapping[EntryKey, Refusal]:
