@@ -4,15 +4,16 @@
 
 Claim: at most 15 ms at the median, and flat: 10,000 ports in the group cost at most 1.3 times what none cost.
 
-Every port is in one group that lets nothing in: those of a container on each host, and background ports as in
-port-up. The container on h1 sends 2,000 UDP packets a second to the one on h2, to a port that is closed. A
-rule is added that lets it in: the clock runs from the frontend's call to the first packet that arrives
-("allow"). Then the rule is removed, and the clock runs until the first packet leaves that never arrives
-("remove"), though conntrack knows the connection. Rules let in anybody, or the group's own members, of which
-another rule of the group speaks already: the flows of members are there then, and what the first rule that
-names them costs is listed apart. Plait (on etcd) and OVN take turns, each in a lab of its own; growth is
-against labs without background ports that take their turns in the very same rounds. Flow changes are those
-of both hosts, counted in runs of their own.
+Every port is in one security group that denies all ingress: the port of a container on each host, and
+background ports as in port-up. The container on h1 sends 2,000 UDP packets a second to a closed port of the
+one on h2. A rule is added that allows them: the clock runs from the frontend's call to the first packet that
+arrives ("allow"). Then the rule is removed, and the clock runs until the first packet leaves that never
+arrives ("remove"), though conntrack knows the connection.
+
+Rules allow any source, or the group's own members. Another rule of the group refers to the members already,
+so their flows exist; the cost of the first such rule is listed separately. Plait (on etcd) and OVN take
+turns, each in a lab of its own. Growth is measured against labs without background ports that take their
+turns in the same rounds. Flow changes are those of both hosts, counted in separate runs.
 """
 
 import argparse
@@ -43,7 +44,7 @@ GOAL_MS = 15.0
 FLAT = 1.3
 WARM_PACKETS = 300
 LEAST_RUNS, PATIENCE_S = 3, 90
-"""A contender takes at least so many runs; after so many seconds on one figure it takes no more."""
+"""A contender gets at least this many runs, and no more after this many seconds on one figure."""
 COUNTED = 3
 """Runs in which flow changes are counted."""
 
@@ -97,7 +98,7 @@ class Watch:
         self._watches = [FlowWatch.start(host) for host in contender.lab.hosts.values()]
 
     def count(self) -> int:
-        """How many there were once all is at rest."""
+        """Return the number of changes once all hosts are idle."""
         wait_calm([self._lab])
         return sum(len(watch.stop()) for watch in self._watches)
 
@@ -120,7 +121,7 @@ def measure(
     scales: Sequence[int],
     runs: int,
 ) -> None:
-    """`empty` never grow; they take part in the last scale, each for the contender in its place."""
+    """Measure all scales. `empty` never grow: each is the baseline of one contender at the last scale."""
     ends = {contender.lab.name: ends_of(contender) for contender in (*contenders, *empty)}
     for scale in scales:
         for contender in contenders:
@@ -151,7 +152,7 @@ class Rounds:
         took: dict[str, list[Took]] = defaultdict(list)
         spent_s: dict[str, float] = defaultdict(float)
         for run in range(runs + 1):
-            # Nobody is always the first, or always after the same one.
+            # No contender is always the first, or always follows the same one.
             turn = run % len(self.everybody)
             for contender in (*self.everybody[turn:], *self.everybody[:turn]):
                 lab = contender.lab.name
@@ -176,7 +177,9 @@ class Rounds:
 
     @contextmanager
     def naming_the_group(self) -> Iterator["Rounds"]:
-        """Those that can have so large a group named by rules, with one such rule for as long."""
+        """Yield the contenders that support rules referring to so large a group, with one such rule
+        installed.
+        """
         able = [contender for contender in self.contenders if contender.most_members >= self.scale]
         # In the order of the contenders, as everything here.
         empty = [each for each in self.empty if any(each.name == contender.name for contender in able)]

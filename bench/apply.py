@@ -4,8 +4,9 @@
 
 Claim: 1,000 objects are applied within 3 s, and applied again within 1 s without a write.
 
-The file has units of 50 objects: a network with a subnet, a router that leads out, two groups with ten rules,
-25 ports, and a service with six backends and a published port. Every run begins with an empty store.
+The file has units of 50 objects: a network with a subnet, a router with a gateway, two security groups with
+ten rules, 25 ports, and a service with six backends and a published port. Every run begins with an empty
+store.
 """
 
 import argparse

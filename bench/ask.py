@@ -1,4 +1,4 @@
-"""What a host saves in a network whose endpoints it asks for, and how long its first packets wait.
+"""What a host saves by on-demand lookup, and how long its first packets wait.
 
     bench/run ask [--ports 10000] [--peers 20] [--store etcd]
 
@@ -6,9 +6,10 @@ Claim: of 10,000 endpoints, a host that talks to 20 has at most 5 % of the flows
 packet arrives after 10 ms at most (median), and none is lost.
 
 Two hosts have 20 endpoints each, in pairs; all others are on hosts that exist in the store alone. All have an
-IPv4 and an IPv6 address. Before each round the guests forget their neighbours, and hosts that ask forget all
-endpoints of other hosts. A datagram's clock runs from its sending to its arrival, with ARP or ND. The
-sender's host asks; if the ports are in a group, the receiver's host does, too. For a ping both always do.
+IPv4 and an IPv6 address. Before each round the guests forget their neighbours, and hosts with on-demand
+lookup forget all endpoints of other hosts. A datagram's clock runs from its sending to its arrival, with ARP
+or ND. The sender's host does a lookup; if the ports are in a security group, the receiver's host does, too.
+For a ping both always do.
 """
 
 import argparse

@@ -6,7 +6,7 @@ Claim: a port of Plait needs at most 50 ms more than Neutron itself, beside 10,0
 
 The clock starts with the request. Neutron has answered it when the first part ends. Then the machine's device
 is plugged in, as Nova does it, and a far machine on the other host, which pings every 2 ms, is answered; and
-Neutron tells Nova that the port is up, which lets the machine boot.
+Neutron notifies Nova that the port is up, which lets the machine boot.
 
 ML2/OVN takes turns with Plait: the same Neutron, MariaDB, hosts and requests. Background ports are rows in
 Neutron's database, of 100 networks and 50 hosts that exist there alone; both real hosts have a port in every
@@ -31,7 +31,7 @@ PARTS = ("Neutron's answer", "from there to the first ping", "from then until No
 
 
 def run_with_neutron() -> None:
-    """Start again with the interpreter that has Neutron, made ready if need be."""
+    """Restart this program with the interpreter that has Neutron, and prepare that one if necessary."""
     subprocess.run([ROOT / "scripts/openstack"], check=True, env={**os.environ, "SUITES": ""})
     subprocess.run([ROOT / "scripts/setup", "mariadbd:mariadb-server-core"], check=True)
     python = ROOT / ".venv-openstack/bin/python"

@@ -4,9 +4,9 @@
 
 Claim: an ADD takes at most 60 ms (median), the start of the interpreter included, and packets flow after it.
 
-One container after the other is added to a host of a lab, and removed when all are there, by `plait-cni`
-and, in turns, by Debian's `bridge` with `host-local` (containernetworking-plugins). `bridge` does less: it
-knows one host, and nobody waits for a switch.
+One container after the other is added to a host of a lab, and removed when all are there, by `plait-cni` and,
+in turns, by Debian's `bridge` with `host-local` (containernetworking-plugins). `bridge` does less: it knows
+one host, and waits for no switch.
 """
 
 import argparse

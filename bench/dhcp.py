@@ -2,15 +2,15 @@
 
     bench/run dhcp [--rounds 5] [--rate 6000] [--seconds 4]
 
-Claim: at least 5,000 answers a second from one agent, and flows that change at the same time are at most
-10 ms later (99th percentile) than without.
+Claim: at least 5,000 answers a second from one agent, and flows that change at the same time are at most 10
+ms later (99th percentile) than without.
 
 A container sends requests of a client that knows its address (INIT-REBOOT) at an even rate, whole frames
 through its link, the switch and the agent, and counts the answers that come back. A stub host's endpoint
 changes its address in the store every 20 ms; the clock starts before the commit and stops when the switch
-tells that it has the flow. Rounds with and without requests take turns. The switch (userspace), the agent,
-the store's client and the container's sender share the machine's cores. The container stands for
-many, so it has no share.
+reports that it has the flow. Rounds with and without requests take turns. The switch (userspace), the agent,
+the store's client and the container's sender share the machine's cores. The container stands for many, so
+per-port limits do not apply to it.
 """
 
 import argparse
@@ -54,7 +54,7 @@ class Flood:
 
 
 def request(mac: str, address: str) -> bytes:
-    """A whole frame, up to the transaction id, which stands at `XID_AT`."""
+    """Return a whole frame; its transaction id is at `XID_AT`."""
     own = bytes.fromhex(mac.replace(":", ""))
     options = encode_options(
         {
@@ -97,7 +97,8 @@ def flood(namespace: str, mac: str, address: str, *, rate: int, seconds: float) 
                 number += 1
                 xid = number.to_bytes(4, "big")
                 sent_at[xid] = time.monotonic()
-                # The checksum stays that of xid 0: nobody looks at it (see `decode_datagram`).
+                # The checksum stays that of xid 0, because the agent does not verify it (see
+                # `decode_datagram`).
                 link.send(head + xid + tail)
             take()
             select.select([link], [], [], BURST_S)

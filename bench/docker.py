@@ -41,12 +41,12 @@ PUBLISHED = "10000-10599:10000-10599/udp"
 PUBLISHED_GOAL_S = 3.0
 NETWORK = "bench"
 AT_ONCE = 8
-"""Calls to each engine; the rest wait as they would at a user's."""
+"""Concurrent calls to each engine; the rest wait, as a user's would."""
 
 
 @dataclass(frozen=True)
 class Side:
-    """A network on the first engine, and who is asked on the second one."""
+    """A network on the first engine, and the address that is pinged on the second one."""
 
     name: str
     engine: Engine
@@ -72,7 +72,7 @@ def _uptime_s() -> float:
 
 @contextmanager
 def plait(hosts: int, *groups: str, outside: bool = False) -> Iterator[tuple[Lab, list[Engine]]]:
-    """Engines whose network is Plait's; its containers are members of new groups. It may lead outside."""
+    """Yield engines on a Plait network, which may have egress; its containers are in new security groups."""
     with Lab.up(f"b{os.getpid()}-plait", hosts=hosts, outside=outside) as lab:
         lab.start_agents(docker=True)
         for group in groups:
@@ -116,7 +116,7 @@ def overlay() -> Iterator[tuple[Lab, list[Engine]]]:
 
 
 def side(name: str, engines: list[Engine]) -> Side:
-    """With somebody to ping on the second host."""
+    """Return a side with a container to ping on the second host."""
     engines[1].docker("run", "--detach", "--name", "far", "--network", NETWORK, IMAGE, "sleep", "36000")
     shown = '{{(index .NetworkSettings.Networks "' + NETWORK + '").IPAddress}}'
     return Side(name, engines[0], engines[1].docker("inspect", "--format", shown, "far"))

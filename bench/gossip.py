@@ -1,11 +1,11 @@
-"""How fast hosts that gossip agree, how soon they find out the dead, and what it costs; in virtual time.
+"""How fast gossip converges, how soon it detects dead hosts, and what it costs; in virtual time.
 
     bench/run gossip [--sizes 3,25,100,1000,5000] [--changes 200] [--quiet-s 60] [--loss 0.05]
     bench/run gossip --day [1000] [--loss 0.05] [--cores 1]
 
 Claim: all hosts of a network know of a change after at most 150 ms among 3, 500 ms among 25 and 2 s among
-1,000 (p99), also while hosts die and return without memory; a dead host is found out within 3 s (p99); no
-living one is taken for dead.
+1,000 (p99), also while hosts die and return without memory; a dead host is detected within 3 s (p99); no live
+host is declared dead.
 
 The hosts are the real state machines with real packets, in one process and on a network that loses 5 % of
 them and delays the others by 0.1 to 2 ms. All take part in one network. Virtual time does not depend on the
@@ -13,7 +13,7 @@ machine: only how long the benchmark takes does (a minute for 1,000 hosts at res
 core). The figures leave out the CPU time that real hosts would add. Under churn one host in a hundred dies
 each second, at least one every two seconds, and another one returns.
 
-`--day` plays a day in which nobody dies, which takes hours; it may be ended, and goes on the next time.
+`--day` simulates a day in which no host dies, which takes hours; it may be ended, and goes on the next time.
 """
 
 import argparse
@@ -50,12 +50,12 @@ class Watch:
         cluster.on_events = self._record_events
 
     def written(self, owner: str, key: str) -> None:
-        """All that live and take part now have to hear of it."""
+        """Note a change that all live participants have to receive."""
         others = {host.name for host in self._cluster.living() if host.node.is_complete(NETWORK)} - {owner}
         self._missing[owner, key] = self._cluster.clock.now, others
 
     def died(self, name: str) -> None:
-        """It need not hear anything, and others need not hear it."""
+        """Note a host's death: it need not receive changes, and other hosts need not receive its own."""
         for change in [change for change in self._missing if change[0] == name]:
             del self._missing[change]
         for change in list(self._missing):
@@ -151,7 +151,7 @@ def add(record: Record, what: str, took_ms: list[float], at: str, goal_ms: float
 
 
 def rest_for_a_day(size: int, loss: float, cores: int) -> None:
-    """Who is taken for dead when nobody is?"""
+    """Count the hosts that are declared dead during a day in which none dies."""
     restart_compiled(PLAYED)
     pieces = play_day(size, loss, cores)
     record = Record("gossip-day")

@@ -4,10 +4,10 @@
 
 Claim: none later than the check's interval + 200 ms, with 200 backends on the host as with one.
 
-Containers on h2 listen for ten services each, and are their only backends; a client on h1 could ask them.
-The listening sockets are closed one after the other, at any moment between two checks; the
-clock stops when the switch of h1 tells that nothing leads to the backend any more. It opens again, and is
-believed, before the next. The agent's CPU is that of h2, while nothing dies.
+Containers on h2 listen for ten services each, and are their only backends; a client on h1 could ask them. The
+listening sockets are closed one after the other, at any moment between two checks; the clock stops when the
+switch of h1 reports that no flow forwards to the backend any more. It opens again, and is reported healthy,
+before the next. The agent's CPU is that of h2, while nothing dies.
 """
 
 import argparse
@@ -86,7 +86,7 @@ class Farm:
         return not backend.reason and backend.checked_by is not None
 
     def dies_ms(self, number: int, *, after_s: float) -> float:
-        """Return the time until nothing leads to one service's dead backend; it lives again afterwards."""
+        """Return the time until no flow forwards to one service's dead backend; then revive the backend."""
         took = self.lab.frontend.run(lambda intent: self._watch(intent, number, after_s), timeout_s=60)
         self._listening[number] = self._listen(number)
         self.wait_alive(number)
@@ -108,7 +108,7 @@ class Farm:
 
 
 def _is_gone(event: ForeignFlowChange) -> bool:
-    """Whether a slot leads to its backend no more."""
+    """Whether a slot no longer forwards to its backend."""
     return event.kind == "removed" and event.table == Table.SLOT
 
 

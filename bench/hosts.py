@@ -5,8 +5,8 @@
 Claim: an agent has one watch of hosts, reads nothing at rest, and pays for each record that changes once.
 
 One real agent with its switch and etcd. The other hosts exist in the store alone, and write what their agents
-would (`lab/probing_hosts.py`), one commit after the other. A loss ends with the end of each lost host's
-lease. In a partition, probes between two halves of the hosts stop while all reach the store.
+would (`lab/probing_hosts.py`), one commit after the other. A loss ends when the lease of each unreachable
+host ends. In a partition, probes between two halves of the hosts stop while all reach the store.
 
 watches   all that the agent has open        reads    keys and prefixes that it asked etcd for
 events    records that etcd sent to it       bytes    all that it received from etcd
@@ -39,7 +39,7 @@ from plait.store.api import Delete, Put, Write
 
 OPTIONS = {"lease_ttl_s": 300, **AS_INSTALLED}
 ELSEWHERE = ipaddress.ip_network("198.18.0.0/15")
-"""For benchmarks (RFC 2544). The lab has no route there, so these hosts take no room among its neighbours."""
+"""A prefix for benchmarks (RFC 2544). The lab has no route there, so these hosts use no ARP entries."""
 REST_S = 2.0
 UNITS = {"reads": "", "events": "", "bytes": "bytes", "CPU": "ms"}
 

@@ -1,15 +1,15 @@
-"""How long other hosts go on sending to a lost host, and whether they give up one that still forwards.
+"""How long other hosts keep sending to an unreachable host, and whether they give up one that still forwards.
 
     bench/run lost [--runs 10] [--hosts 4] [--underlay ipv4]
 
-Claim: with the default options, all other hosts have withdrawn a lost host's endpoints after 3 s at most. A
-host is never withdrawn while its switch forwards and its lease lasts.
+Claim: with the default options, all other hosts have withdrawn an unreachable host's endpoints after 3 s at
+most. A host is never withdrawn while its switch forwards and its lease lasts.
 
-Each host has an endpoint; the store is an etcd. The last host is lost at a random moment: its link is cut, or
+Each host has an endpoint; the store is an etcd. The last host fails at a random moment: its link is cut, or
 all its processes are killed and its link is removed. The clock stops when the last of the other switches has
 deleted its flows, as `ovs-ofctl monitor` reports it. Then the host's agent is paused for 6 s of its lease,
-while its link loses 30 % of the packets in each direction, and while only h1 can't reach it.
-On a plain IPv4 underlay, all agents then run while it is cut in two, and while a firewall drops probes.
+while its link loses 30 % of the packets in each direction, and while only h1 can't reach it. On a plain IPv4
+underlay, all agents then run while it is cut in two, and while a firewall drops probes.
 """
 
 import argparse
@@ -66,7 +66,7 @@ class Stage:
         return time.time()
 
     def until(self, *, is_known: bool) -> None:
-        """Wait until all other switches lead to the victim's endpoint, or none does."""
+        """Wait until all other switches forward to the victim's endpoint, or none does."""
         match = f"table={Table.L2},dl_dst={self.end.mac}"
         wait_until(
             lambda: all(

@@ -1,15 +1,15 @@
-"""How many questions for names one host answers, and what that costs flows that change meanwhile.
+"""How many DNS queries one host answers, and what that costs flows that change meanwhile.
 
     bench/run names [--rounds 5] [--rate 12000] [--seconds 4] [--clients 4]
 
-Claim: at least 10,000 answers a second from one host, and flows that change at the same time are at most
-10 ms later (99th percentile) than without.
+Claim: at least 10,000 answers a second from one host, and flows that change at the same time are at most 10
+ms later (99th percentile) than without.
 
 Containers of one host ask by dnsperf, at an even rate and for names of endpoints of both families; what is
 answered crosses the switch twice. A stub host's endpoint changes its address in the store every 20 ms; the
-clock starts before the commit and stops when the switch tells that it has the flow. Rounds with and without
-questions take turns. The switch (userspace), the agent, the resolver, the store's client and dnsperf share
-the machine's cores. The containers stand for many, so their frames have no bound.
+clock starts before the commit and stops when the switch reports that it has the flow. Rounds with and without
+queries take turns. The switch (userspace), the agent, the resolver, the store's client and dnsperf share the
+machine's cores. The containers stand for many, so per-port limits do not apply to them.
 """
 
 import argparse

@@ -1,9 +1,9 @@
 """What a container that misbehaves costs its neighbour on the same host.
 
     bench/run noisy [--rounds 3] [--rates 2000,40000] [--seconds 1] [--only DHCP ...]
-    bench/run noisy --no-fast-path --compare         the userspace switch alone; also without budgets
+    bench/run noisy --no-fast-path --compare         the userspace switch alone; also without per-port limits
     scripts/kernel -- bench/run noisy --compare      the kernel's datapath
-    bench/run noisy --ports 8 --compare              the flood of a project; also without its budget
+    bench/run noisy --ports 8 --compare              the flood of a project; also without its limit
 
 Claim: the neighbour's 99th percentile is at most doubled, and it loses no question.
 
@@ -13,7 +13,7 @@ for its lease; it asks again 2 ms after each answer.
 
 Sender, switch and agent share the machine's cores, and no network can give back the sender's own CPU. So
 before each round the same sender floods a dead end, a veth pair in its container, and the claim is held
-against that. The ratio to an idle machine is shown, too. A flood begins with a burst that its budget lets
+against that. The ratio to an idle machine is shown, too. A flood begins with a burst that its rate limit lets
 pass: the first half second counts for the longest wait and for losses, but not for the percentile.
 
 Each kind has a row at the highest rate; at the others only the worst kind has one.

@@ -3,14 +3,16 @@
     bench/run overlay [--runs 5] [--gigabytes 2]     on a machine whose kernel has the datapath
     scripts/kernel -- bench/run overlay              on any other
 
-Claim: a CPU second carries at least as much as by a kernel bridge with vxlan. Between members of a group that
-lets in port 5201 and nothing else, it carries at least as much as by such a bridge with an equal filter.
+Claim: a CPU second carries at least as much as by a kernel bridge with vxlan. Between members of a security
+group that allows port 5201 and nothing else, it carries at least as much as by such a bridge with an equal
+filter.
 
 Two more contenders show what a fast path could add to this datapath: the fast path itself, beside a userspace
 switch in the same kernel, and a bare veth pair, which does no forwarding at all.
 
-The pairs of containers take turns: iperf3 sends so many gigabytes, and the CPU time is that of the whole
-machine. In one that `scripts/kernel` boots, most of it is copying, and eBPF is interpreted: take the ratios.
+The pairs of containers take turns: iperf3 sends the given number of gigabytes, and the CPU time is that of
+the whole machine. In one that `scripts/kernel` boots, most of it is copying, and eBPF is interpreted: take
+the ratios.
 """
 
 import argparse

@@ -1,9 +1,9 @@
-"""The page in Chromium, and the cost of clients that follow events.
+"""The web UI in Chromium, and the cost of clients that follow events.
 
     bench/run page [--hosts 50] [--endpoints 300] [--clients 200] [--seconds 30] [--runs 10] [--store etcd]
 
 Claim: 200 clients that follow events cost the server at most 10 % of a core at rest. With 300 endpoints the
-page is usable within 1 s, and shows a change within 200 ms.
+web UI is usable within 1 s, and shows a change within 200 ms.
 
 "Usable" counts from the start of navigation, with an empty cache, TLS and signing in, to the end of the frame
 that has the map. A change counts from before its commit to the end of the frame that shows it, while all

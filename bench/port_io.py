@@ -4,13 +4,13 @@
 
 Claim: at least 1.3 times what OVN carries, on the userspace datapath, each as it is installed.
 
-A container on h1, a container on h2, in two subnets behind one router, both in a group that lets TCP port
-5201 and echo requests in and nothing else. Plait reads devices by packet sockets or by AF_XDP (`port_io`, and
-the underlay's likewise), and so does OVN: both begin with packet sockets; for AF_XDP with OVN the interfaces'
-types are set by hand, behind its back. All take turns, each in a lab of its own: iperf3 between the same
-containers, with a window of 64 KiB and with the kernel's own. IPv6 gets fewer runs. "vswitchd" is CPU time of
-both hosts' ovs-vswitchd. Every stream has the MTU that its network gives it: 1,450 bytes with Plait (vxlan),
-1,442 with OVN (geneve).
+A container on h1, a container on h2, in two subnets behind one router, both in a security group that allows
+TCP port 5201 and echo requests and nothing else. Plait reads devices by packet sockets or by AF_XDP
+(`port_io`, and the underlay's likewise), and so does OVN: both begin with packet sockets; for AF_XDP with OVN
+the interfaces' types are set by hand, without its knowledge. All take turns, each in a lab of its own: iperf3
+between the same containers, with a window of 64 KiB and with the kernel's own. IPv6 gets fewer runs.
+"vswitchd" is CPU time of both hosts' ovs-vswitchd. Every stream has the MTU that its network gives it: 1,450
+bytes with Plait (vxlan), 1,442 with OVN (geneve).
 """
 
 import argparse
@@ -94,7 +94,7 @@ def measure(record: Record, crossings: Sequence[Crossing], runs: int, seconds: f
     results: dict[tuple[str, Way], list[Result]] = defaultdict(list)
     for run in range(runs + 1):
         for way in (*ways[0], *(ways[1] if run < runs // 2 + 2 else ())):
-            # Nobody is always first, or always after the same one.
+            # No contender is always the first, or always follows the same one.
             turn = run % len(crossings)
             for crossing in (*crossings[turn:], *crossings[:turn]):
                 result = stream(crossing, way, seconds)

@@ -6,9 +6,9 @@ Claim: at most 25 ms, and flat: 10,000 background ports cost at most 1.3 times w
 
 The container and its link exist beforehand, and a far container on the other host pings it every 2 ms. The
 clock starts when the frontend's call begins and stops when the first reply is back. Plait (on etcd and on
-SQLite) and OVN take turns, each in a lab of its own. The parts of the way are taken in runs of their own,
-because whoever looks on costs time. Growth is against labs without background ports that take their turns in
-the very same rounds.
+SQLite) and OVN take turns, each in a lab of its own. The single steps are measured in separate runs, because
+observing them costs time. Growth is against labs without background ports that take their turns in the very
+same rounds.
 """
 
 import argparse
@@ -74,7 +74,7 @@ def measure(
     scales: Sequence[int],
     runs: int,
 ) -> None:
-    """`empty` never grow; they take part in the last scale, each for the contender in its place."""
+    """Measure all scales. `empty` never grow: each is the baseline of one contender at the last scale."""
     fars = {contender.lab.name: far_end(contender) for contender in (*contenders, *empty)}
     number = 0
     for scale in scales:

@@ -2,17 +2,17 @@
 
     bench/run qos [--rounds 2] [--seconds 10]
 
-Claim: what iperf3 says is within 10 % of the rate, both ways: of 20, 100 and 400 Mbit/s by TCP, of 20, 100
-and 200 Mbit/s by UDP.
+Claim: iperf3's result is within 10 % of the rate, both ways: of 20, 100 and 400 Mbit/s by TCP, of 20, 100 and
+200 Mbit/s by UDP.
 
 Two containers on two hosts, one of them limited, with the burst that suits the rate. iperf3 sends by TCP as
-fast as it goes, by UDP one and a half times the rate in datagrams of 1,200 bytes. Its word is of payload, and
-from its first byte on: the burst is in it, headers are not. Received frames, which meters count,
-are read off the receiver's link beside it. Every round is one with IPv4 and one with IPv6.
+fast as it goes, by UDP one and a half times the rate in datagrams of 1,200 bytes. Its result counts payload
+from the first byte on: the burst is included, headers are not. Received frames, which meters count, are read
+off the receiver's link beside it. Every round is one with IPv4 and one with IPv6.
 
-UDP ends at 200 Mbit/s: for 400, 62,000 datagrams a second are offered, more than two userspace switches
-and iperf3 carry on two cores. The meter lets 98 to 108 % of the rate pass then, and iperf3's receiver loses
-up to a quarter of that.
+UDP ends at 200 Mbit/s: for 400, 62,000 datagrams a second are offered, more than two userspace switches and
+iperf3 carry on two cores. The meter lets 98 to 108 % of the rate pass then, and iperf3's receiver loses up to
+a quarter of that.
 """
 
 import argparse

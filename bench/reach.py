@@ -1,14 +1,16 @@
-"""How long hosts take to hear where an endpoint is, and what its peers notice of a move, by each reach plane.
+"""How long hosts take to learn where an endpoint is, and what its peers notice of a move, by each reach
+plane.
 
     bench/run reach [--runs 20] [--planes watch,evpn]
 
-Claim: another host leads to a new endpoint at most 20 ms (median) after the switch of its own host is ready
-for it, and so it is when the endpoint moves. One that moves is silent for 100 ms at most (median).
+Claim: another host forwards to a new endpoint at most 20 ms (median) after the switch of its own host is
+ready for it, and so it is when the endpoint moves. One that moves is silent for 100 ms at most (median).
 
-Three hosts; h2 has an endpoint in the network, which pings. An endpoint comes up on h1, moves to h3, where
-nobody was in the network before, and goes. It moves as a machine migrates: its link is ready there before its
-port moves. The clock starts when the owner's switch leads to it, and stops when that of h2 does; both say so
-by `ovs-ofctl monitor`, to the millisecond. The watch is by SQLite; GoBGP has sessions between all hosts.
+Three hosts; h2 has an endpoint in the network, which pings. An endpoint comes up on h1, moves to h3, which
+had no endpoint in the network before, and is removed. It moves as a machine migrates: its link is ready there
+before its port moves. The clock starts when the owner's switch forwards to it, and stops when that of h2
+does; both report it by `ovs-ofctl monitor`, to the millisecond. The watch is by SQLite; GoBGP has sessions
+between all hosts.
 """
 
 import argparse
@@ -31,7 +33,7 @@ GOAL_MS = 20.0
 SILENCE_GOAL_MS = 100.0
 PLANES = ("watch", "gossip", "evpn")
 PINGS = 50
-"""So many are answered before a move and after it."""
+"""This many pings are answered before a move and after it."""
 
 
 @contextmanager
@@ -47,7 +49,7 @@ def hosts(planes: str) -> Iterator[Lab]:
 
 
 def announcement_ms(end: Endpoint, monitors: dict[str, Monitor]) -> float:
-    """From when the endpoint's own switch leads to it until that of h2 leads there."""
+    """Return the time from when the endpoint's own switch forwards to it until that of h2 does."""
     there = f"load:{int(ipaddress.ip_address(end.host.address)):#x}->NXM_NX_TUN_IPV4_DST"
     received_at = wait_until(lambda: monitors["h2"].led(end.mac, there), "h2 hears of it")
     ready = monitors[end.host.name].led(end.mac, "->NXM_NX_REG1")

@@ -7,8 +7,7 @@ that the host has no part in costs it nothing: no byte received, no read.
 
 Plait is measured on etcd and on SQLite, OVN beside them. "Interest" compares two windows of the agent of h2:
 one in which nothing happens, and one in which 200 ports come and go in a network that only h1 is in. On etcd
-every message is bytes on a connection; SQLite's watchers share a file, so there a commit of anybody rings a
-bell that all of them hear.
+every message is bytes on a connection; SQLite's watchers share a file, so there any commit wakes all of them.
 """
 
 import argparse
@@ -50,7 +49,7 @@ def memory(record: Record, contender: Contender, ports: int) -> None:
 
 
 def rest(record: Record, contenders: Sequence[Contender], ports: int, seconds: float) -> None:
-    """All at once: whoever rests does not disturb the others."""
+    """Measure all at once, because idle contenders do not disturb each other."""
     wait_calm([contender.lab for contender in contenders])
     known = [(contender, name, pid) for contender in contenders for name, pid in pids(contender.lab).items()]
     before = {pid: cpu_s(pid) for _, _, pid in known}
@@ -87,7 +86,7 @@ def interest(record: Record, contender: Plait) -> None:
     lab.network("foreign", "10.200.0.0/16")
     lab.frontend.run(lambda intent: intent.ports.create(PortSpec(network="foreign", host="h1")))
     wait_calm([lab])
-    # Reading the meters wakes nobody, so the windows can follow each other.
+    # Reading the meters wakes no process, so the windows can follow each other.
     began = time.monotonic()
     before = used()
     lab.frontend.run(foreign)
@@ -106,7 +105,7 @@ def interest(record: Record, contender: Plait) -> None:
         goal = None if limit is None else at_most(limit)
         record.add(f"interest: {what}", [busy], who=contender.name, at=at, unit=unit, goal=goal)
         record.add(f"interest: {what}, same time without", [idle], who=contender.name, at=at, unit=unit)
-    # The meters see what there is to see: one change that is the host's business.
+    # Check that the meters work, by one change that concerns the host.
     lab.frontend.run(lambda intent: intent.ports.create(PortSpec(network=plan.TESTED, host="h2")))
     wait_calm([lab])
     for place, (what, unit) in ((0, ("bytes received", "bytes")), (1, ("reads", ""))):

@@ -4,15 +4,15 @@
         [--without-ovn]
 
 Claim: an agent that is killed (SIGKILL) and started again loses no packet, resets no connection and sends no
-flow-mod, whatever the number of background ports; a store that is away for 60 s is not noticed either.
+flow-mod, whatever the number of background ports; a store that is unavailable for 60 s is not noticed either.
 
 h1 pings h2 a thousand times a second, and a TCP stream of 1.6 MB/s runs beside it. Measured: pings lost,
-streams broken, flow changes that h1's switch tells of, and seconds until the agent says that it is done (OVN:
-until `sync --wait=hv` returns). Then ovs-vswitchd is killed and started again: how long pings stay away; the
-new process needs a part of it before anybody can help ("until the switch is back": bridges, links, no flows).
-Its own time is the silence of pings between the hosts' underlay addresses, which pass a bridge that needs no
-controller; endpoints may be silent for 200 ms more.
-OVN is measured with its default and with ovn-monitor-all, which its operators set against just this.
+streams broken, flow changes that h1's switch reports, and seconds until the agent reports that it is ready
+(OVN: until `sync --wait=hv` returns). Then ovs-vswitchd is killed and started again: how long pings fail; the
+new process needs a part of it before any controller can help ("until the switch is back": bridges, links, no
+flows). Its own time is the silence of pings between the hosts' underlay addresses, which pass a bridge that
+needs no controller; endpoints may be silent for 200 ms more. OVN is measured with its default and with
+ovn-monitor-all, which its operators set against just this.
 """
 
 import argparse
@@ -105,7 +105,7 @@ def switch_restart(contender: Contender, ends: Ends) -> dict[str, float]:
 
 
 def outage(record: Record, contender: Plait, ends: Ends, ports: int, outage_s: float) -> None:
-    """The store is away for `outage_s`; the agent of h1 is killed and started meanwhile."""
+    """Stop the store for `outage_s`; the agent of h1 is killed and started meanwhile."""
     one, two = ends
     pings = Pinger(one.namespace, [two.v4], interval_s=INTERVAL_S).start()
     stream = TcpStream(one.namespace, two.namespace, two.v4).start()

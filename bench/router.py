@@ -87,7 +87,7 @@ class Tenant:
         return await intent.ports.create_many(specs)
 
     def container(self, name: str, host: str, network: int, last: int) -> Endpoint:
-        """A container whose default route leads to the router, and that knows the router's MAC."""
+        """A container whose default route points to the router, and that knows the router's MAC."""
         made = self.lab.plain_endpoint(
             name,
             host,
@@ -143,7 +143,7 @@ class Tenant:
         return new, 1000 * (at - began)
 
     def leave(self, new: Endpoint) -> None:
-        """As if it had never come."""
+        """Remove the container and its port."""
         self.lab.frontend.run(lambda intent: intent.ports.delete(new.name))
         new.remove()
         wait_until(self.forgotten, "h1 has forgotten the router", timeout_s=60)

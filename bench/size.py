@@ -47,7 +47,7 @@ from plait.store.api import Put
 from plait.store.open import open_store
 
 GROWTH = 2.6
-"""Growth of the second half against the first: twice as much, and room for a machine with moods."""
+"""The allowed growth from the first half to the second: twice as much, plus a margin for noise."""
 HOSTS = 50
 PLUGGED_AT_ONCE = 200
 LEASE_S = 7200
@@ -267,7 +267,7 @@ Make = Callable[[Intent, range], Awaitable[None]]
 
 
 async def far_ports(intent: Intent, numbers: range) -> None:
-    """Ports of hosts that exist in the store alone, and what their agents say of them."""
+    """Create ports of hosts that exist in the store alone, and the records that their agents would write."""
     specs = [PortSpec(name=f"p{number}", network="n", host=f"stub{number % HOSTS}") for number in numbers]
     by_host: dict[str, list[Endpoint]] = {}
     for port in await intent.ports.create_many(specs):
@@ -295,7 +295,7 @@ MADE: dict[str, tuple[int, Make]] = {
 
 
 async def surroundings(intent: Intent) -> None:
-    """A network with a way out, a group, and other hosts."""
+    """Create a network with egress, a security group, and other hosts."""
     await intent.networks.create("outside", physical=PHYSICAL)
     await intent.subnets.create("outside", SUBNET_V4, pool=("203.0.113.20", "203.0.113.99"))
     await intent.networks.create("n", subnets=["10.0.0.0/8"])

@@ -56,7 +56,7 @@ BOUND_S = 150
 
 
 async def agent(url: str, number: int, tasks: asyncio.TaskGroup) -> None:
-    """Start an agent, and return when it has found itself among the living hosts."""
+    """Start an agent, and return when it has found itself among the live hosts."""
     host, address = f"h{number}", f"172.16.{number // 250}.{number % 250 + 1}"
     store = KnownStore(open_store(url), host, boot="", needed_keys=list)
     engine, interest, changed = Engine(host), Interest(), asyncio.Event()

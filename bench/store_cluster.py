@@ -2,7 +2,7 @@
 
     bench/run store-cluster [--ports 10000] [--engine etcd --engine redis]
 
-Each database is a cluster of three servers (PostgreSQL: two) that holds so many ports.
+Each database is a cluster of three servers (PostgreSQL: two) that holds the given number of ports.
 
 new client   bytes that it receives, and its CPU time, until it has read one key
 lost         acknowledged commits that the store lacks after servers were killed under four writers: the first

@@ -11,9 +11,9 @@ one host a stream carries 1.3 times as much as by Docker's bridge.
 Contenders that a claim compares are measured right after each other, in alternating order, because a
 machine's pace drifts. A claim is judged by the median of the ratios of these turns.
 
-Plait's containers, and OVN's, are in a group that lets port 5201 in and nothing else. "CPU"
-is that of the whole machine. Wires between hosts take large packets, as NICs with segmentation offload do. A
-request is 64 bytes there and back; a connection is opened, used once and closed, one after the other.
+Plait's containers, and OVN's, are in a security group that allows port 5201 and nothing else. "CPU" is that
+of the whole machine. Wires between hosts take large packets, as NICs with segmentation offload do. A request
+is 64 bytes there and back; a connection is opened, used once and closed, one after the other.
 """
 
 import argparse
@@ -104,7 +104,7 @@ async def _offer(intent: Intent) -> str:
 
 
 Meter = Callable[[Pair, float], dict[str, float]]
-"""Measures a pair for so many seconds, and returns figures by "name, unit"."""
+"""Measures a pair for the given seconds, and returns figures by "name, unit"."""
 
 
 def stream(pair: Pair, seconds: float) -> dict[str, float]:

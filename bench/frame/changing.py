@@ -24,7 +24,7 @@ LEASE_S = 3600
 
 
 class Changes:
-    """An endpoint on a stub host whose address changes, and the switch of h1 that hears of it."""
+    """An endpoint on a stub host whose address changes, and the switch of h1 that receives the change."""
 
     def __init__(self, contender: Plait, network: str) -> None:
         self._lab = contender.lab

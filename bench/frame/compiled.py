@@ -1,4 +1,4 @@
-"""Modules of Plait as machine code (mypyc), for benchmarks that play for hours what an agent does at leisure.
+"""Modules of Plait as machine code (mypyc), for benchmarks whose simulations take hours.
 
 The product is not compiled: what is compiled here is a copy of the same source, which does the same.
 """
@@ -16,11 +16,11 @@ from frame.record import RESULTS
 
 SOURCE = Path(__file__).resolve().parents[2] / "src"
 _MEMORY = {"PYTHONMALLOC": "malloc", "GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}
-"""Large pages: a thousand hosts are more than the processor finds pages for at once."""
+"""Large pages, because the memory of a thousand hosts exceeds the processor's TLB."""
 
 
 def restart_compiled(modules: Iterable[str]) -> None:
-    """Begin this program anew with these modules compiled, unless it runs so; takes a minute the first time.
+    """Restart this program with these modules compiled, unless they are; takes a minute the first time.
 
     `modules`: files below `src`.
     """

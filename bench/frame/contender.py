@@ -13,11 +13,11 @@ class Contender(Protocol):
     lab: Lab
 
     def grow(self, ports: int) -> None:
-        """Have so many background ports, confirmed by both hosts; the first call also makes the networks."""
+        """Grow to this many background ports, confirmed by both hosts; the first call adds the networks."""
         ...
 
     def create(self, first: int, ports: int) -> None:
-        """Say that background ports `first` ... exist and where they live."""
+        """Create the background ports from `first` on, and announce their hosts."""
         ...
 
     def confirmed(self, ports: int) -> None:
@@ -37,5 +37,5 @@ class Contender(Protocol):
         ...
 
     def restart(self, host: str) -> None:
-        """Kill what runs the network on `host` and start it again; returns when it says that it is done."""
+        """Kill the network's daemon on `host` and start it again; return when it reports that it is ready."""
         ...

@@ -18,7 +18,7 @@ USE_AGAIN = Path("/proc/sys/net/ipv4/tcp_tw_reuse")
 
 
 def answer(address: str, port: int) -> None:
-    """Send back what comes, for ever, by both families."""
+    """Echo all received data, for ever, over both IP versions."""
     with socket.create_server(
         (address, port), family=socket.AF_INET6, dualstack_ipv6=True, backlog=1024
     ) as listening:

@@ -1,7 +1,7 @@
-"""Two containers on two hosts, in two subnets behind one router, both filtered: the same for everybody.
+"""Two containers on two hosts, in two subnets behind one router, both filtered: the same for all contenders.
 
-A packet is judged and tracked where it leaves, routed, carried to the other host, judged and tracked there.
-One port is open from outside, by TCP; echo requests may pass, too, and nothing else.
+A packet is filtered and tracked where it leaves, routed, carried to the other host, filtered and tracked
+there. One port is open from outside, by TCP; echo requests may pass, too, and nothing else.
 """
 
 from collections.abc import Iterator

@@ -1,7 +1,8 @@
-"""A day of hosts that gossip, in which nobody dies: in pieces of ten minutes, each with a seed of its own.
+"""A simulated day of gossip in which no host dies, in pieces of ten minutes, each with its own seed.
 
-A living host is taken for dead within seconds or not at all, so pieces count as one day does. Each is kept in
-a file as soon as it is over, and the file with the source: the next run begins where the last one ended.
+A live host is falsely declared dead within seconds or not at all, so the pieces are equivalent to one day.
+Each piece is saved as soon as it is over, in a file that is kept with the source: the next run begins where
+the last one ended.
 """
 
 import gc
@@ -27,7 +28,7 @@ PLAYED_PIECES = Path(__file__).parents[1] / "gossip-day.jsonl"
 
 
 def play_day(size: int, loss: float, cores: int) -> list[dict[str, float]]:
-    """All pieces, those that earlier runs have played too."""
+    """Return all pieces, including those that earlier runs have simulated."""
     path = PLAYED_PIECES
     pieces = [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
     pieces = [piece for piece in pieces if (piece["hosts"], piece["loss"]) == (size, loss)]
@@ -47,10 +48,14 @@ def play_day(size: int, loss: float, cores: int) -> list[dict[str, float]]:
 
 
 def play_piece(seed: int, size: int, loss: float, seconds: float = PIECE_S) -> dict[str, float]:
-    """`accused`: how often a host had to say that it lives; `taken_for_dead`: by how many others in all."""
+    """Simulate one piece.
+
+    `accused`: how often a host had to refute an accusation. `taken_for_dead`: how many other hosts in all
+    declared it dead.
+    """
     began = time.process_time()
     gc.collect()  # The hosts of the piece before.
-    gc.disable()  # Nothing that is played needs it, and it looks at everything that a thousand hosts know.
+    gc.disable()  # The simulation needs no collector, which would scan the state of a thousand hosts.
     cluster = Cluster(seed, Weather(loss=loss))
     cluster.start_acquainted(size, "n")
     before = _words(cluster)
@@ -67,5 +72,5 @@ def play_piece(seed: int, size: int, loss: float, seconds: float = PIECE_S) -> d
 
 
 def _words(cluster: Cluster) -> int:
-    """Return how often living hosts have changed their own record."""
+    """Return how often live hosts have changed their own record."""
     return sum(host.node.know.cards.get(host.name).version // LIVES for host in cluster.living())

@@ -29,7 +29,7 @@ def at_least(limit: float) -> Goal:
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """`values` of `what`, of whom (`who`), under which conditions (`at`), in `unit`."""
+    """The `values` of `what` for the contender `who`, under the conditions `at`, in `unit`."""
 
     what: str
     at: str
@@ -44,7 +44,7 @@ class Figure:
 
     @property
     def is_met(self) -> bool | None:
-        """The median counts; where the goal is none at all, the worst."""
+        """Whether the median meets the goal; for a goal of zero, the worst value has to."""
         if self.goal is None:
             return None
         return self.goal.met_by(max(self.values) if self.goal.limit == 0 else self.median)

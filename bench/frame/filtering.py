@@ -1,4 +1,4 @@
-"""Networks whose ports, the background's included, are all in one group that lets nothing in."""
+"""Networks whose ports, background ports included, are all in one security group that denies ingress."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -20,7 +20,7 @@ class Filtering(Contender, Interface):
     most_members: int
 
     def permit(self, port: int, *, from_group: bool) -> None:
-        """Let UDP to `port` into all ports of the group, from anybody or from the group's members."""
+        """Allow UDP to `port` on all ports of the group, from any source or from the group's members."""
         ...
 
     def withdraw(self, port: int) -> None:

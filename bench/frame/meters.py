@@ -15,9 +15,9 @@ from plait.lab.waiting import WaitedInVain, wait_until
 
 CALM_WINDOW_S = 0.1
 CALM_SHARE = 0.06
-"""Share of a core, for each lab: less is rest, with room for keep-alives."""
+"""The fraction of a core, for each lab, below which it counts as idle; it allows for keep-alives."""
 QUIET_SHARE = 0.4
-"""Share of a core: less, by all processes of the machine, is quiet."""
+"""The fraction of a core, for all processes of the machine, below which it counts as quiet."""
 
 
 def cpu_s(pid: int) -> float:
@@ -75,13 +75,13 @@ def pids(lab: Lab) -> dict[str, int]:
 
 
 def busy_s() -> float:
-    """CPU seconds that all processors have worked since the machine started, for whomever."""
+    """CPU seconds that all processors have worked since the machine started, for any process."""
     user, nice, system, _, _, irq, softirq, steal = map(int, _first_line("/proc/stat").split()[1:9])
     return (user + nice + system + irq + softirq + steal) / os.sysconf("SC_CLK_TCK")
 
 
 def processor_s() -> float:
-    """The same, but of a machine that `scripts/kernel` booted what it takes of the processor below it."""
+    """The same, but in a machine that `scripts/kernel` booted: the CPU time that it takes of its host."""
     line = os.environ.get("PROCESSOR_TIME")
     if line is None:
         return busy_s()
@@ -96,8 +96,10 @@ def processor_s() -> float:
 def wait_calm(
     labs: Iterable[Lab], *, without: str = "?", timeout_s: float = 120, patience_s: float = 3
 ) -> None:
-    """Return once the processes of all `labs` have rested twice in a row; `without` is a part of the names of
-    those that needn't. For others on the machine to rest, too, it waits no longer than `patience_s`.
+    """Return once the processes of all `labs` have been idle twice in a row.
+
+    Processes whose names contain `without` are ignored. For other processes on the machine, wait no longer
+    than `patience_s`.
     """
     labs = list(labs)
     watched = [pid for lab in labs for name, pid in pids(lab).items() if without not in name]

@@ -17,7 +17,7 @@ from plait.lab.waiting import wait_until
 from plait.net.offloads import checksum_offload_on
 
 PORT = 5201
-"""Which the containers' filters leave open."""
+"""The port that the containers' filters leave open."""
 CONVERSATION = Path(__file__).with_name("conversation.py")
 _PATIENCE_S = 60
 
@@ -84,7 +84,7 @@ def carries(
 
 
 def gbit_a_cpu_second(pair: Pair, gigabytes: float, labs: Sequence[Lab] = ()) -> float:
-    """Send so many from client to server, once the agents of `labs` are calm."""
+    """Send this many gigabytes from client to server, once the agents of `labs` are idle."""
     sending = [*pair.at_client, "iperf3", "-c", pair.v4, "-p", str(PORT), "-n", f"{gigabytes * 1e9:.0f}"]
     with receiving(pair):
         if labs:

@@ -1,9 +1,9 @@
-"""The parts of the way from "create" to "ping": onlookers at the store and at both switches.
+"""The steps from "create" to "ping", measured by observers at the store and at both switches.
 
     call --> committed --> received by h1 --> attached --> flows in h1 --> announced --> flows in h2 --> ping
 
 "Received" and "announced" are when a watch of this process saw the record, which is about when an agent does;
-the switches say themselves when they changed (their log, and `monitor` of ovs-ofctl(8)).
+the switches report when they changed (their log, and `monitor` of ovs-ofctl(8)).
 """
 
 import asyncio
@@ -39,7 +39,7 @@ _ATTACHED = re.compile(
 
 
 class Onlooker:
-    """Looks on from `begin` to `end` of every run; `values` are milliseconds since `begin`."""
+    """Observes every run from `begin` to `end`; `values` are milliseconds since `begin`."""
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab

@@ -71,8 +71,7 @@ def container(lab: Lab, name: str, host: str, *, number: int) -> Endpoint:
 
 
 def acquaint(one: Endpoint, other: Endpoint) -> None:
-    """Fixed neighbour entries: a kernel that asked in vain asks again a second later, which says nothing
-    about the network."""
+    """Set static neighbour entries: after a failed ARP a kernel waits a second, which distorts the result."""
     for asker, asked in ((one, other), (other, one)):
         asker.exec("ip", "neigh", "replace", asked.v4, "lladdr", asked.mac, "dev", "eth0", "nud", "permanent")
 

@@ -1,4 +1,4 @@
-"""A stream of small UDP packets, to see to a fraction of a millisecond when a way opens and closes.
+"""A stream of small UDP packets, to see to a fraction of a millisecond when a path opens and closes.
 
 The kernel stamps what arrives (SO_TIMESTAMPNS, socket(7)), so that threads that wait for each other do not
 show. Times are seconds since the epoch.
@@ -16,7 +16,7 @@ from plait.lab.waiting import wait_until
 
 PACKETS_PER_S = 2000
 SILENCE_PACKETS = 1000
-"""So many in a row that do not arrive are a way that is closed."""
+"""The path counts as closed after this many packets in a row do not arrive."""
 
 _SO_TIMESTAMPNS = 35
 _TIMESPEC = struct.Struct("qq")
@@ -94,7 +94,7 @@ class Probe:
 
 
 def stamp(listener: socket.socket) -> None:
-    """Have the kernel say when each packet arrives."""
+    """Make the kernel timestamp each packet that arrives."""
     listener.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMPNS, 1)
 
 

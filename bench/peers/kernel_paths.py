@@ -25,7 +25,7 @@ def wired() -> Iterator[Pair]:
 
 @contextmanager
 def tunnelled() -> Iterator[Pair]:
-    """Two hosts, on each a bridge whose way to the other is a vxlan device, as in Docker's overlay."""
+    """Two hosts, each with a bridge that reaches the other through a vxlan device, as in Docker's overlay."""
     with _namespaces("ta", "tb", "th1", "th2") as (one, other, *hosts):
         netns.ip_batch([f"link add wire netns {hosts[0]} type veth peer name wire netns {hosts[1]}"])
         for number, (host, end) in enumerate(zip(hosts, (one, other), strict=True), start=1):

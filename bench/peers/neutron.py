@@ -29,7 +29,7 @@ from plait.lab.lab import Lab
 from plait.lab.switch import run
 
 EVENTS_APART_S = 1
-"""Neutron tells Nova at once all that happens within this time; it can't be less."""
+"""Neutron batches its events for Nova within this time; it can't be less."""
 PROJECT = "openstack"
 """Plait's project that holds the cloud."""
 _LIKE = "like"
@@ -70,7 +70,7 @@ class NeutronCloud(ABC):
         self.api.delete_port(port)
 
     def grow(self, ports: int) -> None:
-        """Have so many background ports."""
+        """Grow to this many background ports."""
         if ports > self._ports:
             places = [plan.place(number) for number in range(self._ports, ports)]
             copies = [(each.network, _copy_of(each)) for each in places]
@@ -85,7 +85,7 @@ class NeutronCloud(ABC):
 
     @abstractmethod
     def _add(self, ports: int, *, is_first: bool) -> None:
-        """Have the network know all that is in Neutron's database."""
+        """Synchronise the network with Neutron's database."""
 
     def _port(self, network: str, host: str, mac: str, address: str, device_id: str) -> Port:
         return self.api.create_port(

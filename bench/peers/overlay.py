@@ -1,4 +1,4 @@
-"""Docker's overlay as the kernel does it: on each host a bridge whose way to the others is a vxlan device.
+"""Docker's overlay as the kernel does it: on each host a bridge with a vxlan device to the others.
 
 As in Docker, bridge and device are in a namespace of their own. With a stateful filter there, iptables sees
 what is bridged: it lets through packets of known connections, and new connections to one port.

@@ -27,7 +27,7 @@ class Rows:
         self._socket.close()
 
     def transact(self, *operations: Operation) -> list[Any]:
-        """The results, one an operation. Raises RuntimeError with what the server says against it."""
+        """Return one result for each operation. Raises RuntimeError with the server's error."""
         self._number += 1
         self._send({"method": "transact", "params": [self._database, *operations], "id": self._number})
         while True:
