@@ -14,6 +14,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import TracebackType
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -29,7 +30,6 @@ from plait.lab.frontend import Frontend
 from plait.lab.host import UNDERLAY_LINK, LabHost
 from plait.lab.journal import Journal
 from plait.lab.outside import FAR, Outside
-from plait.lab.pool import LabPool
 from plait.lab.provider import Provider
 from plait.lab.settings import Settings
 from plait.lab.storage import Storage
@@ -41,6 +41,9 @@ from plait.net.fastpath.programs import is_taken_by_kernel
 from plait.net.netlink import has_kernel_datapath
 from plait.net.vswitch import PortIo
 from plait.net.vswitch.types import KERNEL, USERSPACE
+
+if TYPE_CHECKING:
+    from plait.lab.pool import LabPool
 
 _SETTINGS = "lab.json"
 _ENDPOINTS = "endpoints"
@@ -191,8 +194,11 @@ class Lab:
         return Provider(self.settings, self.journal)
 
     @property
-    def pool(self) -> LabPool:
+    def pool(self) -> "LabPool":
         """The controllers, for hosts without an agent."""
+        # The import loads the whole agent, which would double the start time of every `plait lab` command.
+        from plait.lab.pool import LabPool
+
         return LabPool(self)
 
     @property
