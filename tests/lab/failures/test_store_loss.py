@@ -8,6 +8,7 @@ import pytest
 from tests.lab.assignment.assigning import asked
 from tests.lab.conftest import lab_name
 from tests.lab.outside.ways import external, lead_network_out, lead_out, wait_leads_out
+from tests.support.tiers import sized
 
 from plait.agent.api.calls import CallFailed
 from plait.lab.host import LabHost
@@ -24,7 +25,9 @@ from plait.wire.dhcp import Kind
 
 LEASE_TTL_S = 2
 OPTIONS = {"lease_ttl_s": LEASE_TTL_S, "reach_grace_s": 3 * LEASE_TTL_S}
-OUTAGE_S = 60
+OUTAGE_S = sized(60)
+"""Longer than the lease and the grace period together."""
+LEAST_PINGS = OUTAGE_S * 500
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +43,7 @@ def cluster() -> Iterator[Lab]:
         yield lab
 
 
-def test_a_minute_without_the_store_loses_no_packet_through_restarts_of_an_agent_and_of_containers(
+def test_an_outage_of_the_store_loses_no_packet_through_restarts_of_an_agent_and_of_containers(
     cluster: Lab,
 ) -> None:
     one, two, three = cluster.endpoints().values()
@@ -61,15 +64,16 @@ def test_a_minute_without_the_store_loses_no_packet_through_restarts_of_an_agent
     assert all(one.ping(address).lost == 0 for address in three.addresses)
     assert all(asked(end, Kind.DISCOVER) is not None for end in (one, two, three))
 
-    while time.monotonic() < began + OUTAGE_S:
+    while time.monotonic() < began + OUTAGE_S or pings.sent < LEAST_PINGS:
         assert pings.wait_answered(500)
     assert restarted.ask("audit")["differences"] == []
     cluster.storage.start()
     cluster.wait_ready(*cluster.hosts)
-    assert pings.wait_answered(int(3 * LEASE_TTL_S / 0.001), timeout_s=60)
+    for _ in range(3 * LEASE_TTL_S * 2):
+        assert pings.wait_answered(500)
     report = pings.stop(wait_s=10)
     assert report.lost == 0, report
-    assert report.sent > OUTAGE_S / 0.001 / 2
+    assert report.sent >= LEAST_PINGS
     assert stream.stop().whole
     wait_until(lambda: cluster.differences() == {}, "all agents agree with their switches")
     late = cluster.endpoint("late", network="blue", host="h1")
@@ -85,6 +89,7 @@ def _is_in_step(host: LabHost) -> bool:
     return audit["flows"] > 0 and not audit["pending"] and not audit["differences"]
 
 
+@pytest.mark.slow
 def test_hosts_recover_by_themselves_once_a_full_store_takes_writes_again(cluster: Lab) -> None:
     one, two, _ = cluster.endpoints().values()
     _set_alarm(cluster, pb.AlarmRequest.ACTIVATE)
@@ -113,6 +118,7 @@ def _set_alarm(cluster: Lab, action: pb.AlarmRequest.AlarmAction) -> None:
     asyncio.run(ask())
 
 
+@pytest.mark.slow
 def test_a_host_whose_lease_expires_has_its_endpoints_withdrawn_and_one_that_returns_has_them_back(
     cluster: Lab,
 ) -> None:
