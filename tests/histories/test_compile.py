@@ -5,6 +5,7 @@ from collections.abc import Sequence
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 
 from plait.apps import APPS
 from plait.compile import Compiler, Touched, compile_all
@@ -41,7 +42,7 @@ def assert_equals_fresh(kept: Kept) -> None:
         assert kept.compiler.made_by(owner) == fresh.made_by(owner)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(st.booleans(), histories)
 def test_at_every_step_incremental_equals_full_and_says_exactly_what_it_touched(
     begins_full: bool, history: list[list[Change]]
@@ -71,7 +72,7 @@ def test_at_every_step_incremental_equals_full_and_says_exactly_what_it_touched(
         }
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=sized(60), deadline=None)
 @given(st.booleans(), histories)
 def test_the_order_and_grouping_of_news_does_not_matter(
     begins_full: bool, history: list[list[Change]]
@@ -98,7 +99,7 @@ def test_the_order_and_grouping_of_news_does_not_matter(
         assert kept.compiler.meters == expected.compiler.meters, name
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=sized(60), deadline=None)
 @given(histories)
 def test_view_touches_nothing_when_records_are_repeated(history: list[list[Change]]) -> None:
     kept = Kept()
@@ -107,7 +108,7 @@ def test_view_touches_nothing_when_records_are_repeated(history: list[list[Chang
     assert kept.view.apply(final(changes)) == set()
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=sized(60), deadline=None)
 @given(histories)
 def test_nothing_is_left_when_everything_is_gone(history: list[list[Change]]) -> None:
     kept, empty = Kept(), Kept()
@@ -122,7 +123,7 @@ def test_nothing_is_left_when_everything_is_gone(history: list[list[Change]]) ->
     assert list(kept.view.owners()) == list(empty.view.owners())
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sized(100), deadline=None)
 @given(st.booleans(), histories)
 def test_indexes_equal_a_search_through_everything(begins_full: bool, history: list[list[Change]]) -> None:
     view = View(ME)
@@ -143,7 +144,7 @@ def test_indexes_equal_a_search_through_everything(begins_full: bool, history: l
             assert mtu == (min(max(min(rooms), 576), 65535) if rooms else None)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sized(100), deadline=None)
 @given(batches)
 def test_every_flow_does_only_what_its_table_declares(batch: list[Change]) -> None:
     kept = Kept()
@@ -193,7 +194,7 @@ def test_no_underlay_is_too_small_or_too_large_to_be_compiled(
     assert_equals_fresh(kept)
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=sized(30), deadline=None)
 @given(histories)
 def test_local_apps_yield_nothing_for_stations_that_are_not_plugged_in(history: list[list[Change]]) -> None:
     view = View(ME)

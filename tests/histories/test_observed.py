@@ -2,6 +2,7 @@
 
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 
 from plait.apps.taps import DROPS
 from plait.flows.declared import check
@@ -48,7 +49,7 @@ def observations(draw: st.DrawFn) -> Change:
     return Change(Observed, asked.id, draw(st.sampled_from((Observed(asked, DROPS), None))))
 
 
-@settings(max_examples=25, deadline=None, derandomize=True, phases=[Phase.generate])
+@settings(max_examples=sized(25), deadline=None, derandomize=True, phases=[Phase.generate])
 @given(st.lists(st.tuples(observations(), batches), min_size=1, max_size=3))
 def test_incremental_equals_full_while_observations_come_and_go(
     history: list[tuple[Change, list[Change]]],

@@ -2,6 +2,7 @@
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 
 from plait.compile import compile_all
 from plait.flows.flow import Flow
@@ -58,7 +59,7 @@ def policy_set(actions: list[Action]) -> str:
     return numbers[-1] if numbers else "open"
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=sized(200), deadline=None)
 @given(st.booleans(), histories)
 def test_flows_into_and_out_of_a_filtered_port_pass_its_policy(
     begins_full: bool, history: list[list[Change]]

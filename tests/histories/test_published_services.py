@@ -2,6 +2,7 @@
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.tiers import sized
 from tests.trace.scenes.outside_scene import EXIT_MAC, EXITS, UPLINK, VTEPS, A, B, Inside, view_of
 from tests.trace.scenes.scene import known
 from tests.trace.test_published_services import PUBLISHED, SHOP, backend
@@ -56,7 +57,7 @@ CHANGES = [
 BEGINNING = (SHOP, PUBLISHED, backend(A, 0), backend(B, 1))
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(150), deadline=None)
 @given(st.lists(st.sampled_from(CHANGES), min_size=1, max_size=12))
 def test_at_every_step_incremental_equals_full(history: list[Change]) -> None:
     view = view_of("h1", *(Change(type(each), each.id, each) for each in BEGINNING))

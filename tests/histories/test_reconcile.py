@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from tests.support.tiers import sized
 
 from plait.compile import Compiler, FlowEntry, GroupEntry, MeterEntry, Touched
 from plait.flows.flow import Flow, Group, Meter, MeterKey, flow
@@ -199,7 +200,7 @@ class Reconciling(RuleBasedStateMachine):
 
 
 TestReconciling = Reconciling.TestCase
-TestReconciling.settings = settings(max_examples=60, stateful_step_count=25, deadline=None)
+TestReconciling.settings = settings(max_examples=sized(60), stateful_step_count=25, deadline=None)
 
 OWNER = Key("switch", "")
 ONE = flow(10, 1, match(eth_type=0x0806), apply(output(1)))

@@ -207,6 +207,7 @@ def test_the_sender_gets_an_error_when_no_gateway_host_is_alive(version: int) ->
     assert isinstance(end, Punted)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", OTHER)
 def test_hosts_come_and_go_in_any_order_and_the_end_is_the_same(host: str) -> None:
     """An incremental compile equals one from nothing, whatever was before."""

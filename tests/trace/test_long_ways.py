@@ -10,6 +10,7 @@ from functools import cache
 
 import msgspec
 import pytest
+from tests.support.tiers import sized
 from tests.trace.scenes.outside_scene import (
     CLIENT,
     EXIT_MAC,
@@ -73,7 +74,7 @@ def _filtered(host: str) -> Iterator[Change]:
                 yield Change(Port, change.id, msgspec.structs.replace(change.value, groups=(OPEN.id,)))
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(sized(12)))
 def test_filters_do_not_change_delivery_of_whole_packets_and_fragments(seed: int) -> None:
     chance = random.Random(f"long ways {seed}")
     world = chance.choice(GATEWAYS), chance.choice(BACKENDS), chance.choice((V6Way.NAT66, V6Way.ROUTED))

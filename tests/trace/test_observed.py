@@ -3,6 +3,7 @@
 import os
 import random
 
+from tests.support.tiers import sized
 from tests.trace.random_worlds.oracle import Oracle
 from tests.trace.random_worlds.tries import Flows, random_tries
 from tests.trace.random_worlds.worlds import random_world
@@ -16,7 +17,7 @@ from plait.model.observation import Filter, Observation, Selector
 from plait.model.view.facets import Change, Observed
 from plait.wire.openflow.oxm import decode_match
 
-WORLDS = int(os.environ.get("PLAIT_OBSERVED_WORLDS", "30"))
+WORLDS = int(os.environ.get("PLAIT_OBSERVED_WORLDS", sized(30)))
 
 
 class ObservedFlows(Flows):

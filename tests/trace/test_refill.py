@@ -3,6 +3,7 @@
 import random
 from collections import Counter
 
+from tests.support.tiers import sized
 from tests.trace.random_worlds.oracle import Oracle
 from tests.trace.random_worlds.tries import Flows, random_tries
 from tests.trace.random_worlds.worlds import random_world
@@ -33,7 +34,7 @@ def half_filled(site: Site, chance: random.Random) -> Switch:
 
 def test_a_half_filled_switch_sends_no_packet_another_way_and_answers_none_wrongly() -> None:
     seen = Counter[str]()
-    for seed in range(40):
+    for seed in range(sized(40)):
         world, chance = random_world(seed), random.Random(seed)
         oracle = Oracle(world)
         flows = Flows(world, oracle)

@@ -8,6 +8,7 @@ from functools import partial
 
 import msgspec
 import pytest
+from tests.support.tiers import sized
 from tests.trace.scenes.routed_scene import A2, B2, F2, A, B, F, N, Routed, gateway_mac
 from tests.trace.scenes.scene import switch as simulated_switch
 from tests.trace.scenes.service_scene import ADDRESS, BACKENDS, MAC, SHOP, Kept, backend, draining, put
@@ -96,6 +97,7 @@ async def test_one_more_backend_takes_its_share_and_moves_nothing_else(asked: As
     assert CONNECTIONS / 4 - 30 < after.count(its_own) < CONNECTIONS / 4 + 30
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [*put(draining(ON_B2)), Change(Backend, ON_B2.id, None)])
 async def test_draining_or_removed_backend_moves_only_its_own_connections(
     asked: Asked, version: int, change: Change
@@ -124,7 +126,7 @@ async def test_the_switch_prints_services_back_as_they_were_sent(real: RealSwitc
     assert await real.flows() == wanted
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(sized(3)))
 async def test_up_to_the_slot_it_takes_the_simulated_way(real: RealSwitch, seed: int) -> None:
     chance = random.Random(seed)
     kept = Kept(*((), put(draining(ON_B2)), put(*map(draining, BACKENDS)))[seed])

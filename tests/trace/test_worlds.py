@@ -4,6 +4,7 @@ import os
 import random
 
 import pytest
+from tests.support.tiers import sized
 from tests.trace.random_worlds.oracle import Oracle, Try
 from tests.trace.random_worlds.tries import Flows, random_tries
 from tests.trace.random_worlds.worlds import World, random_world
@@ -15,8 +16,8 @@ from plait.flows import clauses
 from plait.flows.connection import ANSWER, FIRST
 from plait.model.verdict import Attempt
 
-WORLDS = int(os.environ.get("PLAIT_WORLDS", "500"))
-REAL_WORLDS = int(os.environ.get("PLAIT_REAL_WORLDS", "500"))
+WORLDS = int(os.environ.get("PLAIT_WORLDS", sized(500, quick=50)))
+REAL_WORLDS = int(os.environ.get("PLAIT_REAL_WORLDS", sized(500, quick=50)))
 FIRST_SEED = int(os.environ.get("PLAIT_FIRST_SEED", "0"))
 TRIES = 16
 PORTION = 25

@@ -53,6 +53,7 @@ def groups(objects: int, *, is_edited: bool) -> Document:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("shape", "objects"), [(islands, 300), (crowd, 80), (groups, 75)])
 async def test_editing_twice_the_objects_costs_twice_the_calls(
     shape: Callable[..., Document], objects: int, monkeypatch: pytest.MonkeyPatch

@@ -6,6 +6,7 @@ from itertools import count, product
 import jsonschema
 import pytest
 import yaml
+from tests.support.tiers import sized
 from tests.unit.manifest.stores import apply, export, project, revision
 from tests.unit.manifest.verdicts import disturbed_by
 from tests.unit.manifest.worlds import SEEDS, world
@@ -18,6 +19,7 @@ from plait.manifest.text.schema import schema
 from plait.store.api import StoreUnavailable
 
 SCHEMA = jsonschema.Draft7Validator(schema())
+COSTLY_SEEDS = SEEDS[: sized(len(SEEDS))]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -39,7 +41,7 @@ async def test_an_export_changes_nothing_and_reproduces_the_project(seed: int) -
 async def test_no_commit_opens_or_cuts_a_connection_that_stays(monkeypatch: pytest.MonkeyPatch) -> None:
     """Smaller commits make these small projects as hard as large ones."""
     in_several = 0
-    for seed, (change, operations) in product(SEEDS, [(0.1, 40), (0.3, 90), (1.0, 120)]):
+    for seed, (change, operations) in product(COSTLY_SEEDS, [(0.1, 40), (0.3, 90), (1.0, 120)]):
         monkeypatch.undo()
         intent, later = await project(world(seed)), world(seed, variant=1, change=change)
         monkeypatch.setattr(commits, "MAX_COMMIT_OPS", operations)
@@ -53,10 +55,10 @@ async def test_no_commit_opens_or_cuts_a_connection_that_stays(monkeypatch: pyte
             assert wrong == set(), seed
             in_several += made > 1
         assert (await apply(intent, later, prune=True))["changes"] == [], seed
-    assert in_several >= len(SEEDS)
+    assert in_several >= len(COSTLY_SEEDS)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", COSTLY_SEEDS)
 async def test_repeating_finishes_an_apply_that_loses_the_store_after_each_commit(seed: int) -> None:
     intent, later = await project(world(seed)), world(seed, variant=1, change=1.0)
     turns = count()
