@@ -27,6 +27,7 @@ START_TIMEOUT_S = 20.0
 LEAST = 19
 """The lowest priority of nice(1)."""
 COMPUTING = {Path(__file__).parent / name for name in ("histories", "trace", "test_kernel_datapath.py")}
+UNIT = Path(__file__).parent / "unit"
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -47,7 +48,7 @@ def _only_computes(item: pytest.Item) -> bool:
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     """Give tests that only compute the lowest priority, because labs beside them count packets."""
     if os.geteuid() == 0 and "PYTEST_XDIST_WORKER" in os.environ:
-        os.setpriority(os.PRIO_PROCESS, 0, LEAST if _only_computes(item) else 0)
+        os.setpriority(os.PRIO_PROCESS, 0, LEAST if _only_computes(item) or UNIT in item.path.parents else 0)
     return (yield)
 
 
