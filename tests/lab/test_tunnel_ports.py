@@ -142,7 +142,7 @@ def test_a_port_that_another_program_has_is_named_with_the_way_out_and_left_to_i
         restart(lab, "h2", vxlan_port=9100)
         wait_until(lambda: here.agent_socket.exists() and "9100" in state(), "the agent names the port")
 
-        assert "at UDP port 9100: another program of this host has the port: choose another port" in state()
+        assert "at UDP port 9100: another program on this host uses the port: choose another port" in state()
         assert one.ping(two.v4).lost == 0, "tunnels go on at the former port"
         assert udp_ask(lab.host("h1").namespace, here.address, b"still its own", port=9100)
     assert b'"vxlan_port":9000' in record(lab, "h2")

@@ -232,7 +232,7 @@ async def test_a_switch_that_is_too_old_is_named_and_its_flows_stay(host: Host) 
         (0x10000, "the switch refuses"),
         (
             1 << 32,
-            "OpenFlow has no room for 2 objects: transport of network bad: in_port",
+            "OpenFlow's limits are exceeded by 2 objects: transport of network bad: in_port",
         ),
     ],
 )
@@ -336,7 +336,7 @@ async def test_a_hypervisor_names_a_port_by_its_name(host: Host) -> None:
         await until(lambda: host.attachment("p2") is None and host.plugging.problem(second))
         assert host.attachment("p3") is None
         assert host.plugging.problem(other) == (
-            f"external_ids:iface-id={name} means 2 ports of this host (projects blue, default): "
+            f"external_ids:iface-id={name} matches 2 ports of this host (projects blue, default): "
             "write this port's id there, p3"
         )
         bind(second)

@@ -298,10 +298,10 @@ async def test_trouble_with_nova_is_reported_until_it_is_over(place: Place) -> N
         for path, status, state in (
             ("/forbidden", 403, "refuses this host's signature: give option metadata_proxy_secret"),
             ("/missing", 404, "ok"),
-            ("/nonsense", 502, "gives an answer that can't be used"),
-            ("/half", 502, "gives an answer that can't be used"),
-            ("/huge", 502, "gives an answer that can't be used"),
-            ("/nothing", 502, "gives an answer that can't be used"),
+            ("/nonsense", 502, "sends an invalid response"),
+            ("/half", 502, "sends an invalid response"),
+            ("/huge", 502, "sends an invalid response"),
+            ("/nothing", 502, "sends an invalid response"),
             ("/slow", 504, "does not answer within 0.3 s"),
             ("/missing", 404, "ok"),
         ):

@@ -562,7 +562,7 @@ async def test_a_peer_that_says_nothing_is_given_up(tmp_path: Path) -> None:
         writer.close()
 
     async with peer(tmp_path / "mute", talk) as target:
-        with pytest.raises(SwitchUnavailable, match=r"greeting|silent"):
+        with pytest.raises(SwitchUnavailable, match=r"hello|silent"):
             await OpenFlowConnection.connect(target, timeout_s=0.05)
 
 

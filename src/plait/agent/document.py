@@ -3,25 +3,17 @@
 from plait.agent.options.config import DEFAULT_FILE, FILE_VARIABLE, Config
 from plait.agent.options.option import ENVIRONMENT_PREFIX, Declared, declared
 
-INTRODUCTION = f"""\
-# Configuration of the agent
-
-`plait agent` takes an option such as `lease_ttl_s` from the flag `--lease-ttl-s`, else from the environment
-(`{ENVIRONMENT_PREFIX}LEASE_TTL_S`), else from a file in [TOML](https://toml.io): `{DEFAULT_FILE}`, or the
-one that `--config` or `${FILE_VARIABLE}` names. Several values are a list, or have commas between. An unknown
-option in the file is an error. All files that Plait reads are UTF-8 or, with a byte-order mark, UTF-16.
-
-No option is needed on a single machine. For a cluster, `store` is:
-
-```toml
-store = "etcd://10.0.0.11:2379,10.0.0.12:2379,10.0.0.13:2379"
-underlay_address = "10.0.0.21"
-transports = ["geneve"]
-log_format = "json"
-```
-
-Generated from the declarations in `src/plait/agent/options` by `make docs`: change these, not this page.
-"""
+INTRODUCTION = (
+    "# Configuration of the agent\n\n`plait agent` takes an option such as `lease_ttl_s` from the flag "
+    f"`--lease-ttl-s`, else from the environment\n(`{ENVIRONMENT_PREFIX}LEASE_TTL_S`), else from a file in "
+    f"[TOML](https://toml.io): `{DEFAULT_FILE}`, or the\none that `--config` or `${FILE_VARIABLE}` names. "
+    "Write several values as a list, or separate them with commas. An unknown\noption in the file is an "
+    "error. All files that Plait reads are UTF-8 or, with a byte-order mark, UTF-16.\n\nNo option is "
+    "needed on a single machine. For a cluster, `store` is:\n\n```toml\nstore = "
+    '"etcd://10.0.0.11:2379,10.0.0.12:2379,10.0.0.13:2379"\nunderlay_address = "10.0.0.21"\ntransports = '
+    '["geneve"]\nlog_format = "json"\n```\n\nGenerated from the declarations in `src/plait/agent/options` '
+    "by `make docs`: change these, not this page.\n"
+)
 
 
 def document() -> str:

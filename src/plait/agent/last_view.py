@@ -99,7 +99,7 @@ def from_disk(records: Mapping[str, bytes]) -> Iterator[Change]:
         prefix, _, id = key.partition("/")
         try:
             if prefix not in _KINDS:
-                raise Invalid(f"no facet is called {prefix!r}")
+                raise Invalid(f"unknown facet {prefix!r}")
             yield Change(_KINDS[prefix], id, _decode(_KINDS[prefix], value))
         except (Invalid, msgspec.DecodeError) as error:
             log.warning("record of the last view is unreadable and left out", record=key, reason=str(error))

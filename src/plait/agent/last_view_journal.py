@@ -269,7 +269,7 @@ def _frames(data: bytes) -> Iterator[tuple[Entries, int]]:
         try:
             yield _decoder.decode(payload), start + length
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise CorruptView(f"the frame at byte {offset} is not of ours: {error}") from None
+            raise CorruptView(f"the frame at byte {offset} can't be decoded: {error}") from None
         offset = start + length
 
 

@@ -49,7 +49,9 @@ async def _finding(name: str, check: Awaitable[str]) -> Finding:
     try:
         return Finding(check=name, ok=True, detail=await asyncio.wait_for(check, TIMEOUT_S))
     except TimeoutError:
-        return Finding(check=name, ok=False, detail=f"no answer within {TIMEOUT_S:g} s: see that it runs")
+        return Finding(
+            check=name, ok=False, detail=f"no answer within {TIMEOUT_S:g} s: check that it is running"
+        )
     except (_Problem, StoreError, Unreachable, ConnectionLost, OvsdbError, OSError) as error:
         return Finding(check=name, ok=False, detail=str(error))
 
@@ -58,7 +60,7 @@ async def _store(url: str) -> str:
     store = open_store(url)
     try:
         if url.startswith("sqlite:") and not _has_file(url):
-            return f"{url} will be made"
+            return f"{url} will be created"
         await store.get([keys.STORE_IDENTITY])
         if problems := await store.problems():
             raise _Problem("; ".join(problems))
@@ -80,7 +82,7 @@ async def _switch(config: Config) -> str:
     }
     if missing:
         raise _Problem(
-            f"a mapped bridge is missing, {', '.join(sorted(missing))}: make it by 'ovs-vsctl add-br'"
+            f"a mapped bridge is missing, {', '.join(sorted(missing))}: create it with 'ovs-vsctl add-br'"
         )
     return f"its database answers at {config.ovsdb}"
 
@@ -115,5 +117,5 @@ def unwritable(folder: Path) -> str:
     """Return why a folder can't be written or created, and the remedy; "" if it can."""
     nearest = next(each for each in (folder, *folder.absolute().parents) if each.exists())
     if not nearest.is_dir() or not os.access(nearest, os.W_OK | os.X_OK):
-        return f"{nearest} is no folder that this user can write: choose another, or run as root"
+        return f"{nearest} is not a folder that this user can write to: choose another, or run as root"
     return ""

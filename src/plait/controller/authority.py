@@ -39,7 +39,7 @@ class Authority:
         """Create a new CA. Raises Invalid if `folder` already has one, or can't be written."""
         paths = _paths(folder)
         if paths.certificate.exists():
-            raise Invalid(f"{folder} has an authority already, which hosts may trust: choose another folder")
+            raise Invalid(f"{folder} already has a CA, which hosts may trust: choose another folder")
         made = cls(folder, certificates.new_authority(now))
         try:
             paths.write(made.identity)
@@ -50,16 +50,16 @@ class Authority:
     @classmethod
     def read(cls, folder: Path) -> "Authority":
         """Read the CA from its folder. Raises Invalid."""
-        way_out = "copy the folder from a controller, or begin a pool by 'plait controller init'"
+        way_out = "copy the folder from a controller, or create a pool with 'plait controller init'"
         try:
             identity = _paths(folder).read()
             is_whole = certificates.is_key_of(identity.key, identity.certificate)
         except OSError as error:
-            raise Invalid(f"no authority in {folder}: {error.strerror}: {way_out}") from None
+            raise Invalid(f"no CA in {folder}: {error.strerror}: {way_out}") from None
         except (ValueError, TypeError):
             is_whole = False
         if not is_whole:
-            raise Invalid(f"the authority in {folder} is damaged: {way_out}")
+            raise Invalid(f"the CA in {folder} is damaged: {way_out}")
         return cls(folder, identity)
 
     @property
@@ -71,8 +71,8 @@ class Authority:
         for each in controllers:
             if each.authority != self.fingerprint:
                 raise Invalid(
-                    f"the authority in {self.folder} is not that of controller {each.name!r}: copy the "
-                    "folder from there"
+                    f"the CA in {self.folder} is not that of controller {each.name!r}: copy the folder from "
+                    "there"
                 )
 
     def issue(self, host: str, now: float) -> Identity:

@@ -26,7 +26,7 @@ from plait.wire.ovsdb.operations import OvsdbError, select
 from plait.wire.ovsdb.values import optional
 
 LOCK = "plait"
-_NOT_OURS = "another controller drives it, or the store can't say which one does"
+_NOT_OURS = "another controller drives it, or the store can't confirm which one does"
 
 
 class CallingSwitch:
@@ -53,7 +53,9 @@ class CallingSwitch:
         async with self._locking:
             connection = self._line.database
             if connection is None:
-                raise Unreachable(self._target, "it does not call by OVSDB: see 'ovs-vsctl show' there")
+                raise Unreachable(
+                    self._target, "it has no OVSDB connection to this controller: see 'ovs-vsctl show' there"
+                )
             if connection is not self._locked or not await connection.has_lock():
                 if not await connection.lock(LOCK):
                     if not await self._is_claimed():
@@ -65,7 +67,9 @@ class CallingSwitch:
     async def bridge(self) -> OpenFlowConnection:
         connection = self._line.bridge
         if connection is None:
-            raise SwitchUnavailable(self._target, "it does not call by OpenFlow: see 'ovs-vsctl show' there")
+            raise SwitchUnavailable(
+                self._target, "it has no OpenFlow connection to this controller: see 'ovs-vsctl show' there"
+            )
         if connection is not self._led:
             try:
                 await self._refuse_other_bridge(connection)
@@ -101,5 +105,5 @@ class CallingSwitch:
         if not any(optional(row.get("datapath_id")) == calling for row in found.rows):
             raise SwitchUnavailable(
                 self._target,
-                f"the calling bridge {calling} is not {name!r}: 'ovs-vsctl del-controller' it",
+                f"the connected bridge {calling} is not {name!r}: run 'ovs-vsctl del-controller' for it",
             )

@@ -39,11 +39,11 @@ async def enrol(
     """
     config_of(host)
     if folder.resolve() == authority.folder.resolve():
-        raise Invalid(f"folder {folder} is the authority's, whose key no host may have: choose another")
+        raise Invalid(f"folder {folder} holds the CA's key, which no host may have: choose another")
     controllers = list((await read_pool(store)).controllers.values())
     if not controllers:
         raise IntentError(
-            "no controller runs, so the host would call nobody", "start 'plait controller' first"
+            "no controller is running, so the host could not connect to any", "start 'plait controller' first"
         )
     authority.refuse_other(controllers)
     identity = authority.issue(host.name, time.time())

@@ -111,7 +111,7 @@ class Switchboard:
         if line is None or line.certificate != certificate:
             if certificate not in self._refused:
                 self._refused.add(certificate)
-                way_out = "'plait host add' gives it a new one"
+                way_out = "create a new certificate with 'plait host add'"
                 log.warning("call refused, its certificate is revoked", host=host, at=peer, way_out=way_out)
             transport.abort()
             return

@@ -51,7 +51,7 @@ async def appctl(target: str | Path, command: str, *args: str, timeout_s: float 
     except TimeoutError:
         raise AppctlError(command, f"no answer from {path} within {timeout_s:g} s") from None
     except (OSError, MalformedMessage) as error:
-        raise AppctlError(command, f"no proper answer from {path}: {error}") from None
+        raise AppctlError(command, f"invalid answer from {path}: {error}") from None
     finally:
         writer.close()
     if reply.error is not None:

@@ -188,5 +188,5 @@ def split(address: str) -> tuple[str, int]:
     """Return host and port. Raises ValueError."""
     host, _, port = address.rpartition(":")
     if not host or not port.isdecimal() or not 0 < int(port) < 65536:
-        raise ValueError(f"{address!r} is no address: write it like 172.16.0.1:7947 or [fd00::1]:7947")
+        raise ValueError(f"{address!r} is not an address: write it like 172.16.0.1:7947 or [fd00::1]:7947")
     return host.removeprefix("[").removesuffix("]"), int(port)

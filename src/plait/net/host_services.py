@@ -94,12 +94,13 @@ def ensure(place: Place) -> bool:
         faults = _faults(place)
     except (OSError, NamespaceUnusable) as error:
         raise NamespaceUnusable(
-            f"network namespace {place.namespace} for the host's own services can't be set up: {error}: give "
-            "the agent CAP_NET_ADMIN and CAP_SYS_ADMIN, or switch them off by option host_services"
+            f"network namespace {place.namespace} for the host's own services can't be set up: {error}: "
+            "give the agent CAP_NET_ADMIN and CAP_SYS_ADMIN, or switch the services off with option "
+            "host_services"
         ) from None
     if faults:
         raise NamespaceUnusable(
-            f"network namespace {place.namespace} is not as it should be, and can't be repaired "
+            f"network namespace {place.namespace} is misconfigured and can't be repaired "
             f"({'; '.join(faults)}): ip netns del {place.namespace}, and restart the agent"
         )
     return True
@@ -168,7 +169,7 @@ def _faults_of_device(device: str) -> Iterator[str]:
         answer = fcntl.ioctl(handle, _SIOCGIFFLAGS, struct.pack("16sH14x", device.encode(), 0))
     (flags,) = struct.unpack_from("H", answer, 16)
     if not flags & _UP or not flags & (_NOARP | _LOOPBACK):
-        yield f"device {device} is down, or asks by ARP"
+        yield f"device {device} is down, or has ARP enabled"
 
 
 def _faults_inside() -> Iterator[str]:
@@ -179,7 +180,7 @@ def _faults_inside() -> Iterator[str]:
         if path.exists() and path.read_text().split() != value.split():
             yield f"{setting} is not {value}"
     if _has_v6() and not _takes_link_local():
-        yield f"packets to {_LINK_LOCAL} are not taken"
+        yield f"packets to {_LINK_LOCAL} are not accepted"
     for family, own, alias, mtu_option in _PROBES:
         if family == socket.AF_INET6 and not _has_v6():
             continue
@@ -187,10 +188,10 @@ def _faults_inside() -> Iterator[str]:
             try:
                 mtu_bytes = _mtu_bytes(family, own[0], destination, mtu_option)
             except OSError as error:
-                yield f"no way from {own[0]} to {destination}: {error.strerror}"
+                yield f"no route from {own[0]} to {destination}: {error.strerror}"
             else:
                 if (mtu_bytes == SERVICES_MTU_BYTES) != is_outside:
-                    yield f"{destination} is not by way of {INNER if is_outside else 'lo'}"
+                    yield f"{destination} is not routed through {INNER if is_outside else 'lo'}"
 
 
 def _takes_link_local() -> bool:

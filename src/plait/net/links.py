@@ -134,7 +134,7 @@ def make_veth(
             f"interface {interface!r} exists already {where}: choose another name, or remove it"
         ) from None
     except OSError as error:
-        raise LinkUnusable(f"no link can be made to {namespace or interface}: {_reason(error)}") from None
+        raise LinkUnusable(f"no link can be created to {namespace or interface}: {_reason(error)}") from None
     finally:
         if there >= 0:
             os.close(there)
@@ -158,7 +158,7 @@ def make_tap(device: str, *, alias: str, owner: int | None = None) -> None:
                 fcntl.ioctl(tun, _TUNSETOWNER, owner)
             fcntl.ioctl(tun, _TUNSETPERSIST, 1)
     except OSError as error:
-        raise LinkUnusable(f"no tap can be made by {_TUN}: {_reason(error)}") from None
+        raise LinkUnusable(f"no tap can be created with {_TUN}: {_reason(error)}") from None
     bring_up(device, alias)
 
 
@@ -344,7 +344,9 @@ def set_mtu(interface: str, mtu_bytes: int) -> None:
         head = _LINK.pack(0, 0, socket.if_nametoindex(interface), 0, 0)
         request_change(_RTM_SETLINK, 0, head + attribute(_IFLA_MTU, struct.pack("=I", mtu_bytes)))
     except OSError as error:
-        raise LinkUnusable(f"interface {interface!r} gets no MTU of {mtu_bytes}: {_reason(error)}") from None
+        raise LinkUnusable(
+            f"the MTU of interface {interface!r} can't be set to {mtu_bytes}: {_reason(error)}"
+        ) from None
 
 
 def set_alias(device: str, alias: str) -> None:
@@ -353,7 +355,9 @@ def set_alias(device: str, alias: str) -> None:
         head = _LINK.pack(0, 0, socket.if_nametoindex(device), 0, 0)
         request_change(_RTM_SETLINK, 0, head + _text(_IFLA_IFALIAS, alias))
     except OSError as error:
-        raise LinkUnusable(f"device {device!r} gets no alias {alias!r}: {_reason(error)}") from None
+        raise LinkUnusable(
+            f"the alias of device {device!r} can't be set to {alias!r}: {_reason(error)}"
+        ) from None
 
 
 def _set_up(interface: str, end: End, if_routed: int) -> None:

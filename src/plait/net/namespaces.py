@@ -60,7 +60,7 @@ def make(name: str) -> None:
             run(*_netns("del", name), may_fail=True)
         run(*_netns("add", name))
     if not exists(name):
-        raise NamespaceUnusable(f"network namespace {name} was made, but is not to be seen in {NAMED}")
+        raise NamespaceUnusable(f"network namespace {name} was created, but is not visible in {NAMED}")
 
 
 def remove(name: str) -> None:

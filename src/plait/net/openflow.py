@@ -102,10 +102,10 @@ class OpenFlowConnection:
             async with asyncio.timeout(timeout_s):
                 await link.ready
         except TimeoutError:
-            link.abort("it does not answer OpenFlow's greeting")
-            raise SwitchUnavailable(target, f"no OpenFlow greeting within {timeout_s} s") from None
+            link.abort("it does not answer OpenFlow's hello")
+            raise SwitchUnavailable(target, f"no OpenFlow hello within {timeout_s} s") from None
         except asyncio.CancelledError:
-            link.abort("nobody waits for it any more")
+            link.abort("the connection attempt was abandoned")
             raise
         return cls(link, target)
 

@@ -290,7 +290,7 @@ class _Link(asyncio.Protocol):
             self._session.receive(data, self._loop.time())
             self._dispatch()
         except MalformedMessage as error:
-            self.fail(f"the server sent what is not OVSDB ({error})")
+            self.fail(f"the server sent data that is not OVSDB ({error})")
         else:
             self._flush()
 

@@ -61,7 +61,7 @@ def _listener(control: Path) -> int:
         client.connect(str(control))
         pid, _, _ = struct.unpack("=iII", client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     if not pid:
-        raise PermissionError(errno.EPERM, "its process is not to be seen from this PID namespace")
+        raise PermissionError(errno.EPERM, "its process is not visible from this PID namespace")
     return int(pid)
 
 

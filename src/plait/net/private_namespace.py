@@ -45,5 +45,5 @@ class PrivateNamespace:
 def _leave_host() -> str:
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET):
         number = ctypes.get_errno()
-        raise OSError(number, f"no network namespace can be made: {os.strerror(number)}")
+        raise OSError(number, f"no network namespace can be created: {os.strerror(number)}")
     return f"/proc/{os.readlink('/proc/thread-self')}/ns/net"

@@ -33,7 +33,7 @@ def sole_owner(path: Path) -> Iterator[None]:
         descriptor = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     except OSError as error:
         raise SocketUnusable(
-            f"socket {path} can't be made: {error.strerror}: choose another path by `socket`"
+            f"socket {path} can't be created: {error.strerror}: choose another path with option `socket`"
         ) from None
     try:
         try:
@@ -54,7 +54,7 @@ def bound_at(path: Path) -> Iterator[socket.socket]:
     try:
         if not stat.S_ISSOCK(path.lstat().st_mode):
             raise SocketUnusable(
-                f"{path} exists and is no socket: remove it, or choose another path by `socket`"
+                f"{path} exists and is not a socket: remove it, or choose another path with option `socket`"
             )
         path.unlink()
     except FileNotFoundError:
@@ -68,7 +68,7 @@ def bound_at(path: Path) -> Iterator[socket.socket]:
         except OSError as error:
             reason = error.strerror or errno.errorcode.get(error.errno or 0, "?")
             raise SocketUnusable(
-                f"socket {path} can't be made: {reason}: choose another path by `socket`"
+                f"socket {path} can't be created: {reason}: choose another path with option `socket`"
             ) from None
         finally:
             os.umask(before)

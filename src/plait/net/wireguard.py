@@ -179,7 +179,7 @@ def _run(*command: str, text: str = "", may_fail: bool = False) -> subprocess.Co
         )
     except FileNotFoundError:
         package = {"wg": "wireguard-tools", "ip": "iproute2"}.get(command[0], command[0])
-        raise WireguardUnusable(f"there is no {command[0]}: apt install {package}") from None
+        raise WireguardUnusable(f"{command[0]} is missing: apt install {package}") from None
     except (OSError, subprocess.TimeoutExpired) as error:
         raise WireguardUnusable(f"{command[0]}: {error}") from None
     if done.returncode and not may_fail:

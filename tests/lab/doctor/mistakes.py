@@ -158,7 +158,7 @@ def two_hosts_have_one_name(lab: Lab) -> None:
     until_reported(lab, "h1", "host name")
 
 
-@mistake("disk", "is no folder", "choose another")
+@mistake("disk", "is not a folder", "choose another")
 def the_state_folder_is_a_file(lab: Lab) -> None:
     (lab.directory / "file").touch()
     set_options(lab, state_dir=lab.directory / "file")

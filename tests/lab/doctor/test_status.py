@@ -132,7 +132,7 @@ LABS: dict[str, tuple[dict, list[Step]]] = {
         {},
         [
             (m.a_slip_in_an_option, "h1:  … vxlan_prot"),
-            (m.the_state_folder_is_a_file, "h1:  … is no folder"),
+            (m.the_state_folder_is_a_file, "h1:  … is not a folder"),
             (m.a_mapped_bridge_is_missing, "h1:  … no bridge br-office"),
             (m.a_certificate_has_expired, "h1:  … host.crt expired"),
             (m.a_certificate_was_not_renewed, "h1:  … host.crt expires"),
@@ -213,7 +213,7 @@ LABS: dict[str, tuple[dict, list[Step]]] = {
     "the mesh": (
         {"agents": {"reach": "watch,gossip"}, "encryption": True},
         [
-            (the_firewall_drops_all_from_the_mesh, f"{PATH}gossip does not pass"),
+            (the_firewall_drops_all_from_the_mesh, f"{PATH}gossip is blocked"),
             (m.a_vpn_took_the_addresses_of_the_mesh, "h1:  … vpn0 overlaps the mesh"),
         ],
     ),

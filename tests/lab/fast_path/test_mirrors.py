@@ -305,5 +305,5 @@ def test_erspan_survives_restarts_and_gives_way_to_a_network_in_gre() -> None:
             in_gre = lab.network("old", "10.0.0.0/24", transport=Transport.GRE).id
             near, far = (lab.endpoint(f"on-{each}", network=in_gre, host=each) for each in ("h1", "h2"))
             wait_reaches(near, far.v4)
-            assert "can't have ERSPAN" in str(host.ask("status"))
+            assert "can't use ERSPAN" in str(host.ask("status"))
             wait_until(partial(arrives, wire, partial(talk.send, 0)), "copies in GRE go on")

@@ -268,5 +268,5 @@ def test_a_port_of_a_program_stays_with_it_and_a_published_one_is_held(servers: 
         # The program restarts, also while the agent does.
         h2.kill_agent()
         h2.start_agent(**OPTIONS)
-        wait_until(lambda: "a program had it" in state(h2), "h2 remembers the program", timeout_s=30)
+        wait_until(lambda: "a program was using it" in state(h2), "h2 remembers the program", timeout_s=30)
         assert is_free(h2.namespace, 22)

@@ -78,7 +78,7 @@ def test_a_server_that_leads_back_is_named_and_not_asked(named: Named) -> None:
     try:
         host.kill_agent(signal.SIGTERM)
         host.start_agent(dns_upstreams=f"{host.address},{named.upstreams}")
-        wait_until(lambda: f"{host.address} come back" in state_of_names(host), "the loop is found")
+        wait_until(lambda: f"{host.address} loop back" in state_of_names(host), "the loop is found")
         assert named.values(named.www, SHORT) == ["192.0.2.1"]
     finally:
         leads_back.close()

@@ -163,7 +163,7 @@ def test_why_and_trace_name_the_router_between_the_racks(lab: Lab, ends: dict[st
 def test_a_port_that_moves_to_another_rack_names_what_is_wrong(lab: Lab, routed: Network) -> None:
     end = lab.endpoint("mover", network=routed.id, host="h1")
     try:
-        reason = f"{end.v4} is on physical network 'rack1' alone, and this host uses rack2/200: give"
+        reason = f"{end.v4} is only on physical network 'rack1', but this host uses rack2/200: give"
         with pytest.raises(IntentError, match=reason):
             end.move("h2")
     finally:

@@ -95,7 +95,7 @@ def test_containers_start_through_a_takeover_and_a_restart_of_the_relay(lab: Lab
     start(engines["h1"], "web", "during")
     lab.journal.process("h1/relay").kill()
     wait_until(
-        lambda: "does not call" in lab.host("h1").ask("status")["components"]["docker"], "it is missed"
+        lambda: "is not connected" in lab.host("h1").ask("status")["components"]["docker"], "it is missed"
     )
     lab.pool.start_relay(lab.host("h1"))
     lab.pool.wait_settled(*DRIVEN)

@@ -123,7 +123,7 @@ def test_another_bridge_that_is_given_the_pool_keeps_its_flows() -> None:
         switch = lab.host("h1").switch
         (target,) = switch.vsctl("get-controller", "br-int").split()
         switch.vsctl("del-controller", "br-int")
-        wait_until(lambda: "does not call by OpenFlow" in problems(lab, "h1"), "status names the protocol")
+        wait_until(lambda: "has no OpenFlow connection" in problems(lab, "h1"), "status names the protocol")
         datapath = f"datapath_type={lab.settings.datapath}"
         switch.vsctl("add-br", "br-other", "--", "set", "bridge", "br-other", datapath, "fail_mode=secure")
         switch.vsctl("set-controller", "br-other", target)

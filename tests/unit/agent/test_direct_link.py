@@ -31,7 +31,7 @@ def config(**options: str) -> Config:
         ({"direct_nat": "2001:db8::1"}, "option direct_nat: 2001:db8::1 belongs to no range"),
         ({"direct_physical": "rack"}, "add rack:BRIDGE to bridge_mappings"),
         ({"reach": "watch,evpn"}, "does not work with reach = 'evpn'"),
-        ({"underlay_address": "192.0.2.70"}, "holds the underlay address 192.0.2.70"),
+        ({"underlay_address": "192.0.2.70"}, "contains the underlay address 192.0.2.70"),
     ],
 )
 def test_wrong_options_are_refused_with_the_way_out(options: dict[str, str], message: str) -> None:

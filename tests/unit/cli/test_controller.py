@@ -76,11 +76,11 @@ def test_a_host_is_added_again_only_by_replace(pool: Cli) -> None:
         (("--bridge", "a/b"), "'a/b'"),
         (("--bridge-mapping", "office"), "physical:bridge"),
         (("--bridge-mapping", "office:br-int"), "own bridge"),
-        (("--authority", "missing"), "no authority in missing"),
+        (("--authority", "missing"), "no CA in missing"),
         (("--authority", "other"), "is not that of controller 'c1'"),
         (("--authority", "damaged"), "is damaged"),
         (("--files", "pool/ca.crt/h4"), "can't be written"),
-        (("--files", "pool"), "is the authority's"),
+        (("--files", "pool"), "holds the CA's key"),
     ],
 )
 def test_bad_input_gets_one_line_and_changes_nothing(pool: Cli, more: tuple[str, ...], reason: str) -> None:
@@ -100,4 +100,4 @@ def test_a_host_with_an_agent_is_not_added(pool: Cli) -> None:
 
 
 def test_an_authority_is_not_made_twice(pool: Cli) -> None:
-    assert "has an authority already" in pool("controller", "init", "--authority", "pool").err
+    assert "already has a CA" in pool("controller", "init", "--authority", "pool").err

@@ -59,8 +59,8 @@ async def test_the_operators_file_chooses_the_hosts_port_and_a_new_clusters_pref
     ("network", "is_new", "problem"),
     [
         ("198.18.0.0/15", True, "overlaps 198.19.64.0/19, which the host uplink uses"),
-        ("fd00::/64", True, "choose a prefix of IPv4"),
-        ("10.0.0.0/30", True, "choose a prefix of IPv4"),
+        ("fd00::/64", True, "choose an IPv4 prefix"),
+        ("10.0.0.0/30", True, "choose an IPv4 prefix"),
         ("ten", True, "'ten'"),
         ("10.77.0.0/20", False, f"this cluster has the mesh {NEW_NETWORK}"),
     ],

@@ -26,7 +26,7 @@ def config(tmp_path: Path, plait, monkeypatch: pytest.MonkeyPatch) -> Path:
             'porject = "mine"\nstore = "{url}"',
             "unknown option 'porject' in {config}: did you mean 'project'?",
         ),
-        ('[plait]\nstore = "{url}"', "{config} has a table [plait]: options stand in none"),
+        ('[plait]\nstore = "{url}"', "{config} has a table [plait]: options belong at the top level"),
     ],
 )
 def test_a_configuration_that_the_agent_refuses_is_refused(plait, refused, config, text, says) -> None:
@@ -62,7 +62,7 @@ def test_characters_of_a_word_processor_are_named(refused, config, text, says) -
 
 def test_a_configuration_in_another_encoding_is_refused_with_the_line(refused, config) -> None:
     config.write_text('host = "h1"\n# für das Büro\n', encoding="cp1252")
-    refused("network", "list", says=f"{config} is not UTF-8 in line 2: save it so")
+    refused("network", "list", says=f"{config} is not UTF-8 in line 2: save it as UTF-8")
 
 
 @pytest.mark.parametrize(

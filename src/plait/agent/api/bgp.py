@@ -16,7 +16,7 @@ from plait.reach.api import ReachUnavailable
 from plait.reach.evpn.table import is_foreign
 from plait.reach.opening import Inspect
 
-_NO_PLANE = "this host takes no part in BGP: add evpn to its agent's option reach"
+_NO_PLANE = "this host does not run BGP: add evpn to its agent's option reach"
 
 
 def bgp_calls(engine: Engine, inspect: Mapping[str, Inspect]) -> Mapping[str, Handler]:

@@ -77,7 +77,9 @@ async def call(path: str | Path, name: str, /, *, timeout_s: float = CALL_TIMEOU
     """
     request = msgspec.json.encode({**args, "call": name})
     if len(request) >= MAX_REQUEST_BYTES:
-        raise CallFailed(f"{name} asks with {len(request)} bytes: a request has at most {MAX_REQUEST_BYTES}")
+        raise CallFailed(
+            f"the {name} request has {len(request)} bytes: a request has at most {MAX_REQUEST_BYTES}"
+        )
     try:
         async with asyncio.timeout(timeout_s):
             line = await _exchange(Path(path), request)
@@ -88,11 +90,11 @@ async def call(path: str | Path, name: str, /, *, timeout_s: float = CALL_TIMEOU
     try:
         reply = msgspec.json.decode(line, type=dict[str, Any])
     except (msgspec.DecodeError, UnicodeDecodeError):
-        raise CallFailed(f"what answers at {path} is no agent of Plait: is the path right?") from None
+        raise CallFailed(f"the server at {path} is not a Plait agent: is the path right?") from None
     if "error" in reply:
         raise CallFailed(str(reply["error"]))
     if "ok" not in reply:
-        raise CallFailed(f"what answers at {path} is no agent of Plait: is the path right?")
+        raise CallFailed(f"the server at {path} is not a Plait agent: is the path right?")
     return reply["ok"]
 
 
@@ -100,7 +102,9 @@ async def _exchange(path: Path, request: bytes) -> bytes:
     try:
         reader, writer = await asyncio.open_unix_connection(path, limit=MAX_REPLY_BYTES)
     except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError):
-        raise NoAgent(f"no agent listens at {path}: start it by `plait agent`, or name its socket") from None
+        raise NoAgent(
+            f"no agent listens at {path}: start it with `plait agent`, or name its socket"
+        ) from None
     except PermissionError:
         raise NoAgent(f"permission denied for {path}: run this as root, or as the agent's user") from None
     except OSError as error:
@@ -120,7 +124,7 @@ async def _exchange(path: Path, request: bytes) -> bytes:
         with suppress(OSError):
             await writer.wait_closed()
     if not line.endswith(b"\n"):
-        raise CallFailed(f"the agent at {path} ended the connection without an answer: is it stopping?")
+        raise CallFailed(f"the agent at {path} closed the connection without an answer: is it stopping?")
     return line
 
 
@@ -138,7 +142,7 @@ class _Clients:
         try:
             if len(self._tasks) > MAX_CONNECTIONS:
                 writer.write(
-                    _refusal(f"{MAX_CONNECTIONS} clients are connected: try again when one has gone")
+                    _refusal(f"{MAX_CONNECTIONS} clients are connected: try again when one has disconnected")
                 )
             else:
                 await self._converse(reader, writer)
@@ -185,7 +189,7 @@ class _Clients:
             return _refusal(str(error))
         except Exception:
             log.exception("call failed, the agent goes on", call=name)
-            return _refusal(f"{name} failed inside the agent: its log says why")
+            return _refusal(f"{name} failed inside the agent: see its log")
         if len(reply) > MAX_REPLY_BYTES:
             return _refusal(f"the answer to {name} is larger than {MAX_REPLY_BYTES} bytes: ask for less")
         return reply

@@ -201,7 +201,7 @@ class Inspection:
         wanted = compiler.flows
         differences = [
             *(
-                f"not as a fresh compile: {_named(key)}"
+                f"differs from a fresh compile: {_named(key)}"
                 for current, now in (
                     (wanted, fresh.flows),
                     (compiler.groups, fresh.groups),

@@ -53,7 +53,7 @@ class Hints:
         port = punted.frame[len(HINT_HEADER) :].rstrip(b"\0").decode(errors="replace")
         network = names.network_of_port(port)
         if network is None:
-            raise MalformedMessage("hint", len(HINT_HEADER), "no id of a port")
+            raise MalformedMessage("hint", len(HINT_HEADER), "not a port id")
         followed = self._unfound & self._locations.used_at.keys()
         self._unfound = {place for place in followed if self._view.get(Endpoint, place[1]) is None}
         if len(self._unfound) < MAX_UNFOUND and self._locations.owns(network):

@@ -231,6 +231,6 @@ def _headers(frame: bytes) -> tuple[int, Literal["tcp", "udp"], tuple[int, int]]
     """Return family, protocol, and source and destination port. Raises MalformedMessage."""
     found = decode_conversation(frame)
     if found.protocol not in ("tcp", "udp") or found.source_port is None or found.destination_port is None:
-        raise MalformedMessage("packet", 0, "it has no ports of TCP or UDP")
+        raise MalformedMessage("packet", 0, "it has no TCP or UDP ports")
     protocol: Literal["tcp", "udp"] = "tcp" if found.protocol == "tcp" else "udp"
     return 6 if ":" in found.source else 4, protocol, (found.source_port, found.destination_port)

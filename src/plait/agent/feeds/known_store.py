@@ -107,8 +107,8 @@ class KnownStore:
         if self.difference.is_seal:
             return self.difference.reason
         return (
-            f"this is not the store that host {self._host!r} knows, {self.difference.reason}: correct option "
-            f"store, restore the store, or go on with it by 'plait store accept {self._host}'"
+            f"this is not the store that host {self._host!r} knows, {self.difference.reason}: correct "
+            f"option store, restore the store, or accept this one with 'plait store accept {self._host}'"
         )
 
     async def examine(self, store: Store) -> tuple[Snapshot, Difference | None]:
@@ -127,7 +127,7 @@ class KnownStore:
             # Ids are random: a store that has one of them is the one that the view came from.
             if (await store.get(needed_keys[start : start + MAX_COMMIT_OPS])).items:
                 return found, sealed(identity)
-        return found, Difference("it has nothing of what this host knows")
+        return found, Difference("it has none of this host's networks and ports")
 
     # -- the store contract
 
@@ -288,7 +288,7 @@ class KnownStore:
             yield
         except CommitsLost:
             self._refuse_unknown()
-            self._close(Difference("it has lost commits, by a failover or a restore", is_rollback=True))
+            self._close(Difference("it has lost commits in a failover or a restore", is_rollback=True))
 
     def _check(self, known: Known, found: Snapshot) -> None:
         """Compare what was `found` with what was `known` before. Raises StoreUnavailable."""

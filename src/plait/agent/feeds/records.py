@@ -28,7 +28,7 @@ class Records:
         try:
             entity = decode(kind, value)
             if entity.id != id:
-                raise Invalid(f"it speaks of {kind.kind} {entity.id!r}: write it under its own key")
+                raise Invalid(f"it describes {kind.kind} {entity.id!r}: write it under its own key")
         except Invalid as error:
             if self.refused.get(name) != str(error):
                 self.refused[name] = str(error)

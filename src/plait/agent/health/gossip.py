@@ -26,7 +26,9 @@ class UnheardHosts:
         self._leased = leased
         self._engine = engine
         self._inspect = inspect
-        self._text = f"gossip does not pass: allow UDP and TCP {port} both ways ('plait doctor' says where)"
+        self._text = (
+            f"gossip is blocked: allow UDP and TCP {port} in both directions ('plait doctor' shows where)"
+        )
         self._unheard = UnansweredProbes[str](ROUNDS)
 
     async def run(self) -> None:

@@ -105,7 +105,7 @@ async def ask(probe: Probe, by: socket.socket | None) -> Answer:
                 return Finding.GOOD, ""
             return Finding.BAD, f"{probe.at} does not answer within {probe.timeout_s:g} s"
         except MalformedMessage as error:
-            return Finding.BAD, f"{probe.at} answers nonsense: {error}"
+            return Finding.BAD, f"{probe.at} sends an invalid response: {error}"
         except OSError as error:
             if error.errno in _OUR_FAULTS:
                 return Finding.UNKNOWN, ""
@@ -136,7 +136,7 @@ async def _http(probe: Probe, by: socket.socket) -> Answer:
     while (status := decode_status(received)) is None:
         more = await loop.sock_recv(by, MAX_STATUS_LINE_BYTES - len(received))
         if not more:
-            return Finding.BAD, f"{probe.at} closes before it has answered"
+            return Finding.BAD, f"{probe.at} closes the connection without a response"
         received += more
     if status in _WELL:
         return Finding.GOOD, ""

@@ -53,7 +53,7 @@ class HeldPorts:
         contested: dict[str, float | None] = {}
         for port in (each for each in wanted if not each.is_bound):
             if port.listener in asked:
-                refused[port.publication] = _refusal(port.listener, "a container has it", "choose another")
+                refused[port.publication] = _refusal(port.listener, "a container uses it", "choose another")
             elif (waiting := self._waits(port, now, contested)) is not None:
                 refused[port.publication] = waiting
             else:
@@ -106,7 +106,9 @@ class HeldPorts:
             return None
         contested[key] = since
         return _refusal(
-            port.listener, "a program had it", f"it is taken when it was free for {FREE_FOR_S:g} s"
+            port.listener,
+            "a program was using it",
+            f"it is published once it has been free for {FREE_FOR_S:g} s",
         )
 
     def _why(self, listener: Listener, code: int) -> Refusal:

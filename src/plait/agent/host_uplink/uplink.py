@@ -41,7 +41,7 @@ QUIET_S = 0.2
 """The shortest time between two passes that notices cause: a busy engine changes links all the time."""
 IN_FORCE_WITHIN_S = 15.0
 
-_MESH_REMEDY = "give the mesh another one by option mesh_port, or choose another port"
+_MESH_REMEDY = "move the mesh to another port with option mesh_port, or choose another port"
 _RELEVANT_KINDS: frozenset[KeyKind] = frozenset(
     {"network", "exit", "publications", "service", "gateways to", "interfaces", "room", "host", "uplinks"}
 )

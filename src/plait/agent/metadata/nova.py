@@ -79,7 +79,7 @@ class Nova:
             self._note(f"{self._url} can't be reached: {error.strerror or error}")
             return Answer(503, b"metadata service can't be reached: try again")
         except (h11.ProtocolError, TooLong) as error:
-            self._note(f"{self._url} gives an answer that can't be used: {error}")
+            self._note(f"{self._url} sends an invalid response: {error}")
             return Answer(502, b"metadata service gives no proper answer")
         if answer.status == _FORBIDDEN:
             self._note(
@@ -101,7 +101,7 @@ class Nova:
             while isinstance(head, h11.InformationalResponse):
                 head = await stream.next()
             if not isinstance(head, h11.Response):
-                raise h11.RemoteProtocolError("it ends the connection without an answer")
+                raise h11.RemoteProtocolError("it closes the connection without a response")
             type = dict(head.headers).get(b"content-type", b"text/plain").decode("latin-1")
             return Answer(head.status_code, await stream.body(MAX_ANSWER_BYTES), type)
         finally:

@@ -99,11 +99,11 @@ class MetricsServer:
             return 405, "metrics can only be read\n"
         collect = self._pages.get(request.target.partition(b"?")[0].decode("latin-1").rstrip("/"))
         if collect is None:
-            return 404, f"ask for {' or '.join(self._pages)}\n"
+            return 404, f"request {' or '.join(self._pages)}\n"
         try:
             return 200, text(await collect())
         except StoreError:
-            return 503, "the store gives no answer: see 'plait status'\n"
+            return 503, "the store does not answer: see 'plait status'\n"
 
     def _admits(self, authorization: bytes) -> bool:
         scheme, _, sent = authorization.partition(b" ")

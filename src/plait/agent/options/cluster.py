@@ -18,9 +18,10 @@ class ClusterOptions:
     lease_ttl_s: Annotated[
         float,
         Option(
-            "Time from this host's last sign of life until the others count it as dead, or as unattended if "
-            "its switch answers them. A lower one finds a dead agent sooner, but a host or store that is "
-            "slow for as long passes for dead. A sign is sent after each quarter of it.",
+            "Time from this host's last heartbeat until other hosts consider it dead, or only its agent "
+            "down (`unattended`) if its switch still answers them. A lower value detects a dead agent "
+            "sooner, but a host or store that stalls for that long is taken for dead. The agent sends "
+            "four heartbeats in this time.",
             unit="seconds",
             low=2,
             high=300,
@@ -29,10 +30,10 @@ class ClusterOptions:
     host_silence_s: Annotated[
         float,
         Option(
-            "Time for which another host's switch may leave this host's probes unanswered. A host that two "
-            "others miss for so long is withdrawn at most 1 s later, unless its agent objects by the store. "
-            "A lower one also withdraws hosts that only stall. With 0 this host neither probes nor is "
-            "probed, and only `lease_ttl_s` counts for it.",
+            "Time for which another host's switch may leave this host's probes unanswered. If two hosts "
+            "get no answer for that long, the unreachable host is withdrawn at most 1 s later, unless its "
+            "agent objects through the store. A lower value also withdraws hosts that only stall. With 0, "
+            "this host neither probes nor is probed, and only `lease_ttl_s` applies to it.",
             unit="seconds",
             low=0,
             high=300,
@@ -41,25 +42,24 @@ class ClusterOptions:
     self_checks: Annotated[
         bool,
         Option(
-            "Probe the tunnels to other hosts and the gateways of uplinks every few seconds, and repeat the "
-            "checks of `plait doctor` that concern only this host. `plait status` shows the findings. "
-            "Without it a closed firewall or a silent gateway goes unreported.",
+            "Probe the tunnels to other hosts and the gateways of uplinks every few seconds, and repeat "
+            "the checks of `plait doctor` that concern only this host. `plait status` shows the findings. "
+            "Without this option, a closed firewall or an unreachable gateway is not reported.",
         ),
     ] = True
     reach: Annotated[
         tuple[Plane, ...],
         Option(
-            "The planes by which hosts announce their endpoints, one or several "
-            "(see docs/how-to/reach-planes.md): "
-            "`watch`, by the store; `gossip`, between hosts, also while the store is away; `evpn`, by BGP "
-            "(see `gobgp`).",
+            "The reach planes through which hosts announce their endpoints (see "
+            "docs/how-to/reach-planes.md): `watch` uses the store, `gossip` runs directly between hosts "
+            "and works while the store is unavailable, and `evpn` uses BGP (see `gobgp`).",
         ),
     ] = (Plane.WATCH,)
     ask_idle_s: Annotated[
         float,
         Option(
-            "Time without a packet after which this host forgets an endpoint of a network with `--reach "
-            "ask`. The next packet asks for it again.",
+            "Idle time after which this host forgets an endpoint of a network with on-demand lookup "
+            "(`--reach ask`). The next packet triggers a new lookup.",
             unit="seconds",
             low=1,
             high=86400,
@@ -68,8 +68,8 @@ class ClusterOptions:
     gossip_port: Annotated[
         int,
         Option(
-            "The port of gossip, UDP and TCP: the same on all hosts, and open between their underlay "
-            "addresses.",
+            "The UDP and TCP port for gossip. It must be the same on all hosts, and open between their "
+            "underlay addresses.",
             unit="port number",
             low=1,
             high=65535,
@@ -78,24 +78,24 @@ class ClusterOptions:
     gossip_seeds: Annotated[
         tuple[str, ...],
         Option(
-            "Other hosts that gossip, as `address:port`. Only a new host that starts while the store is "
-            "away needs them.",
-            automatic="the hosts that the store knows of",
+            "Other hosts that gossip, as `address:port`. They are needed only by a new host that starts "
+            "while the store is unavailable.",
+            automatic="the hosts in the store",
         ),
     ] = ()
     gobgp: Annotated[
         str,
         Option(
-            "This host's GoBGP, as `<address>:<port>`, for the plane `evpn`. Let it listen on this host "
-            "alone (its `--api-hosts`), because access to it can redirect traffic.",
+            "The API of this host's GoBGP, as `<address>:<port>`, for the reach plane `evpn`. Let GoBGP "
+            "listen only locally (its `--api-hosts`), because any client of the API can redirect traffic.",
         ),
     ] = "127.0.0.1:50051"
     reach_grace_s: Annotated[
         float,
         Option(
-            "Time after an outage of the store for each host's first sign of life, before its endpoints "
-            "are withdrawn. It should exceed `lease_ttl_s`; a longer one also keeps the endpoints of "
-            "hosts that died meanwhile.",
+            "Time that each host has after a store outage to send a heartbeat, before its endpoints are "
+            "withdrawn. It should exceed `lease_ttl_s`. A higher value also keeps the endpoints of hosts "
+            "that died during the outage for longer.",
             unit="seconds",
             low=0,
             high=3600,
@@ -104,9 +104,9 @@ class ClusterOptions:
     bfd_interval_ms: Annotated[
         int,
         Option(
-            "Interval of the signs of life (BFD) between gateway hosts and the hosts that leave by them. "
-            "After three missed ones the next gateway host takes over; of two hosts the slower one "
-            "counts. A session takes 0.6 % of a core at 100 ms.",
+            "Interval of BFD packets between gateway hosts and the hosts that use them for egress. After "
+            "three missed packets, the next gateway host takes over. If two hosts differ, the longer "
+            "interval applies. A session takes 0.6 % of a core at 100 ms.",
             unit="milliseconds",
             low=50,
             high=1000,
@@ -115,9 +115,9 @@ class ClusterOptions:
     bundle_flows: Annotated[
         int,
         Option(
-            "The most flows that are changed in one atomic step. Larger steps are fewer, but the "
-            "userspace datapath forwards nothing meanwhile: 1,000 flows take about 4 ms, 10,000 take 17 "
-            "ms.",
+            "Maximum number of flows that are changed in one atomic bundle. A higher value needs fewer "
+            "bundles, but the userspace datapath forwards nothing during a bundle: 1,000 flows take about "
+            "4 ms, and 10,000 take 17 ms.",
             unit="flows",
             low=1,
             high=10_000,
@@ -126,9 +126,9 @@ class ClusterOptions:
     stopped_ttl_s: Annotated[
         float,
         Option(
-            "Time for which other hosts go on sending to this one after its agent was stopped on purpose, "
-            "because its traffic goes on. A host that shuts down is forgotten at once; one that is "
-            "switched off after a stop, after this time.",
+            "Time for which other hosts keep sending to this host after its agent was stopped cleanly, "
+            "because its switch still forwards. A host that shuts down is withdrawn at once. A host that "
+            "is powered off after its agent was stopped is withdrawn after this time.",
             unit="seconds",
             low=2,
             high=86400,
@@ -137,9 +137,10 @@ class ClusterOptions:
     unattended_ttl_s: Annotated[
         float,
         Option(
-            "Time for which this host goes on sending to another one whose agent has crashed or lost the "
-            "store, as long as its switch answers probes. That host obeys no new rules meanwhile. With 0, or "
-            "without probes (`host_silence_s`), it is withdrawn when its lease ends.",
+            "Time for which this host keeps sending to another host whose agent has crashed or lost the "
+            "store, as long as that host's switch answers probes. That host applies no new rules in the "
+            "meantime. With 0, or without probes (`host_silence_s`), it is withdrawn when its lease "
+            "expires.",
             unit="seconds",
             low=0,
             high=86400,
@@ -150,8 +151,8 @@ class ClusterOptions:
         """Raises ConfigError."""
         if 0 < self.host_silence_s < _LEAST_SILENCE_S:
             raise ConfigError(
-                f"option host_silence_s: {self.host_silence_s:g} would take a few lost packets for a lost "
-                f"host: choose {_LEAST_SILENCE_S:g} or more, or 0 for no probes"
+                f"option host_silence_s: {self.host_silence_s:g} would mistake a few lost packets for an "
+                f"unreachable host: choose {_LEAST_SILENCE_S:g} or more, or 0 for no probes"
             )
         for seed in self.gossip_seeds:
             host, _, port = seed.rpartition(":")
@@ -162,6 +163,6 @@ class ClusterOptions:
                 is_right = False
             if not is_right:
                 raise ConfigError(
-                    f"option gossip_seeds: {seed!r} is no address and port: "
-                    "write it like 172.16.0.1:7947 or [fd00::1]:7947"
+                    f"option gossip_seeds: {seed!r} is not an address and port: write it like "
+                    "172.16.0.1:7947 or [fd00::1]:7947"
                 )

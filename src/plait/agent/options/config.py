@@ -69,13 +69,13 @@ class Config(
     log_level: Annotated[
         LogLevel,
         Option(
-            "The least important events to log. `debug` names every port and flow.",
+            "The lowest level of events to log. `debug` names every port and flow.",
         ),
     ] = LogLevel.INFO
     log_format: Annotated[
         LogFormat,
         Option(
-            "`text` is for people, `json` (one object a line) for machines.",
+            "The log's format: `text` for people, or `json` (one object per line) for machines.",
         ),
     ] = LogFormat.TEXT
 
@@ -113,7 +113,7 @@ class Config(
         own = self.underlay_address
         if own and any(span(each.prefix).covers(span(own)) for each in link.ranges):
             raise ConfigError(
-                f"option direct_ranges holds the underlay address {own}: choose a range without it"
+                f"option direct_ranges contains the underlay address {own}: choose a range without it"
             )
         if all(each.physical != self.direct_physical for each in self.bridge_mappings):
             raise ConfigError(
@@ -122,8 +122,8 @@ class Config(
             )
         if Plane.EVPN in self.reach:
             raise ConfigError(
-                "option direct_ranges does not work with reach = 'evpn', whose routes have no room for "
-                "underlay addresses: leave one of both out"
+                "option direct_ranges does not work with reach = 'evpn', whose routes can't carry underlay "
+                "addresses: remove one of the two"
             )
 
     def _check_udp_ports(self) -> None:
@@ -135,9 +135,7 @@ class Config(
         for option, port in of.items():
             same = next((other for other in of if other != option and of[other] == port), None)
             if same is not None:
-                raise ConfigError(
-                    f"options {option} and {same} are both {port}: choose another one for one of them"
-                )
+                raise ConfigError(f"options {option} and {same} are both {port}: change one of them")
 
 
 def check_names(found: Mapping[str, object], file: Path) -> None:

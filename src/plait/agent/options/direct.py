@@ -16,30 +16,32 @@ class DirectOptions:
     direct_ranges: Annotated[
         tuple[str, ...],
         Option(
-            "For networks with the transport `direct`: a prefix of each family that is part of the link's "
+            "For networks with the transport `direct`: one prefix per IP version that lies in the link's "
             "subnet, and that nothing else uses. Each endpoint gets one of its addresses. With a single "
-            "address, each connection gets a number instead. Ignored with "
-            "`encryption`. See docs/how-to/direct.md.",
+            "address, each connection gets a number instead. Ignored with `encryption`. See "
+            "docs/how-to/direct.md.",
             automatic="none: tunnels only",
         ),
     ] = ()
     direct_gateways: Annotated[
         tuple[str, ...],
         Option(
-            "The router of that link, for each family. Packets to a host with other gateways go there.",
+            "The router on the link of `direct_ranges`, one per IP version. Packets for a host with other "
+            "gateways are sent to it.",
             automatic="none: all hosts are on one link",
         ),
     ] = ()
     direct_nat: Annotated[
         tuple[str, ...],
         Option(
-            "The address at which other hosts see a single address of `direct_ranges`, for each family.",
+            "Behind NAT, the address at which other hosts reach a single address of `direct_ranges`, one "
+            "per IP version.",
             automatic="none: there is no NAT",
         ),
     ] = ()
     direct_physical: Annotated[
         str,
-        Option("The physical network in `bridge_mappings` that is that link."),
+        Option("The physical network in `bridge_mappings` that is the link of `direct_ranges`."),
     ] = "underlay"
 
     def link_of(self, host: str) -> DirectLink | None:

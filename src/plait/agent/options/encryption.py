@@ -18,18 +18,18 @@ class EncryptionOptions:
     encryption: Annotated[
         Encryption,
         Option(
-            "Encrypt everything between hosts (`wireguard`), or trust the network between them (`off`). The "
-            "same on all hosts: those with another value don't reach each other. `migrate` takes a running "
-            "cluster from `off` to encryption, host by host, and keeps its MTU. "
-            "See docs/how-to/encryption.md.",
+            "Encrypt all traffic between hosts (`wireguard`), or trust the network between them (`off`). "
+            "The value must be the same on all hosts, because hosts with different values can't reach each "
+            "other. `migrate` moves a running cluster from `off` to encryption host by host, and keeps its "
+            "MTU. See docs/how-to/encryption.md.",
         ),
     ] = Encryption.OFF
     mesh_port: Annotated[
         int,
         Option(
-            "With `encryption`, the UDP port at which this host receives. Hosts tell each other theirs. "
-            f"`plait cluster init` gives the hosts of a new cluster {NEW_PORT}, unless their plait.toml has "
-            "this option.",
+            "With `encryption`, the UDP port on which this host receives encrypted traffic. Each host "
+            f"announces its own port. `plait cluster init` gives the hosts of a new cluster {NEW_PORT}, "
+            "unless their plait.toml has this option.",
             unit="port number",
             low=1,
             high=65535,
@@ -39,9 +39,10 @@ class EncryptionOptions:
     mesh_network: Annotated[
         str,
         Option(
-            "With `encryption`, the addresses that hosts have between themselves, one each: a prefix of IPv4 "
-            "that is used nowhere else, and the same on all hosts. `plait cluster init` gives a new cluster "
-            f"{NEW_NETWORK}, or that of `--mesh-network`. Tailscale drops packets from 100.64.0.0/10.",
+            "With `encryption`, the IPv4 prefix from which each host gets its address in the WireGuard "
+            "mesh. It must be unused elsewhere, and the same on all hosts. `plait cluster init` gives a "
+            f"new cluster {NEW_NETWORK}, or the value of `--mesh-network`. Tailscale drops packets from "
+            "100.64.0.0/10.",
         ),
     ] = "100.64.0.0/16"
 
@@ -58,6 +59,6 @@ class EncryptionOptions:
             raise ConfigError(f"option mesh_network: {error}") from None
         if network.version != 4 or not SHORTEST_PREFIX <= network.prefixlen <= LONGEST_PREFIX:
             raise ConfigError(
-                f"option mesh_network = {self.mesh_network!r} does not fit: choose a prefix of IPv4 from "
+                f"option mesh_network = {self.mesh_network!r} is not suitable: choose an IPv4 prefix from "
                 f"/{SHORTEST_PREFIX} to /{LONGEST_PREFIX}, like {NEW_NETWORK}"
             )

@@ -15,15 +15,15 @@ class HostOptions:
     host: Annotated[
         str,
         Option(
-            "The name of this host in the cluster. Ports are bound to it: a host with a new name loses "
-            "its ports. Of two agents with one name the second waits until the first is gone.",
+            "The name of this host in the cluster. Ports are bound to the name, so a renamed host loses "
+            "its ports. If two agents have the same name, the second waits until the first has stopped.",
             automatic="the host's name, up to the first dot",
         ),
     ] = "{hostname}"
     store: Annotated[
         str,
         Option(
-            "The database of all intent, the same for all agents and all users of the command line: "
+            "The URL of the database that holds all intent. All agents and commands must use the same one: "
             "`sqlite:///path` for one machine, `etcd://host:2379,…` (`etcds://` with TLS) for a cluster. "
             "Also `redis://`, `postgresql://`, `ovsdb://`, `zookeeper://` and `nats://`.",
         ),
@@ -31,8 +31,8 @@ class HostOptions:
     state_dir: Annotated[
         Path,
         Option(
-            "The folder for this host's last view. Without it, an agent that starts while the store is "
-            "away can do nothing.",
+            "The folder for this host's state cache (the last view). Without the cache, an agent that "
+            "starts while the store is unavailable can do nothing.",
         ),
     ] = Path("/var/lib/plait")
     socket: Annotated[

@@ -15,8 +15,8 @@ class MetadataOptions:
     metadata_addresses: Annotated[
         tuple[str, ...],
         Option(
-            "The addresses at which guests read their metadata by HTTP. For ports without metadata they mean "
-            "nothing special. Needs `host_services`.",
+            "The addresses at which guests read their metadata over HTTP. For ports without metadata, they "
+            "are ordinary addresses. Needs `host_services`.",
         ),
     ] = ("169.254.169.254", "fe80::a9fe:a9fe")
     metadata_proxy: Annotated[
@@ -24,14 +24,14 @@ class MetadataOptions:
         Option(
             "The metadata API of OpenStack's Nova, like `http://nova:8775`. It answers for guests whose "
             "metadata names an instance and a tenant.",
-            automatic="none, this host answers for all",
+            automatic="none, this host serves all guests itself",
         ),
     ] = None
     metadata_proxy_secret: Annotated[
         str | None,
         Option(
-            "The secret that this host signs instances with: `metadata_proxy_shared_secret` in `nova.conf`. "
-            "Other users can read it in a flag, so write it into the file.",
+            "The secret with which this host signs instance ids: `metadata_proxy_shared_secret` in "
+            "`nova.conf`. Set it in the file, because other users can read a flag.",
             automatic="none",
             is_secret=True,
         ),
@@ -46,11 +46,12 @@ class MetadataOptions:
                 raise ConfigError(f"option metadata_addresses: {error}") from None
             if asked.is_multicast or asked.is_unspecified or asked.is_loopback:
                 raise ConfigError(
-                    f"option metadata_addresses: no guest can ask at {address}: choose a unicast address"
+                    f"option metadata_addresses: guests can't connect to {address}: choose a unicast address"
                 )
         if self.metadata_proxy is not None and not _is_url_of_server(self.metadata_proxy):
             raise ConfigError(
-                f"option metadata_proxy = {self.metadata_proxy!r} is no server: write it like http://nova:8775"
+                f"option metadata_proxy = {self.metadata_proxy!r} is not a server's URL: write it like "
+                "http://nova:8775"
             )
 
 

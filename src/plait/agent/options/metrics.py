@@ -18,16 +18,16 @@ class MetricsOptions:
     metrics_listen: Annotated[
         str | None,
         Option(
-            "The address at which Prometheus scrapes [metrics](../how-to/monitoring.md) by HTTP, like "
-            f"`127.0.0.1:{METRICS_PORT}`. Any but a loopback address needs `metrics_token`.",
+            "The address at which Prometheus scrapes [metrics](../how-to/monitoring.md) over HTTP, like "
+            f"`127.0.0.1:{METRICS_PORT}`. An address other than loopback needs `metrics_token`.",
             automatic="none, no port is open",
         ),
     ] = None
     metrics_token: Annotated[
         str | None,
         Option(
-            "The bearer token that a scraper has to send. Other users can read it in a flag, so write it "
-            "into the file.",
+            "The bearer token that a scraper must send. Set it in the file, because other users can read a "
+            "flag.",
             automatic="none",
             is_secret=True,
         ),
@@ -50,8 +50,8 @@ class MetricsOptions:
             address = self.metrics_address
         except ValueError:
             raise ConfigError(
-                f"option metrics_listen = {self.metrics_listen!r} is no address with a port: write it like "
-                f"127.0.0.1:{METRICS_PORT} or [::1]:{METRICS_PORT}"
+                f"option metrics_listen = {self.metrics_listen!r} is not an address with a port: write it "
+                f"like 127.0.0.1:{METRICS_PORT} or [::1]:{METRICS_PORT}"
             ) from None
         if address is not None and not ip_address(address[0]).is_loopback and self.metrics_token is None:
             raise ConfigError(
@@ -60,6 +60,6 @@ class MetricsOptions:
             )
         if self.metrics_token is not None and len(self.metrics_token) < MIN_TOKEN_CHARACTERS:
             raise ConfigError(
-                f"option metrics_token is shorter than {MIN_TOKEN_CHARACTERS} characters: make one by "
+                f"option metrics_token is shorter than {MIN_TOKEN_CHARACTERS} characters: generate one with "
                 "'openssl rand -hex 16'"
             )

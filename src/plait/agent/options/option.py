@@ -150,7 +150,9 @@ def read_toml(file: Path) -> dict[str, Any]:
         raise ConfigError(f"configuration file {file} can't be read: {error.strerror}") from None
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
-        raise ConfigError(f"configuration file {file} is not UTF-8 in line {line}: save it so") from None
+        raise ConfigError(
+            f"configuration file {file} is not UTF-8 in line {line}: save it as UTF-8"
+        ) from None
     except (tomllib.TOMLDecodeError, RecursionError) as error:
         raise ConfigError(f"configuration file {file} is not TOML: {error}{_typographic(text)}") from None
 
@@ -170,7 +172,9 @@ def refuse_unknown(found: Mapping[str, Any], options: Collection[str], file: Pat
         if name in options:
             continue
         if isinstance(value, dict):
-            raise ConfigError(f"{file} has a table [{name}]: options stand in none, remove that line")
+            raise ConfigError(
+                f"{file} has a table [{name}]: options belong at the top level, so remove that line"
+            )
         raise ConfigError(f"unknown option {name!r} in {file}{_suggestion(name, options)}")
 
 
@@ -229,7 +233,7 @@ def _parse(one: Declared, value: Any, source: str) -> Any:
         if one.default == () and parts in ([], [""]):
             return ()
         if not isinstance(parts, list) or not parts:
-            raise ValueError("a list of names with commas between")
+            raise ValueError("a comma-separated list of names")
         kind = get_args(one.kind)[0]
         return tuple(dict.fromkeys(_scalar(one, kind, part) for part in parts))
     except ValueError as wanted:

@@ -18,24 +18,25 @@ class ServiceOptions:
     host_services: Annotated[
         bool,
         Option(
-            "Answer endpoints' DNS queries and check their health, in a network namespace that the agent "
-            "makes. This takes CAP_SYS_ADMIN and one port of the bridge. Without it, every backend of a "
-            "service counts as alive.",
+            "Answer endpoints' DNS queries and run health checks, in a network namespace that the agent "
+            "creates. This needs CAP_SYS_ADMIN and one port of the bridge. Without it, every backend of a "
+            "load-balanced service counts as healthy.",
         ),
     ] = True
     host_networks: Annotated[
         tuple[str, ...],
         Option(
-            "Networks (names, or PROJECT/NAME) whose services and endpoints this host's own programs "
-            "reach, by an address and an interface `to-NAME` in each. Nobody there reaches the host.",
+            "Networks (NAME or PROJECT/NAME) whose services and endpoints this host's own programs can "
+            "reach. The host gets an address and an interface `to-NAME` in each. Endpoints in these "
+            "networks can't reach the host.",
             automatic="none",
         ),
     ] = ()
     multicast_query_s: Annotated[
         int,
         Option(
-            "Interval at which endpoints are asked for their multicast groups (IGMP, MLD), in networks whose "
-            "router routes multicast. A group ends after two queries without a report.",
+            "Interval of IGMP and MLD queries in networks whose router routes multicast. A multicast "
+            "membership expires after two queries without a report.",
             unit="seconds",
             low=3,
             high=127,
@@ -44,23 +45,24 @@ class ServiceOptions:
     underlay_address: Annotated[
         str | None,
         Option(
-            "The address of this host, IPv4 or IPv6, to which other hosts send tunnels; with `encryption`, "
-            "the encrypted ones.",
-            automatic="the address from which the kernel would reach the store, else the default route",
+            "This host's IPv4 or IPv6 address to which other hosts send tunnel traffic. With `encryption`, "
+            "they send the encrypted traffic to it.",
+            automatic="the source address of the route to the store, else of the default route",
         ),
     ] = None
     transports: Annotated[
         tuple[Transport, ...],
         Option(
-            "The transports that this host offers, each by a port of the bridge. Networks with another "
-            "transport can't be reached here.",
+            "The transports that this host supports, each with its own port on the bridge. Networks with "
+            "another transport are unreachable from this host.",
         ),
     ] = tuple(Transport)
     vxlan_port: Annotated[
         int | None,
         Option(
-            "The UDP port of this host's vxlan tunnels. Hosts tell each other theirs, so they may differ, "
-            "and change in any order. Docker's swarm and others use 4789.",
+            "The UDP port of this host's VXLAN tunnels. Each host announces its own port, so ports may "
+            "differ between hosts and can be changed in any order. Docker's swarm and other software use "
+            "4789.",
             unit="port number",
             low=1024,
             high=65535,
@@ -71,7 +73,7 @@ class ServiceOptions:
     geneve_port: Annotated[
         int | None,
         Option(
-            "The same for geneve tunnels; OVN uses 6081.",
+            "The UDP port of this host's Geneve tunnels, which works like `vxlan_port`. OVN uses 6081.",
             unit="port number",
             low=1024,
             high=65535,
@@ -81,22 +83,22 @@ class ServiceOptions:
     dns: Annotated[
         bool,
         Option(
-            "Answer endpoints' DNS queries on this host, and name it as their server where the subnet has "
+            "Answer endpoints' DNS queries on this host, and advertise this resolver in subnets that have "
             "no `dns` servers. Needs `host_services`.",
         ),
     ] = True
     dns_zone: Annotated[
         str,
         Option(
-            "The domain of endpoints' and services' names, as in `web.blue.plait.internal`: the same on "
-            "all hosts, and one that doesn't exist outside.",
+            "The DNS domain of endpoints and services, as in `web.blue.plait.internal`. It must be the "
+            "same on all hosts, and must not exist outside the cluster.",
         ),
     ] = "plait.internal"
     dns_ttl_s: Annotated[
         int,
         Option(
-            "Time for which an answer for such a name may be cached. A longer one saves queries, but "
-            "leaves endpoints with addresses that are gone.",
+            "The TTL of DNS answers for names in `dns_zone`. A higher value saves queries, but endpoints "
+            "use outdated addresses for longer.",
             unit="seconds",
             low=0,
             high=5,
@@ -105,22 +107,22 @@ class ServiceOptions:
     dns_upstreams: Annotated[
         tuple[str, ...],
         Option(
-            "The servers for all other names, by address, in this order: the next one is asked when one "
-            "fails or is silent.",
+            "The addresses of the upstream DNS servers for names outside `dns_zone`. The resolver tries "
+            "them in this order when one fails or does not answer.",
             automatic="those in /etc/resolv.conf, with its options",
         ),
     ] = ()
     docker: Annotated[
         bool,
         Option(
-            "Offer networks to this host's Docker (`docker network create --driver plait`), and follow "
-            "its containers: their names, labels, and leftovers of crashes.",
+            "Run the network plugin for this host's Docker (`docker network create --driver plait`). The "
+            "agent also tracks containers' names and labels, and cleans up after crashes.",
         ),
     ] = False
     docker_plugins: Annotated[
         Path,
         Option(
-            "The folder in which Docker looks for plugins. The agent makes its socket `plait.sock` there.",
+            "The folder in which Docker looks for plugins. The agent creates its socket `plait.sock` there.",
         ),
     ] = Path("/run/docker/plugins")
     docker_engine: Annotated[
@@ -132,8 +134,8 @@ class ServiceOptions:
     podman_storage: Annotated[
         Path,
         Option(
-            "The folder of podman's containers, where the agent reads their labels. The one that podman's "
-            "`storage.conf` names counts as well.",
+            "The folder of Podman's containers, where the agent reads their labels. The agent also reads "
+            "the folder that Podman's `storage.conf` names.",
         ),
     ] = Path("/var/lib/containers/storage")
 
@@ -152,6 +154,8 @@ class ServiceOptions:
             for server in self.dns_upstreams:
                 address = checks.ip(server, "server")
                 if address.is_unspecified or address.is_multicast or address in ALIASES_V6:
-                    raise checks.Invalid(f"server {server} is no server's address: write it like 192.0.2.53")
+                    raise checks.Invalid(
+                        f"server {server} is not a valid server address: write it like 192.0.2.53"
+                    )
         except checks.Invalid as error:
             raise ConfigError(f"options dns_zone, dns_upstreams: {error}") from None

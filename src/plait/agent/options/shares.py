@@ -13,11 +13,10 @@ class ShareOptions:
     port_first_packets_per_s: Annotated[
         int,
         Option(
-            "A port may begin so many flows through the switch, and send as many DNS queries; ten times as "
-            "many in the kernel's datapath. [Other frames](port-limits.md#frames) "
-            "have budgets that follow it. "
-            "More lets a flood delay other ports more. 0: no frame has a budget, and no eBPF program is "
-            "attached for it.",
+            "Maximum new flows per second for each port, and separately its maximum DNS queries per "
+            "second. The kernel datapath allows ten times as many. The limits of [other "
+            "frames](port-limits.md#frames) scale with this value. A higher value lets a flood delay other "
+            "ports more. 0 disables all frame limits, and no eBPF program is attached for them.",
             unit="frames a second",
             low=0,
             high=1_000_000,
@@ -26,8 +25,8 @@ class ShareOptions:
     project_first_packets_per_s: Annotated[
         int | None,
         Option(
-            "The same for all ports of a project together, on a host with ports of several projects. 0: no "
-            "bound.",
+            "Maximum new flows per second for all ports of a project together, on a host with ports of "
+            "several projects. 0 disables the limit.",
             unit="frames a second",
             low=0,
             high=10_000_000,
@@ -37,8 +36,8 @@ class ShareOptions:
     port_connections_percent: Annotated[
         float,
         Option(
-            "A port opens no more connections while it holds this part of the connection tracker's room that "
-            "other ports leave. 100: no bound.",
+            "Connection limit for each port, as a percentage of the conntrack entries that other ports "
+            "leave free. A port at the limit can't open new connections. 100 disables the limit.",
             unit="%",
             low=0.01,
             high=100,
@@ -47,7 +46,8 @@ class ShareOptions:
     project_connections_percent: Annotated[
         float,
         Option(
-            "The same for all ports of a project together, on a host with ports of several projects.",
+            "Like `port_connections_percent`, but for all ports of a project together, on a host with "
+            "ports of several projects.",
             unit="%",
             low=0.01,
             high=100,
@@ -56,8 +56,8 @@ class ShareOptions:
     flood_percent: Annotated[
         float,
         Option(
-            "Ports that flood the agent or the resolver with one kind of packet get this part of the host's "
-            "rate for it, all together. 100: they may take all.",
+            "Ports that flood the agent or the resolver with one kind of packet are throttled. Together "
+            "they get this percentage of the host's rate limit for that kind. 100 disables the throttling.",
             unit="%",
             low=1,
             high=100,

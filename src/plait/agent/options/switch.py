@@ -74,7 +74,7 @@ class SwitchOptions:
     tls_ca: Annotated[
         Path | None,
         Option(
-            "The certificate (PEM) of the authority that signed the switch's, for `ssl:` connections.",
+            "The certificate (PEM) of the CA that signed the switch's certificate, for `ssl:` connections.",
             automatic="none",
         ),
     ] = None
@@ -84,46 +84,51 @@ class SwitchOptions:
     ] = None
     tls_key: Annotated[
         Path | None,
-        Option("The private key (PEM) of `tls_cert`, readable by the agent's user alone.", automatic="none"),
+        Option(
+            "The private key (PEM) of `tls_cert`. Only the agent's user should be able to read it.",
+            automatic="none",
+        ),
     ] = None
     bridge: Annotated[
         str,
         Option(
-            "The agent's own bridge, created if there is none. The agent removes foreign flows.",
+            "The agent's own bridge, which is created if it does not exist. The agent removes other "
+            "programs' flows from it.",
         ),
     ] = "br-int"
     datapath: Annotated[
         Datapath,
         Option(
-            "Packets are forwarded by the kernel's module (`system`), or by Open vSwitch itself "
-            "(`netdev`), which runs everywhere but is slower. `auto` takes the kernel's where there is "
-            "one.",
+            "The datapath that forwards packets: the kernel module (`system`), or Open vSwitch in "
+            "userspace (`netdev`), which runs everywhere but is slower. `auto` uses the kernel module if "
+            "it is available.",
         ),
     ] = Datapath.AUTO
     port_io: Annotated[
         PortIo,
         Option(
-            "In the userspace datapath, Open vSwitch reads the devices that the agent plugs in by packet "
-            "sockets (`packet`) or by AF_XDP (`afxdp`): more TCP throughput, for 74 MB of memory a port "
-            "and an MTU of at most 3,498 bytes (see docs/how-to/datapath.md). "
-            "A change reopens existing ports "
-            "when the agent starts; they keep their connections.",
+            "How the userspace datapath reads the devices that the agent plugs in: with packet sockets "
+            "(`packet`) or AF_XDP (`afxdp`). AF_XDP has more TCP throughput, but needs 74 MB of memory per "
+            "port and an MTU of at most 3,498 bytes (see docs/how-to/datapath.md). After a change, the "
+            "agent reopens existing ports when it starts, and they keep their connections.",
         ),
     ] = PortIo.PACKET
     fast_path: Annotated[
         FastPathMode,
         Option(
-            "In the userspace datapath, most packets go past Open vSwitch by eBPF programs, which repeat "
-            "what it did to others (`auto`), or all pass it (`off`). A change counts for ports that are "
-            "plugged in afterwards. A host without any eBPF also needs `port_first_packets_per_s = 0`.",
+            "With `auto`, eBPF programs forward most packets past the userspace datapath, repeating what "
+            "Open vSwitch did to earlier packets. With `off`, all packets pass through Open vSwitch. A "
+            "change applies to ports that are plugged in afterwards. To run without any eBPF, also set "
+            "`port_first_packets_per_s = 0`.",
         ),
     ] = FastPathMode.AUTO
     bridge_mappings: Annotated[
         tuple[BridgeMapping, ...],
         Option(
-            "The physical networks that this host reaches, as `physical:bridge`; external networks name "
-            "the physical one. The bridge is the operator's: in Open vSwitch, on the same datapath, with "
-            "the device that leads there. The agent joins it to its own by patch ports.",
+            "The physical networks that this host is connected to, as `physical:bridge`. External networks "
+            "refer to the physical name. You create the bridge in Open vSwitch, on the same datapath, and "
+            "add the device that connects to that network. The agent connects the bridge to its own with "
+            "patch ports.",
             automatic="none",
         ),
     ] = ()
@@ -160,13 +165,13 @@ class SwitchOptions:
                 )
             if mapping.bridge == self.bridge:
                 raise ConfigError(
-                    f"option bridge_mappings: {mapping} leads to the agent's own bridge: "
-                    "name the one that has the device"
+                    f"option bridge_mappings: {mapping} names the agent's own bridge: name the bridge that "
+                    "has the device"
                 )
             for what in (f"physical network {mapping.physical!r}", f"bridge {mapping.bridge!r}"):
                 if (other := seen.setdefault(what, mapping)) is not mapping:
                     raise ConfigError(
-                        f"option bridge_mappings: {other} and {mapping} both have {what}: leave one out"
+                        f"option bridge_mappings: {other} and {mapping} both have {what}: remove one of them"
                     )
 
     @property

@@ -177,9 +177,9 @@ def _is_of_exit(view: View, conflict: Withheld) -> bool:
 def _conflict_text(view: View, conflict: Withheld) -> str:
     network = view.get(Network, conflict.network)
     name = conflict.network if network is None else network.name
-    remedy = "give the pool addresses that no machine has ('plait subnet set SUBNET --pool FIRST-LAST')"
+    remedy = "set the pool to addresses that no machine uses ('plait subnet set SUBNET --pool FIRST-LAST')"
     if not _is_of_exit(view, conflict):
-        remedy += ", and choose another address for the floating address, router or port"
+        remedy += ", and choose another address for the floating IP, router or port"
     return (
         f"address {conflict.address} of network {name!r} is not used, because this host itself or a "
         f"neighbour has it (MAC {conflict.holder}): {remedy}"

@@ -93,7 +93,7 @@ class Judge:
         if not all(map(self._is_group_complete, unknown)):
             return None
         if unknown:
-            reason = f"group {unknown[0]} does not exist: take the port out of it"
+            reason = f"security group {unknown[0]} does not exist: remove the port from it"
             return self._not_up(port, PortState.ERROR, reason)
         if network.physical is not None:
             uplinks = view.get(Uplinks, "") or Uplinks()
@@ -107,7 +107,7 @@ class Judge:
         owners = (Key("station", id), *self._policy_owners(station.policy))
         failures = self._engine.compiler.failures
         if failures and (failed := [failures[owner] for owner in owners if owner in failures]):
-            return self._not_up(port, PortState.ERROR, f"OpenFlow has no room for what it needs: {failed[0]}")
+            return self._not_up(port, PortState.ERROR, f"the port exceeds a limit of OpenFlow: {failed[0]}")
         refused = self._refused(owners)
         if refused:
             return self._not_up(
@@ -176,8 +176,8 @@ class Judge:
             subnet = self._engine.view.get(Subnet, fixed.subnet)
             if subnet is not None and subnet.physical not in (None, physical_of(segment)):
                 return (
-                    f"{fixed.address} is on physical network {subnet.physical!r} alone, and this host uses "
-                    f"{segment}: give the port another address, or move it to a host there"
+                    f"{fixed.address} is only on physical network {subnet.physical!r}, but this host uses "
+                    f"{segment}: give the port another address, or move it to a host on that network"
                 )
         return ""
 
@@ -185,9 +185,9 @@ class Judge:
         """Return whether the port or its network is disabled, as a message with the remedy; else ""."""
         network = self._engine.view.get(Network, port.network)
         if not port.enabled:
-            return f"disabled: 'plait port set {port.name} --enabled' lets packets pass"
+            return f"disabled: enable it with 'plait port set {port.name} --enabled'"
         if network is not None and not network.enabled:
-            return f"its network is disabled: 'plait network set {network.name} --enabled' lets packets pass"
+            return f"its network is disabled: enable it with 'plait network set {network.name} --enabled'"
         return ""
 
     # -- statuses

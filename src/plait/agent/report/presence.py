@@ -161,7 +161,7 @@ class Presence:
                 log.warning(
                     "somebody else wrote or removed the records of this host, writing them anew",
                     host=self._host,
-                    way_out="if this comes again and again: end the other agent of this name",
+                    way_out="if this repeats, stop the other agent with this name",
                 )
             except _NameTaken as error:
                 self._report_taken(str(error))

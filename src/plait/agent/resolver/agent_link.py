@@ -87,8 +87,8 @@ class AgentLink:
     def _problem(self) -> str:
         if looping := self._resolver.forwarding.looping:
             return (
-                f"questions to upstream server {min(looping)} come back to this host's own "
-                "resolver, so it is not asked: name another in dns_upstreams"
+                f"queries to upstream server {min(looping)} loop back to this host's own resolver, so that "
+                "server is not used: name another in dns_upstreams"
             )
         return ""
 

@@ -84,14 +84,16 @@ class ResolverLauncher:
             if age_s > self._starts_within_s:
                 child.kill()
                 await to_its_end(child.wait)
-                raise NoResolver(f"the new one, process {child.pid}, did not answer for {age_s:.0f} s: ended")
+                raise NoResolver(
+                    f"the new process {child.pid} did not answer for {age_s:.0f} s and was stopped"
+                )
             if monotonic() > until:
                 raise NoResolver(
-                    f"the new one, process {child.pid}, does not answer after {age_s:.0f} s, waiting for it: "
-                    "is this host overloaded?"
+                    f"the new process {child.pid} does not answer after {age_s:.0f} s, waiting for it: is "
+                    "this host overloaded?"
                 )
             await asyncio.sleep(0.02)
-        raise NoResolver(f"the new one ended with {child.returncode}: its log says why")
+        raise NoResolver(f"the new process exited with status {child.returncode}: see its log")
 
 
 def pid_file_of(socket: Path) -> Path:

@@ -39,14 +39,18 @@ _FAMILIES = (socket.AF_INET, socket.AF_INET6)
 
 
 @click.command(hidden=True)
-@click.option("--namespace", required=True, help="Of the host's services.")
+@click.option("--namespace", required=True, help="The network namespace of the host's services.")
 @click.option(
-    "--socket", "path", required=True, type=click.Path(path_type=Path), help="Where the agent speaks to it."
+    "--socket",
+    "path",
+    required=True,
+    type=click.Path(path_type=Path),
+    help="The socket to which the agent connects.",
 )
 @click.option("--log-level", default="info")
 @click.option("--log-format", default="text")
 def resolver(namespace: str, path: Path, log_level: str, log_format: str) -> None:
-    """Answer questions for names. The agent starts and ends it."""
+    """Answer endpoints' DNS queries. The agent starts and stops this process."""
     logging.configure(level=log_level, format=log_format)
     _allow_many_files()
     if not path.parent.is_dir():

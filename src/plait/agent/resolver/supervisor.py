@@ -140,10 +140,10 @@ class ResolverSupervisor:
 
     def _mismatch(self, hello: Hello) -> str | None:
         if (hello.version, hello.format) != (__version__, FORMAT):
-            return f"the one that runs is of version {hello.version}, build {hello.format}"
+            return f"the running resolver has version {hello.version}, build {hello.format}"
         # A namespace whose name was deleted exists as long as a process is in it.
         if self._inode() not in (None, hello.namespace):
-            return "the one that runs listens in a namespace that is gone"
+            return "the running resolver listens in a deleted namespace"
         return None
 
     def _inode(self) -> int | None:
@@ -196,7 +196,7 @@ class ResolverSupervisor:
         while data := await reader.read(_READ_BYTES):
             for message in decoder.feed(data):
                 self._note(message)
-        raise NoResolver("it ended the connection")
+        raise NoResolver("it closed the connection")
 
     def _note(self, message: Message) -> None:
         if isinstance(message, Report):
@@ -228,4 +228,4 @@ async def _hello(reader: asyncio.StreamReader, decoder: Reader) -> Hello:
                         return message
     except TimeoutError:
         raise NoResolver("the running resolver does not answer") from None
-    raise NoResolver("it ended the connection")
+    raise NoResolver("it closed the connection")

@@ -16,9 +16,9 @@ from plait.model.view.mirrored import collectors
 from plait.model.view.view import View
 from plait.net.vswitch import Vswitch
 
-_ENCRYPTS = "this host encrypts its tunnels, and copies would leave in the clear: mirror to a port"
-_NEEDS_GRE = "the userspace datapath can't have ERSPAN beside networks in GRE: use gre:// or vxlan://"
-_TAKEN = "another program of this host has the UDP port: choose another one for the collector"
+_ENCRYPTS = "this host encrypts its tunnels, and copies would be sent unencrypted: mirror to a port"
+_NEEDS_GRE = "the userspace datapath can't use ERSPAN together with GRE networks: use gre:// or vxlan://"
+_TAKEN = "another program on this host uses the UDP port: choose another one for the collector"
 
 
 class Collectors:
@@ -74,7 +74,7 @@ class Collectors:
         ports = vswitch.collector_ports()
         for each in list(self.wanted):
             if (port := ports.get(each.id)) is None or not port.is_attached:
-                self._refuse([each], (port and port.error) or "the switch does not make its tunnel")
+                self._refuse([each], (port and port.error) or "the switch does not create its tunnel")
         # ovs-vswitchd would try the others again without a pause.
         await vswitch.make_collectors(self.wanted)
         numbers = sorted((each, ports[each.id].ofport or 0) for each in self.wanted)

@@ -195,8 +195,8 @@ class SwitchDatabase:
             return None
         projects = ", ".join(sorted(each.project for each in named))
         return (
-            f"external_ids:iface-id={port.name} means {len(named)} ports of this host (projects {projects}): "
-            f"write this port's id there, {port.id}"
+            f"external_ids:iface-id={port.name} matches {len(named)} ports of this host (projects "
+            f"{projects}): write this port's id there, {port.id}"
         )
 
     async def run(self) -> None:

@@ -265,7 +265,7 @@ class FlowProgramming:
             problems.append(f"the switch refuses {counted(len(refusals), 'flow')}: {reason}")
         if failures:
             reason = min(failures.values())
-            problems.append(f"OpenFlow has no room for {counted(len(failures), 'object')}: {reason}")
+            problems.append(f"OpenFlow's limits are exceeded by {counted(len(failures), 'object')}: {reason}")
         return "; ".join(problems)
 
 

@@ -19,7 +19,7 @@ log = structlog.get_logger("plait.switch")
 DELAY_S = 1.0
 """An Open vSwitch that has just started gives the kernel its sockets before that."""
 NOT_TAKEN = (
-    "Open vSwitch takes no packets from the kernel, as 3.1.0 does if it starts within 10 s of boot: "
+    "Open vSwitch receives no packets from the kernel, as 3.1.0 does if it starts within 10 s of boot: "
     "restart it (systemctl restart openvswitch-switch)"
 )
 

@@ -35,8 +35,8 @@ AGAIN_S = 30.0
 _OPTIONS = {Transport.VXLAN: "vxlan_port", Transport.GENEVE: "geneve_port"}
 _GRE = Tunnel(Transport.GRE, 0)
 _SHOWN = 3
-_TAKEN = "another program of this host has the port"
-_RECEIVES_NOTHING = "another program of this host has the port, too, and receives nothing there"
+_TAKEN = "another program on this host uses the port"
+_RECEIVES_NOTHING = "another program on this host also uses the port, and receives nothing on it"
 
 
 class TunnelPorts:
@@ -143,7 +143,7 @@ class TunnelPorts:
             # ovs-vswitchd would try them without a pause: an attempt makes a device, and devices wake it.
             kept = [tunnel for tunnel in made if tunnel not in problems]
             await vswitch.make_tunnels([TunnelPort(tunnel, self._local_ip) for tunnel in kept])
-        missing = dict.fromkeys(set(made) - ofports.keys(), "the switch does not make them")
+        missing = dict.fromkeys(set(made) - ofports.keys(), "the switch does not create them")
         self._refused = missing | problems | refused
         self._engine.change([*self._changes(ofports), await self._collectors.make(vswitch)])
         self._report_state()
@@ -219,7 +219,7 @@ def problem(refused: Mapping[Tunnel, str], own: Mapping[Transport, int], others:
         option = _OPTIONS.get(transport)
         hosts = sorted(each.name for each in others if Tunnel(transport, each.port(transport)) == tunnel)
         if option is None:
-            way_out = f"leave {transport} out of option transports"
+            way_out = f"remove {transport} from option transports"
         elif own.get(transport) == port:
             way_out = f"choose another port (option {option})"
         elif hosts:

@@ -162,7 +162,7 @@ def underlay_address(configured: str | None, store: str) -> str:
     if own := source_towards_store(store) or next(defaults, None):
         return own
     way_out = "set underlay_address to the address for tunnels"
-    raise OSError(f"no underlay address: this host has no route to others; {way_out}")
+    raise OSError(f"no underlay address: this host has no route to other hosts; {way_out}")
 
 
 def source_towards_store(store: str) -> str | None:

@@ -17,6 +17,6 @@ def why_not(software: str) -> str:
         return ""
     oldest = ".".join(map(str, OLDEST))
     return (
-        f"Open vSwitch {software} is too old, its flows stay as they are: install {oldest} or newer, which "
-        "Debian 12 and Ubuntu 24.04 have"
+        f"Open vSwitch {software} is too old, so its flows are left unchanged: install {oldest} or newer, "
+        "which Debian 12 and Ubuntu 24.04 have"
     )

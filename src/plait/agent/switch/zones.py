@@ -89,7 +89,7 @@ class Zones:
             _, reason = next(iter(problems.values()))
             log.warning("conntrack zones can't be flushed, trying again", ports=len(problems), reason=reason)
         return {
-            ofport: f"conntrack zone {zone} can't be flushed, the port stays out until it can: {reason}"
+            ofport: f"conntrack zone {zone} can't be flushed, so the port stays down until it can: {reason}"
             for ofport, (zone, reason) in problems.items()
         }
 

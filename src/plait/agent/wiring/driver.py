@@ -433,8 +433,8 @@ class Driver:
     def _report_strangers(self, names: Set[str]) -> None:
         """Report the hosts whose encryption is incompatible with this host's."""
         problem = (
-            f"{some('host', sorted(names))} can't be reached, with another value of option encryption than "
-            f"{str(self.config.encryption)!r}: choose the same on all hosts"
+            f"{some('host', sorted(names))} can't be reached, because option encryption differs from this "
+            f"host's {str(self.config.encryption)!r}: set the same value on all hosts"
             + (", and the same mesh_network" if self._entered else "")
         )
         self.presence.component("encryption", problem if names else "ok")

@@ -72,7 +72,7 @@ class FarDocker:
     async def run(self) -> None:
         """Run for ever."""
         while True:
-            self._site.component(COMPONENT, "its relay does not call: start 'plait docker relay' there")
+            self._site.component(COMPONENT, "its relay is not connected: start 'plait docker relay' there")
             await self._site.engine.gate.opened()
             relay = await self._line.next_relay()
             try:
@@ -112,5 +112,5 @@ class FarDocker:
 
 def _relay(line: Line) -> Channel:
     if line.relay is None:
-        raise ConnectionError(f"Docker's relay on host {line.host!r} does not call")
+        raise ConnectionError(f"Docker's relay on host {line.host!r} is not connected")
     return line.relay

@@ -52,7 +52,7 @@ class HostSide:
         await self._links.make_veth(_ours(device), _ours(interface), alias, None, offload)
         for reason in (await asyncio.to_thread(seal, [device])).values():
             await self._links.remove(device)
-            raise LinkUnusable(f"device {device!r} can't be sealed against its host: {reason}")
+            raise LinkUnusable(f"device {device!r} can't be isolated from its host: {reason}")
 
     async def set_alias(self, device: str, alias: str) -> None:
         await self._links.set_alias(_ours(device), alias)
@@ -94,5 +94,5 @@ class HostSide:
 
 def _ours(name: str, form: re.Pattern[str] = _DEVICE) -> str:
     if not form.fullmatch(name):
-        raise LinkUnusable(f"device {name[:20]!r} is none of Plait's: the relay leaves it alone")
+        raise LinkUnusable(f"device {name[:20]!r} does not belong to Plait: the relay does not change it")
     return name

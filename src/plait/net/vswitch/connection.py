@@ -430,8 +430,8 @@ class Vswitch:
                 await self._until(lambda: self._current_config() >= wanted)
         except TimeoutError:
             raise SwitchNotResponding(
-                f"ovs-vswitchd did not take a change of the bridge within {SETTLE_TIMEOUT_S:g} s: "
-                "is it running? (systemctl status openvswitch-switch)"
+                f"ovs-vswitchd did not apply a change of the bridge within {SETTLE_TIMEOUT_S:g} s: is it "
+                "running? (systemctl status openvswitch-switch)"
             ) from None
 
     def _current_config(self) -> int:

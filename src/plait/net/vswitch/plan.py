@@ -165,7 +165,7 @@ def _refusal_of_interface(bridge: str, request: PlugRequest, device: Interface) 
     name = device.name
     if device.bridge != bridge:
         bridge = str(device.bridge)
-        return f"device {name!r} is on bridge {bridge!r}: take it away, ovs-vsctl del-port {bridge} {name}"
+        return f"device {name!r} is on bridge {bridge!r}: remove it with ovs-vsctl del-port {bridge} {name}"
     if device.port_id == request.port_id:
         return None
     if not device.is_owned:
@@ -184,13 +184,13 @@ def refuse_foreign_bridge(index: SwitchIndex, config: SwitchConfig, row: Row) ->
     bridge = config.bridge
     if as_set(row.get("controller")) and not config.calls_pool:
         raise SwitchMisconfigured(
-            f"bridge {bridge!r} has a controller, which would undo what Plait does: "
-            f"ovs-vsctl del-controller {bridge}, or choose another bridge"
+            f"bridge {bridge!r} has a controller, which would undo Plait's changes: ovs-vsctl "
+            f"del-controller {bridge}, or choose another bridge"
         )
     if ovn_zones(row):
         raise SwitchMisconfigured(
-            f"bridge {bridge!r} is OVN's, which would undo what Plait does: choose another one (option "
-            f"bridge); if OVN is gone for good, ovs-vsctl clear bridge {bridge} external_ids"
+            f"bridge {bridge!r} is OVN's, which would undo Plait's changes: choose another one (option "
+            f"bridge); if OVN has been removed, ovs-vsctl clear bridge {bridge} external_ids"
         )
     tunnels = [each.name for each in index.on_bridge(bridge) if each.tunnel and not each.is_owned]
     if tunnels and not is_owned(row):

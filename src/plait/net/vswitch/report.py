@@ -28,9 +28,9 @@ from plait.net.vswitch.types import (
 Key = TypeVar("Key")
 Value = TypeVar("Value")
 
-_DELETED = "the device was deleted: make it anew, or unplug the port"
+_DELETED = "the device was deleted: create it again, or unplug the port"
 _HYBRID = (
-    "the machine is behind a Linux bridge, whose filter would stay in force: plug it in anew, without "
+    "the machine is behind a Linux bridge, whose filter would stay in force: plug it in again, without "
     "'ovs_hybrid_plug'"
 )
 

@@ -103,6 +103,6 @@ def _corrections(existing: Interface, row: dict[str, Any]) -> Iterator[Operation
 def _refuse_foreign(bridge: str, interface: Interface) -> None:
     if interface.bridge != bridge or not interface.is_owned:
         where = (
-            f"bridge {interface.bridge!r} has an interface {interface.name!r} that Plait did not make there"
+            f"bridge {interface.bridge!r} has an interface {interface.name!r} that Plait did not create there"
         )
         raise SwitchMisconfigured(f"{where}: ovs-vsctl del-port {interface.bridge} {interface.name}")

@@ -34,7 +34,7 @@ def find_underlay(index: SwitchIndex, bridge: BridgeInfo, address: str) -> Under
         reason = "not an IP address: write one like 192.0.2.1 or 2001:db8::1"
         raise UnderlayUnusable(address, reason) from None
     except OSError as error:
-        raise UnderlayUnusable(address, f"the kernel does not say where it is: {error}") from None
+        raise UnderlayUnusable(address, f"the kernel does not report its device: {error}") from None
     if bridge.datapath_type != USERSPACE:
         return Underlay(address, device, mtu_bytes, version)
     ports = _userspace_ports(index, address, device)

@@ -157,14 +157,14 @@ def _refusal(index: SwitchIndex, bridge: str, uplink: UplinkPort) -> str | None:
     """Return why there can be no uplink to this bridge; None if there can."""
     if uplink.bridge not in index.bridges:
         return (
-            f"bridge {uplink.bridge!r} does not exist: ovs-vsctl add-br {uplink.bridge} and add the device "
-            "that leads there, or correct option bridge_mappings"
+            f"bridge {uplink.bridge!r} does not exist: ovs-vsctl add-br {uplink.bridge} and add the "
+            "physical network's device, or correct option bridge_mappings"
         )
     ours, theirs = index.datapath_type(bridge), index.datapath_type(uplink.bridge)
     if ours != theirs:
         return (
-            f"bridge {uplink.bridge!r} is on the {theirs} datapath and {bridge!r} on {ours}, between which "
-            f"nothing passes: ovs-vsctl set bridge {uplink.bridge} datapath_type={ours}"
+            f"bridge {uplink.bridge!r} is on the {theirs} datapath and {bridge!r} on {ours}, which can't "
+            f"exchange packets: ovs-vsctl set bridge {uplink.bridge} datapath_type={ours}"
         )
     return None
 
@@ -177,7 +177,7 @@ def _taken_name(index: SwitchIndex, ends: Sequence[_End]) -> str | None:
         if existing.is_owned:
             return f"{end.name!r} is on bridge {existing.bridge!r} and is taken from there"
         return (
-            f"{end.name!r} on bridge {existing.bridge!r} was not made by Plait: "
-            f"ovs-vsctl del-port {existing.bridge} {end.name}"
+            f"{end.name!r} on bridge {existing.bridge!r} was not created by Plait: ovs-vsctl del-port "
+            f"{existing.bridge} {end.name}"
         )
     return None

@@ -84,7 +84,7 @@ async def test_call_fails_with_the_message_of_its_handler(agent: Path) -> None:
 
 
 async def test_a_failing_handler_is_logged_and_tells_the_caller_nothing_of_the_inside(agent: Path) -> None:
-    message = "broken failed inside the agent: its log says why"
+    message = "broken failed inside the agent: see its log"
     with capture_logs() as events, pytest.raises(CallFailed, match=message):
         await call(agent, "broken")
     assert [event["event"] for event in events] == ["call failed, the agent goes on"]
@@ -190,7 +190,7 @@ async def test_the_socket_of_a_killed_agent_is_replaced(path: Path) -> None:
             await serve(path, {})
         holder.kill()
     assert path.is_socket()
-    with pytest.raises(NoAgent, match=f"no agent listens at {path}: start it by `plait agent`"):
+    with pytest.raises(NoAgent, match=f"no agent listens at {path}: start it with `plait agent`"):
         await call(path, "echo")
     async with listening(path, HANDLERS):
         assert await call(path, "echo") == {}
@@ -201,7 +201,7 @@ async def test_after_a_stop_the_socket_is_gone_and_callers_get_an_error(path: Pa
         calling = asyncio.create_task(call(path, "sleepy"))
         waiting = asyncio.create_task(call(path, "echo"))
         await waiting
-    with pytest.raises(CallFailed, match="ended the connection without an answer: is it stopping"):
+    with pytest.raises(CallFailed, match="closed the connection without an answer: is it stopping"):
         await calling
     assert not path.exists()
     with pytest.raises(NoAgent):
@@ -216,7 +216,7 @@ async def test_an_agent_that_does_not_answer_is_given_up(agent: Path) -> None:
 async def test_a_file_that_is_no_socket_is_left_alone(path: Path) -> None:
     path.parent.mkdir()
     path.write_text("precious")
-    with pytest.raises(SocketUnusable, match="exists and is no socket"):
+    with pytest.raises(SocketUnusable, match="exists and is not a socket"):
         await serve(path, {})
     assert path.read_text() == "precious"
     with pytest.raises(NoAgent):
@@ -227,7 +227,7 @@ async def test_a_path_that_cannot_be_is_refused_with_a_way_out(tmp_path: Path) -
     with pytest.raises(SocketUnusable, match="longer than 107 bytes: choose a shorter one"):
         await serve(tmp_path / ("x" * 120), {})
     (tmp_path / "file").write_text("")
-    with pytest.raises(SocketUnusable, match="choose another path by `socket`"):
+    with pytest.raises(SocketUnusable, match="choose another path with option `socket`"):
         await serve(tmp_path / "file" / "agent.sock", {})
 
 
@@ -254,7 +254,7 @@ async def test_something_else_behind_the_socket_is_found_out(tmp_path: Path) -> 
         writer.close()
 
     async with await asyncio.start_unix_server(http, path):
-        with pytest.raises(CallFailed, match="is no agent of Plait"):
+        with pytest.raises(CallFailed, match="is not a Plait agent"):
             await call(path, "status")
 
 

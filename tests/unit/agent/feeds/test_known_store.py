@@ -257,7 +257,7 @@ async def test_a_view_of_an_older_version_knows_its_store_by_a_record_that_both_
     await host.stop()
     host.saved = None
     host.needed_keys = [keys.network(f"other-{number}") for number in range(300)]
-    assert "nothing of what this host knows" in await refused(host.start())
+    assert "none of this host's networks and ports" in await refused(host.start())
 
 
 # -- while it is unknown

@@ -97,10 +97,10 @@ async def test_a_web_server_is_asked_for_the_path_and_is_well_by_its_status(vers
 @pytest.mark.parametrize(
     ("replies", "reason"),
     [
-        ((), "closes before it has answered"),
-        ((b"HTTP/1.1 20",), "closes before it has answered"),
-        ((b"SSH-2.0-OpenSSH\r\n",), "answers nonsense"),
-        ((b"HTTP/1.1 200 ", b"x" * 10 * MAX_STATUS_LINE_BYTES), "answers nonsense"),
+        ((), "closes the connection without a response"),
+        ((b"HTTP/1.1 20",), "closes the connection without a response"),
+        ((b"SSH-2.0-OpenSSH\r\n",), "sends an invalid response"),
+        ((b"HTTP/1.1 200 ", b"x" * 10 * MAX_STATUS_LINE_BYTES), "sends an invalid response"),
     ],
 )
 async def test_a_web_server_that_answers_nothing_or_nonsense_is_not_well(

@@ -88,7 +88,7 @@ def test_ways_out_are_pairs_of_a_physical_network_and_a_bridge(file: Path) -> No
         (":br-office", "physical:bridge"),
         ("office:", "physical:bridge"),
         ("office:a/b", "not a Linux interface name"),
-        ("office:br-int", "leads to the agent's own bridge"),
+        ("office:br-int", "names the agent's own bridge"),
         ("office:br-a,office:br-b", "both have physical network 'office'"),
         ("office:br-a,plant:br-a", "both have bridge 'br-a'"),
     ],
@@ -131,7 +131,7 @@ def test_settings_of_the_command_line_may_stand_in_the_same_file(file: Path) -> 
         ('datapath = "kernel"\n', "takes auto, system or netdev"),
         ("datapath = 5\n", "takes auto, system or netdev"),
         ('transports = ["vlan"]\n', "takes vxlan, geneve or gre"),
-        ("transports = []\n", "takes a list"),
+        ("transports = []\n", "takes a comma-separated list"),
         ("transports = [[1]]\n", "takes vxlan, geneve or gre"),
         ('ovsdb = "/run/db.sock"\n', "it takes unix:<path>"),
         ('host = "a/b"\n', "option host 'a/b' is not a name"),
@@ -204,7 +204,10 @@ def test_tunnels_have_the_standards_ports_where_bgp_leads_to_racks(
     ("text", "why"),
     [
         ("vxlan_port = 80", "takes a whole number from 1024 to 65535"),
-        ("vxlan_port = 7000\ngeneve_port = 7000", "options vxlan_port and geneve_port are both 7000: choose"),
+        (
+            "vxlan_port = 7000\ngeneve_port = 7000",
+            "options vxlan_port and geneve_port are both 7000: change one",
+        ),
         ('reach = "gossip"\nvxlan_port = 7947', "options vxlan_port and gossip_port are both 7947"),
     ],
 )
@@ -225,12 +228,12 @@ def test_the_page_of_the_documentation_is_up_to_date() -> None:
     ("option", "value", "why"),
     [
         ("dns_upstreams", "192.0.2.53,nobody", "server 'nobody' is not an IPv4 or IPv6 address"),
-        ("dns_upstreams", "0.0.0.0", "server 0.0.0.0 is no server's address"),
-        ("dns_upstreams", "fd70:6c61:6974::101", "is no server's address"),
+        ("dns_upstreams", "0.0.0.0", "server 0.0.0.0 is not a valid server address"),
+        ("dns_upstreams", "fd70:6c61:6974::101", "is not a valid server address"),
         ("dns_zone", "a..b", "domain 'a..b' is not a domain name"),
         ("dns_ttl_s", "6", "takes a whole number from 0 to 5"),
         ("gossip_seeds", "172.16.0.1", "write it like 172.16.0.1:7947"),
-        ("gossip_seeds", "172.16.0.1:7947,h2:7947", "'h2:7947' is no address and port"),
+        ("gossip_seeds", "172.16.0.1:7947,h2:7947", "'h2:7947' is not an address and port"),
     ],
 )
 def test_options_for_names_that_can_not_be_are_refused(option: str, value: str, why: str) -> None:

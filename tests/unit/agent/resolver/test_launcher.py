@@ -67,7 +67,7 @@ async def test_a_resolver_that_starts_late_gets_no_second_one_beside_it(tmp_path
 async def test_a_resolver_that_never_answers_is_ended_before_the_next_one(tmp_path: Path) -> None:
     one = launching(tmp_path, starts_within_s=0.0)
     for _ in range(2):
-        with pytest.raises(NoResolver, match="ended"):
+        with pytest.raises(NoResolver, match="was stopped"):
             await one.connect()
     assert one._child is not None
     assert one._child.returncode == -signal.SIGKILL

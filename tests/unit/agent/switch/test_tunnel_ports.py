@@ -23,7 +23,7 @@ OLD = [LiveHost(name=f"h{number}", vtep="172.16.0.9") for number in range(2, 7)]
             "to reach h2, h3 choose another port there (their option geneve_port)",
         ),
         (Tunnel(Transport.VXLAN, 4789), 5, "to reach h2, h3, h4 and 2 more choose another port there"),
-        (Tunnel(Transport.GRE, 0), 0, "leave gre out of option transports"),
+        (Tunnel(Transport.GRE, 0), 0, "remove gre from option transports"),
     ],
 )
 def test_a_taken_port_is_reported_with_a_way_out(tunnel: Tunnel, hosts: int, way_out: str) -> None:
