@@ -250,7 +250,7 @@ def test_membership_reports_go_to_the_agent_only(icmpv6_type: int | None) -> Non
     report = packets.ip(mac_number(A.mac), multicast_mac(group), sender, group, proto=proto, fields=fields)
     (end,) = send(A, report).ends
     assert isinstance(end, Punted)
-    assert "takes note" in reasons.of_punt(end.userdata)
+    assert "its host records" in reasons.of_punt(end.userdata)
 
 
 def multicast(source: Station, group: str) -> Packet:

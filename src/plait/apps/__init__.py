@@ -65,7 +65,7 @@ WAYS_TO_STATIONS = (
     App(5, "l2", "station", l2.station),
     App(19, "neighbour", "station", neighbour.station),
 )
-"""Their flows lead packets to a station, and forbid nothing if it is on another host."""
+"""Their flows send packets to a station, and forbid nothing if it is on another host."""
 
 RULES = App(21, "rules", "rule", rules.rule)
 """Its flows decide, and count, for rules."""

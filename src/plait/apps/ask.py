@@ -1,7 +1,7 @@
 """Networks whose endpoints are asked for: a packet waits in each table that needs an unknown endpoint.
 
     CHAIN_END                    which endpoint gets the packet that a function of a chain returns?
-    RESOLVE                      who has the address that ARP or ND asks for?
+    RESOLVE                      which endpoint has the address that ARP or ND asks for?
     SERVICE                      which backends of the service live?
     EGRESS_RULES, INGRESS_RULES  which groups is the other side in?
     NEIGHBOUR                    which MAC has the next hop?
@@ -9,7 +9,7 @@
 
     the table --> ASK: a meter, then the agent holds the packet --the answer is in flows--> the table again
 
-Rule 1: a packet asks once in a table. If nobody has the subject, it then meets the flows of any network.
+Rule 1: a packet asks once in a table. If no endpoint has the subject, it then meets the flows of any network.
 Rule 2: rules judge no packet whose other side may be an unknown endpoint, because a rule may deny its group.
 
 A service is asked for whole, because a packet that asked for its backend alone would already be translated to
@@ -64,7 +64,7 @@ _PRIORITIES = {
 """The priority of the flows that ask; those that spare a packet the question have the next one.
 
 They are below the flows of known endpoints, but above all rules and the flows of a service. Later fragments,
-which no rule judges, wait too: Open vSwitch's tracker joins only fragments that have come the same way.
+which no rule judges, wait too: Open vSwitch's tracker joins only fragments that took the same path.
 """
 _LINK_LOCAL = "fe80::/64"
 _UNICAST = (0, 1 << 40)
@@ -78,7 +78,7 @@ WAIT = apply(controller(userdata=bytes((Punt.ASK,)), pause=True))
 
 
 def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """The table ASK and the way of hints, on hosts that ask for endpoints of any network."""
+    """The table ASK and the flows for hints, on hosts that ask for endpoints of any network."""
     if not lens.asks_at_all():
         return
     for number, bound in enumerate(METERS_OF_FIRST_PACKETS):
@@ -146,7 +146,7 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def question(lens: Lens, id: str) -> Iterator[Flow]:
-    """Keep packets from the agent whose address or MAC is known to be nobody's."""
+    """Keep packets from the agent whose address or MAC is known to have no owner."""
     question = lens.question(id)
     network = None if question is None else _asked(lens, question.network)
     if question is None or network is None:

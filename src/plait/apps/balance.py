@@ -14,7 +14,7 @@ Only the first fragment of a packet has port numbers. All fragments match the fl
 the connection tracker reassembles them, so that fragments of a known connection are translated. For a new
 connection, a Linux kernel's tracker delivers one reassembled packet with its port. Open vSwitch's own tracker
 releases the fragments as they were. Their port is still certain if the service has a single UDP port, or if
-every UDP port leads to the same number at the backend. Otherwise the agent finds the port, and sends the
+every UDP port maps to the same number at the backend. Otherwise the agent finds the port, and sends the
 fragments in again with their port in LINK. Ports of fragments are not hashed.
 """
 
@@ -60,7 +60,7 @@ def service(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def backends(lens: Lens, id: str) -> Iterator[Flow]:
-    """Lead new connections to a service's backends, IPv4 and IPv6.
+    """Balance new connections over a service's backends, IPv4 and IPv6.
 
     Separate from `service`, whose flows stay as they are when a backend is added or removed.
     """
@@ -181,7 +181,7 @@ def _chosen(service: Service, numbered: _Numbered, by_slot: list[str | None], ad
 
 
 def _is_certain(ports: list[_Numbered]) -> bool:
-    """Whether fragments of UDP are led to one port, whichever of the service's they are for."""
+    """Whether fragments of UDP are sent to one port, whichever of the service's they are for."""
     of_udp = [port for port, _ in ports if port.protocol is Protocol.UDP]
     return len(of_udp) < 2 or all(port.target == port.number for port in of_udp)
 

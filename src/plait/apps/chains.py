@@ -1,4 +1,5 @@
-"""Service chains: a packet leaves its way at L2, on the sender's host, and passes one function after another.
+"""Service chains: a packet leaves its path at L2, on the sender's host, and passes one function after
+another.
 
     L2              sender in a group of one end, receiver in one of the other, and the port --> CHAIN
     CHAIN           a member of the next function, by a hash of both addresses --> RESTORE, or TRANSPORT
@@ -13,7 +14,7 @@ Rule 3: later fragments have no ports, so all fragments between the two ends tak
 
 Between hosts the packet is an ordinary frame of the member's network. A fixed source MAC marks it, and the
 member's port takes no other frames, so a sender can't address a later function. Ports in chains stay off the
-fast path, which would learn a way past an application's bridge.
+fast path, which would learn a path past an application's bridge.
 """
 
 from collections.abc import Iterator
@@ -37,7 +38,7 @@ from plait.wire.openflow.actions import apply, conjunction, goto, instructions, 
 from plait.wire.openflow.oxm import match
 
 _LOWEST_PRIORITY = 1000
-"""In L2: above all ways to stations."""
+"""In L2: above all flows to stations."""
 _TO_CHAIN = goto(Table.CHAIN)
 
 
@@ -132,7 +133,7 @@ class _Course:
         return None
 
     def _living(self, function: Function) -> list[tuple[Member, bytes]]:
-        """Return the members that take packets, each with the instructions that lead there."""
+        """Return the members that take packets, each with the instructions that send packets there."""
         ways = ((each, self._way_to(function, each)) for each in function.members)
         living = [
             (each, way) for each, way in ways if way and functions.is_living(self._lens, function, each)
@@ -160,7 +161,7 @@ class _Course:
         return actions, flows
 
     def _way_to(self, function: Function, member: Member) -> bytes:
-        """Return the instructions that lead into a member; none if its port is nowhere."""
+        """Return the instructions that send a packet to a member; none if its port is nowhere."""
         entrance = self._lens.station(self._direction.way_through(member)[0])
         network = None if entrance is None else self._lens.network(entrance.network)
         if entrance is None or network is None:

@@ -19,7 +19,7 @@ from plait.wire.openflow.oxm import match
 
 
 def policy(lens: Lens, id: str) -> Iterator[Flow]:
-    """The defaults of one policy, both ways; what is denied has flows too, to be counted."""
+    """The defaults of one policy, in both directions; what is denied has flows too, to be counted."""
     number = lens.policy_number(id) if lens.is_policy(id) else None
     ids = id.split(",")
     groups = [lens.group(group) for group in ids]

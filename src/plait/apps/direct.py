@@ -66,7 +66,7 @@ _TO_TUNNEL = goto(Table.TRANSPORT)
 
 
 class Here(NamedTuple):
-    """This host's link, and the switch's port that leads there."""
+    """This host's link, and the switch's port that connects to it."""
 
     direct: DirectHere
     uplink: int
@@ -81,7 +81,7 @@ class Here(NamedTuple):
         return {"in_port": self.uplink, "vlan_vid": 0}
 
     def leave(self, far: DirectLink, version: int) -> bytes | None:
-        """Return the actions that send a packet towards another host; None while no MAC leads there."""
+        """Return the actions that send a packet towards another host; None while its MAC is unknown."""
         mac = self.direct.next_mac(far, version)
         if mac is None:
             return None
@@ -124,7 +124,7 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def host(lens: Lens, id: str) -> Iterator[Flow]:
-    """The way to another host, for each family of which both have a range."""
+    """Yield the flows to another host, for each family of which both have a range."""
     here = here_of(lens)
     if here is None or id == lens.here_is():
         return

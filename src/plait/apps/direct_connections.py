@@ -105,7 +105,7 @@ def connection(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def ways_of(lens: Lens, connection: DirectConnection) -> Ways | None:
-    """Return the ways of a connection; None unless its endpoints and their hosts are as it began."""
+    """Return the paths of a connection; None unless its endpoints and their hosts are as it began."""
     ends, version = connection.ends, connection.ends.version
     here, link = here_of(lens), lens.direct_link(connection.host)
     own, far = _end(lens, ends.own, version), _end(lens, ends.far, version)

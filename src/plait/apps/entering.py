@@ -1,7 +1,7 @@
 """From outside to an endpoint of this host: what ENTER, ENTER_FIT and ENTER_BACKEND do with its packets.
 
 ENTER sets the packet's network and checks whether it fits there; ENTER_FIT translates it, in the port's
-own zone, and leads it to the receiver's policy as if a router had sent it.
+own zone, and sends it to the receiver's policy as if a router had sent it.
 
 The sender is in no domain: a machine outside with the address of a group's member is not that member.
 """
@@ -42,7 +42,7 @@ class Inside(NamedTuple):
 
 
 def inside(lens: Lens, station: Station, address: str, external: Network) -> Inside | None:
-    """The way to an address of a station, if it is here and a router leads from it to `external`."""
+    """The ingress to an address of a station, if it is here and a router connects it to `external`."""
     ofport = station.ofport
     network, filter = lens.network(station.network), filter_of(lens, station)
     gateway = gateway_of(lens, station.network, address, external)
@@ -54,7 +54,7 @@ def inside(lens: Lens, station: Station, address: str, external: Network) -> Ins
 
 
 def gateway_of(lens: Lens, network: str, address: str, external: Network) -> RouterInterface | None:
-    """The interface on the network, of the address's subnet, whose router leads to the external network."""
+    """The interface on the network, of the address's subnet, whose router is on the external network."""
     wanted = span(address)
     for interface in lens.interfaces_on(network):
         router = lens.router(interface.router)

@@ -1,12 +1,12 @@
 """A host's own addresses on an external network: what leaves without an address of its own leaves with these.
 
-RESOLVE        who has the address? --> ANSWER
+RESOLVE        ARP or ND for the address --> ANSWER
 ENTER          a ping --> LOCAL; anything else --> ENTER_FIT: by its connection, in the zone of all that
                leave with it --> ENTER_BACKEND: whose it is (`leaving.py`)
 EXIT_NEW       an answer of a published port here --> LEAVE
 LEAVE          from the address, with its MAC
 
-The same holds for a floating address whose ports are published, on the gateway hosts that may have it.
+The same holds for a floating IP whose ports are published, on the gateway hosts that may have it.
 """
 
 from collections.abc import Iterator
@@ -61,7 +61,7 @@ def exit(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def shared(lens: Lens, external: Network, address: str, mac: int, zone: int | None) -> Iterator[Flow]:
-    """An address outside that stands for many endpoints: connections lead in by `zone` or published ports."""
+    """An external address that many endpoints share: connections enter by `zone` or published ports."""
     mtu_bytes = smallest_mtu_bytes(lens, external)
     fits = _check(mtu_bytes)
     to = {**NETWORK.is_(external.vni), "eth_dst": mac, **of_address(address, "dst")}

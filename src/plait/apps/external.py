@@ -75,8 +75,8 @@ def here_too(external: Network, address: dict[str, Value], mac: int) -> Flow:
     """To an address of this host, from this host: it does not leave, but comes in again. `mac` has it.
 
     By no port, because a switch sends nothing back by the port that it came by; and without its connection,
-    because who asks itself is translated twice in one zone, and only what is forgotten is looked up again.
-    A fragment has waited for its datagram when it was translated.
+    because an endpoint that connects to itself is translated twice in one zone, and only what is forgotten is
+    looked up again. A fragment has waited for its datagram when it was translated.
     """
     to_address = match(**NETWORK.is_(external.vni), **address)
     return flow(Table.OUTSIDE, _HERE_PRIORITY, to_address, _back_in(mac))
@@ -146,7 +146,7 @@ def _from_uplink(external: Network, uplink: int) -> Iterator[Flow]:
         yield flow(Table.PORT_SECURITY, 310, match(in_port=uplink, **question), goto(Table.RESOLVE))
     for eth_type in (ETH_IPV4, ETH_IPV6):
         yield flow(Table.PORT_SECURITY, 300, match(in_port=uplink, eth_type=eth_type), goto(Table.ENTER))
-    # Nobody here has the address that is asked for, and what was not asked for goes no further.
+    # No endpoint here has the address that is asked for, and what was not asked for goes no further.
     yield flow(Table.RESOLVE, 45, match(in_port=uplink), b"")
 
 

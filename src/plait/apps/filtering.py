@@ -1,5 +1,5 @@
-"""A port's way in and out as its policy wants it. Unknown means drop: a filtered port whose policy is not
-whole yet, or has no number, has no way at all.
+"""A port's ingress and egress, as its security groups require. Unknown means drop: a filtered port whose
+policy is not whole yet, or has no number, passes no packet.
 """
 
 from typing import NamedTuple
@@ -51,7 +51,7 @@ def receiver(ofport: int) -> bytes:
 
 
 def way_into(ofport: int, of: Filter) -> bytes:
-    """The actions that lead an IP packet to a filtered port: by its connection, if that counts, to its
+    """The actions that send an IP packet to a filtered port: by its connection, if that counts, to its
     policy."""
     tracked = ct(zone=ZONE_OF_RECEIVER, table=Table.INGRESS_RULES)
     return of.marks + receiver(ofport) + (tracked if of.is_stateful else resubmit(Table.UNTRACKED))

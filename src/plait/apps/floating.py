@@ -1,8 +1,8 @@
-"""A floating address, where its endpoint is: an address outside that is this endpoint's alone, both ways.
+"""A floating IP, on its endpoint's host: an external address of this endpoint alone, in both directions.
 
 One that stands for an address that several ports share is at the endpoint that has that now.
 
-RESOLVE    who has it? --> ANSWER, with a MAC of its own, so that it is the same wherever the endpoint is
+RESOLVE    ARP or ND --> ANSWER, with a MAC of its own, so that it is the same wherever the endpoint is
 ENTER      to it --> ENTER_FIT: the endpoint's own address, in its own zone
 EXIT_NEW   a new connection of the endpoint's --> from it, in the same zone --> LEAVE
 """
@@ -31,7 +31,7 @@ from plait.wire.openflow.oxm import match
 
 
 class FloatingHere(NamedTuple):
-    """A floating address that leads to an endpoint of this host."""
+    """A floating IP of an endpoint of this host."""
 
     floating: FloatingAddress
     external: Network
@@ -41,7 +41,7 @@ class FloatingHere(NamedTuple):
 
 
 def floating_here(lens: Lens, id: str) -> FloatingHere | None:
-    """Return None while its endpoint is not here, or nothing leads out."""
+    """Return None while its endpoint is not here, or its network has no egress."""
     floating = lens.floating(id)
     if floating is None or floating.port_network is None or floating.inside is None:
         return None
@@ -61,7 +61,7 @@ def _is_routed(lens: Lens, to: Inside, address: str) -> bool:
 
 
 def floating(lens: Lens, id: str) -> Iterator[Flow]:
-    """One floating address, if it leads to an endpoint of this host."""
+    """Yield the flows of a floating IP, if it belongs to an endpoint of this host."""
     here = floating_here(lens, id)
     if here is None:
         return

@@ -33,7 +33,7 @@ def link_of(protocol: int, port: int) -> int:
 def entering(to: Mapping[str, Value], fits: bytes, *, is_published: bool = False) -> Iterator[Flow]:
     """Yield the flows for fragments to one of this host's addresses; `fits` is what ENTER does with others.
 
-    `is_published`: whether ports of the address may lead to endpoints.
+    `is_published`: whether ports of the address may be forwarded to endpoints.
     """
     waiting = instructions(apply(fits, LINK.set(_IS_WAITING)), goto(Table.ENTER_FIT))
     yield flow(Table.ENTER, 250, match(**{**to, **FRAGMENT, **LINK.is_(0)}), waiting)

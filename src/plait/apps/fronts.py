@@ -1,7 +1,7 @@
-"""A floating address whose ports lead to several endpoints: the router's gateway hosts have it.
+"""A floating IP whose ports are forwarded to several endpoints: the router's gateway hosts have it.
 
-On each gateway host    as a host's own address outside (`exit.py`); published ports lead in (`published.py`)
-On the first that lives    RESOLVE: who has it? --> ANSWER
+On each gateway host    as a host's SNAT address (`exit.py`); published ports are forwarded (`published.py`)
+On the first that lives    RESOLVE: ARP or ND for it --> ANSWER
 
 So another host takes over when that one is gone, as with the router's own addresses (`gateway_hosts.py`).
 """
@@ -27,7 +27,7 @@ class Front(NamedTuple):
 
 
 def floating(lens: Lens, id: str) -> Iterator[Flow]:
-    """One floating address, if this is a gateway host of its router."""
+    """Yield the flows of a floating IP, if this is a gateway host of its router."""
     floating = lens.floating(id)
     external = None if floating is None else external_of(lens, floating)
     if floating is None or external is None:

@@ -1,6 +1,6 @@
 """A router's interface on a network of this host: the gateway that endpoints see.
 
-who has the gateway's address? (ARP, ND) --> ANSWER, with the interface's MAC
+ARP or ND for the gateway's address      --> ANSWER, with the interface's MAC
 a ping of it                             --> LOCAL: no policy stands between an endpoint and its gateway
 any other packet to the MAC              --> ROUTE, in the name of the router
 to the link-local address                --> LOCAL
@@ -38,7 +38,7 @@ _TO_LOCAL = goto(Table.LOCAL)
 
 
 def interface(lens: Lens, id: str) -> Iterator[Flow]:
-    """The way into one router from one subnet, for packets of the subnet's family."""
+    """Yield the flows into one router from one subnet, for packets of the subnet's family."""
     interface = lens.interface(id)
     if interface is None or not lens.takes_part(interface.network):
         return

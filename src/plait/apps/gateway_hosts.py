@@ -11,7 +11,7 @@ On a gateway host, whether it is the first or not
                     of a connection that is not known here --> the next gateway host that lives: its EXIT, and
                     there once more by its connection
 On the first that lives
-    RESOLVE         who has the router's address outside? --> ANSWER
+    RESOLVE         ARP or ND for the router's external address --> ANSWER
 
 So the switches change over without their agents: the next host translates what comes to it, and what it
 sends out shows the outside where the router's MAC is. Connections go on, too, where the next host can
@@ -93,7 +93,7 @@ def answers(lens: Lens, gateway: RouterGateway, external: Network) -> bool:
 
 
 def _preferred(lens: Lens, gateway: RouterGateway) -> list[str]:
-    """Return the gateway hosts, the unattended ones last."""
+    """Return the gateway hosts, those whose agent is down last."""
     return sorted(gateway.hosts, key=lens.is_unattended)
 
 
@@ -118,7 +118,7 @@ def _to_a_host(
 def _bucket(
     lens: Lens, router: Router, gateway: RouterGateway, external: Network, host: str, version: int
 ) -> bytes | None:
-    """The way out by that host; None while there is none."""
+    """Return the egress by that host; None while there is none."""
     if host == lens.here_is():
         uplink = lens.uplink(external)
         as_router = _as_router(lens, router, gateway, version)
@@ -127,7 +127,7 @@ def _bucket(
 
 
 def _there(lens: Lens, external: Network, host: str, vni: int) -> bytes | None:
-    """The way to another gateway host, with a VNI that selects its task."""
+    """The tunnel to another gateway host, with a VNI that selects its task."""
     living, watched = lens.host(host), lens.peer_port(host)
     tunnel = None if living is None else lens.tunnel_to(living, external.transport)
     if living is None or watched is None or tunnel is None:

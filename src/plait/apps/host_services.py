@@ -54,7 +54,7 @@ _PING_PRIORITY = 65
 
 
 def switch(lens: Lens, id: str) -> Iterator[Flow]:
-    """Lead packets from the host's services to HOST."""
+    """Send packets from the host's services to HOST."""
     services = lens.host_services()
     if services is not None and services.ofport:
         yield flow(Table.CLASSIFY, 100, match(in_port=services.ofport), goto(Table.HOST))
@@ -89,7 +89,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """The way to the services, and from them, of an endpoint of this host."""
+    """Yield the flows between an endpoint of this host and the host's services."""
     station = lens.station(id)
     services = lens.host_services() if station is not None and station.ofport is not None else None
     if services is None or station is None or station.ofport is None:
@@ -114,7 +114,7 @@ def meter_of_names(lens: Lens, port: str) -> int:
 
 
 def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Lead an endpoint's answers to health checks back to this host, by a meter of its own.
+    """Send an endpoint's answers to health checks back to this host, by a meter of its own.
 
     Separate from the endpoint's other flows, which stay as they are when it becomes a backend or is removed.
     """

@@ -11,7 +11,7 @@ DELIVER        at the endpoint --> the agent --> DELIVER
 EXIT           from an endpoint that forwards --> the agent --> EXIT; at its gateway host once more
 OUTSIDE        translated --> the agent --> OUTSIDE
 
-Errors about TCP, the most frequent ones, don't pass through the agent on their way in.
+Errors about TCP, the most frequent ones, don't pass through the agent on ingress.
 """
 
 from collections.abc import Iterator, Mapping

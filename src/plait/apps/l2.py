@@ -24,7 +24,7 @@ _TO_TRANSPORT = goto(Table.TRANSPORT)
 
 
 def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """The way to one station."""
+    """Yield the flows to one station."""
     station = lens.station(id)
     if station is None:
         return
@@ -48,7 +48,7 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
         way = instructions(apply(receiver(station.ofport)), _TO_RESTORE)
         yield from (flow(Table.L2, 100, match(**each), way) for each in destinations)
     elif filter is not None:
-        # Above the way of a port that is not filtered, which may stand for a moment beside it.
+        # Above the flow of a port that is not filtered, which may stand for a moment beside it.
         way = apply(way_into(station.ofport, filter))
         for each, eth_type in product(destinations, ADMITTED_ETH_TYPES):
             yield flow(Table.L2, 110, match(**each, eth_type=eth_type), way)
@@ -67,7 +67,7 @@ def _way_to(vtep: str) -> bytes:
 
 
 def ways(vni: int, mac: str) -> tuple[bytes, ...]:
-    """The keys of all flows that could lead to a MAC of a network, wherever that lives."""
+    """The keys of all flows that could forward to a MAC of a network, wherever that lives."""
     destination = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
     filtered = (flow_key(Table.L2, 110, match(**destination, eth_type=each)) for each in ADMITTED_ETH_TYPES)
     return flow_key(Table.L2, 100, match(**destination)), *filtered

@@ -1,12 +1,12 @@
-"""How an endpoint of this host leaves its networks when it has no floating address.
+"""How an endpoint of this host leaves its networks when it has no floating IP.
 
 SNAT, NAT66   twice: as the port's alias in its own zone, so that tenants with the same addresses never meet,
               then as the host's address in the zone of all that leave with it; back the same way
 routed IPv6   as it is: this host answers for the endpoint's address on the external network. But it is
               translated towards Plait's own addresses there, whose endpoints would answer by routers inside
 
-LEAVE drops a packet whose source is not the sender's address outside, because Open vSwitch sends a packet on
-untranslated when no port is free. Limit: endpoints with routed IPv6 can't reach a floating address outside of
+LEAVE drops a packet whose source is not the sender's external address, because Open vSwitch sends a packet on
+untranslated when no port is free. Limit: endpoints with routed IPv6 can't reach a floating IP outside of
 the external subnet's pool.
 """
 
@@ -37,7 +37,7 @@ _KNOWN: dict[str, Value] = {"ct_state": (State.TRACKED, State.TRACKED | State.NE
 
 
 def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """Both families of one endpoint, by every router of its network that leads out."""
+    """Both families of one endpoint, by every router of its network that has egress."""
     station = lens.station(id)
     if station is None or station.ofport is None:
         return

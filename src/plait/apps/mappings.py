@@ -92,7 +92,7 @@ def text_of(mapping: Mapping) -> str:
 
 
 def mapping_of(text: str) -> Mapping:
-    """The way back. Raises msgspec.DecodeError."""
+    """Decode mappings. Raises msgspec.DecodeError."""
     return msgspec.json.decode(text.encode(), type=Mapping)
 
 
@@ -160,7 +160,7 @@ def _router(lens: Lens, id: str) -> Iterator[Mapping]:
 
 
 def _port(lens: Lens, id: str) -> Iterator[Mapping]:
-    """Yield a port's mappings in the shared zone and in its own: it may lose its way out and stay."""
+    """Yield a port's mappings in the shared zone and in its own: it may lose its egress and stay."""
     port = lens.port(id)
     if port is None or (ofport := lens.ofport(id)) is None:
         return

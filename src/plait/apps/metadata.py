@@ -1,4 +1,4 @@
-"""The way of guests to their metadata: HTTP from ports that have some, to their host's own services.
+"""The path of guests to their metadata: HTTP from ports that have some, to their host's own services.
 
     question for the service's MAC   RESOLVE: answered, so that it needs no router
     request                          RESOLVE: the sender's address --> its alias --> out to the services
@@ -39,7 +39,7 @@ _REFUSAL_PRIORITY = 110
 
 
 def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """The way of one guest, there and back."""
+    """Yield the flows of one guest, in both directions."""
     station = lens.station(id)
     port = lens.port(id) if station is not None and station.ofport is not None else None
     services = lens.host_services() if port is not None and port.has_metadata else None

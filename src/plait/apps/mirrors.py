@@ -1,4 +1,4 @@
-"""Mirrors: copies of what a port sends and receives, which go their own way from MIRROR on.
+"""Mirrors: copies of what a port sends and receives, which take their own path from MIRROR on.
 
     CLASSIFY   from a source, before anything judges it --> a copy --+
     DELIVER    to a source, after everything has        --> a copy --+--> MIRROR --> the target, its host,
@@ -8,9 +8,10 @@ Rule 1: a copy passes no other table. So no mirror copies it again, no tracker o
 packet itself goes on whatever becomes of the copy.
 Rule 2: a copy that is addressed to the target is dropped. The target would take it for the packet itself,
 past its own rules and the sender's port security.
-Rule 3: in the userspace datapath, copies are cut to the size of their way. A frame that is too large for a
+Rule 3: in the userspace datapath, copies are cut to the MTU of their path. A frame that is too large for a
 device takes the rest of its batch with it, which are packets of others.
-Rule 4: a host's tunnel to a collector is not copied, in case the collector's address leads back to a source.
+Rule 4: a host's tunnel to a collector is not copied, in case the collector's address is routed back to a
+source.
 
 Mirrors are flows, because the table Mirror of Open vSwitch allows only 32 on a bridge and reserves the
 target's port. A mirror has a VNI, so its copies can't enter a network.
@@ -54,7 +55,7 @@ def copies(lens: Lens, port: str, direction: Copied) -> bytes:
 
 
 def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """The way into a source; `port_security.py` has its way out."""
+    """Yield the flows for a source's ingress; `port_security.py` has its egress."""
     station = lens.station(id)
     if station is None or station.ofport is None or not (copied := copies(lens, id, Copied.INGRESS)):
         return
@@ -66,7 +67,7 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def mirror(lens: Lens, id: str) -> Iterator[Flow]:
-    """The way of a mirror's copies, on the hosts of its sources and of its target."""
+    """Yield the flows of a mirror's copies, on the hosts of its sources and of its target."""
     parts, here = lens.mirrorings(id), lens.here()
     if not parts or here is None:
         return

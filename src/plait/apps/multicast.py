@@ -7,9 +7,9 @@ port has to pass its policy like anything else. Without subscribers there is no 
     L2        up to 100 copies; more than that: a copy for each hundred --> COPIES (see `flows/fork.py`)
     COPIES    the copies of one hundred
 
-A meter that drops a copy ends all that is done afterwards. So a copy for a port with a rate limit goes by way
-of a connection tracker, which has it looked up by itself. So does one that a mirror copies again, because
-these actions would not fit beside a hundred others.
+A meter that drops a copy ends all that is done afterwards. So a copy for a port with a rate limit goes
+through a connection tracker, which has it looked up by itself. So does one that a mirror copies again,
+because these actions would not fit beside a hundred others.
 
 A tracker adds expired fragments of others to the packet that passes it (see `tracking.py`). They would join
 all copies that follow, and leave by their tunnels. So copies that pass a tracker come last.
@@ -52,7 +52,7 @@ class Copy(NamedTuple):
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """The groups of one network that have subscribers, and the flows that lead to them."""
+    """Yield the flows to the multicast groups of one network that have subscribers."""
     network = lens.network(id)
     if network is None:
         return

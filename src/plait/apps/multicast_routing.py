@@ -43,7 +43,7 @@ class _Link(NamedTuple):
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """The ways of multicast that endpoints of this host send in a network, subnet by subnet."""
+    """Yield the routes of multicast that endpoints of this host send in a network, subnet by subnet."""
     interfaces = lens.multicast_interfaces(id)
     network = lens.network(id)
     if not interfaces or network is None or not lens.takes_part(id):

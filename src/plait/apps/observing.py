@@ -98,7 +98,7 @@ def concerned(view: View) -> Iterator[Key]:
 
 
 def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """The way into each observation, and all its flows that depend on no port or network."""
+    """Yield the entry to each observation, and all its flows that depend on no port or network."""
     everything = lens.observed()
     ways_in = (
         OBSERVATION.set(each.number)
@@ -185,7 +185,7 @@ def _flow(of: Observation, table: Table, priority: int, fields: Fields, *actions
 
 
 def _passing(of: Observation, table: Table, matches: Iterable[Fields]) -> Iterator[Flow]:
-    """Lead these packets to the next table."""
+    """Send these packets to the next table."""
     return (_flow(of, table, 100, fields, resubmit(table + 1)) for fields in matches)
 
 

@@ -5,9 +5,9 @@
     ENTER     from the wire, for none of the host's own addresses there --> L2
     L2        for no endpoint here --> out
 
-Endpoints of other hosts are on the wire as well: no tunnel leads to them, and their own hosts answer for
+Endpoints of other hosts are on the wire as well: no tunnel reaches them, and their own hosts answer for
 them. Queries for multicast groups come in from the wire, and router advertisements where an `ipv6_mode` asks
-for them. DHCP servers there are not heard where Plait answers itself.
+for them. DHCP servers there are ignored where Plait answers itself.
 """
 
 from collections.abc import Iterator
@@ -69,7 +69,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """The way of answers to an endpoint here, and of packets of others here that leave their networks."""
+    """The path of replies to an endpoint here, and of packets of others here that leave their networks."""
     station = lens.station(id)
     network = None if station is None else lens.network(station.network)
     uplink = None if network is None else lens.uplink(network)

@@ -61,7 +61,7 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
     if network is None or filter is None:
         return
     port = station.ofport
-    # A tenant's VLAN tag would not survive the way through the tunnel's tables: untagged frames only.
+    # A tenant's VLAN tag would not survive the tunnel's tables: untagged frames only.
     untagged = {"in_port": port, "vlan_vid": 0}
     bounded = qos.sending(lens, station)
     copied = mirrors.copies(lens, id, Copied.EGRESS)
@@ -139,9 +139,9 @@ def _admit_v6(port: int, mac: int, address: int) -> Flow:
 
 
 def _admit_questions(port: int, mac: int) -> Iterator[Flow]:
-    """Questions from :: before there is an address, and from any link-local one: who else has it (RFC
-    4862, 5.4.2), who is a router (RFC 4861, 4.1), which address to have (RFC 8415, 18.2). The answers come
-    back to the port. So do those to reports of groups (RFC 3810, 5.2.13), which ask for packets."""
+    """Questions from :: before there is an address, and from any link-local one: duplicate address detection
+    (RFC 4862, 5.4.2), router solicitations (RFC 4861, 4.1), DHCPv6 (RFC 8415, 18.2). The answers come back
+    to the port. So do those to MLD reports (RFC 3810, 5.2.13), which ask for packets."""
     asked = {"in_port": port, "eth_src": mac}
     for source in (0, _ANY_LINK_LOCAL):
         for icmpv6_type in (ND_NEIGHBOUR_SOLICITATION, ND_ROUTER_SOLICITATION):

@@ -42,7 +42,7 @@ _MARK_BYTES = 5
 
 
 def publication(lens: Lens, id: str) -> Iterator[Flow]:
-    """One published port that leads to an endpoint."""
+    """Yield the flows of a port that is published for an endpoint."""
     publication = lens.publication(id)
     if publication is None or publication.port is None:
         return
@@ -98,7 +98,7 @@ def _at_this_host(
         host = lens.host(station.host or "")
         if host is None:
             return
-        # Both ways have to be wide enough: the tunnel, and the network where it ends.
+        # Both MTUs have to be large enough: the tunnel, and the network where it ends.
         fits = going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external))
         there = apply(
             NETWORK.set(external.vni),

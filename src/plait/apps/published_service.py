@@ -1,4 +1,4 @@
-"""A published port that leads to a service: where packets come in a backend is chosen, as for a client there.
+"""A service's published port: where packets come in a backend is chosen, as for a client there.
 
     ENTER_FIT          its connection, in a zone of this host's for all published services
     ENTER_BACKEND      known --> the slot that the connection is marked with; new --> one by a hash
@@ -65,7 +65,7 @@ class _Published(NamedTuple):
 
 
 def publication(lens: Lens, id: str) -> Iterator[Flow]:
-    """One published port that leads to a service."""
+    """Yield the flows of a port that is published for a service."""
     publication = lens.publication(id)
     if publication is None or publication.service is None:
         return
@@ -178,7 +178,7 @@ def _targets(backends: tuple[Backend, ...], address: str) -> Iterator[tuple[Back
 
 
 def _way(lens: Lens, published: _Published, backend: Backend, target: str, commit: bytes) -> bytes | None:
-    """Return the actions that lead a packet to a backend; None while it can't be reached."""
+    """Return the actions that send a packet to a backend; None while it can't be reached."""
     station = lens.station(backend.port)
     if station is None:
         return None

@@ -2,7 +2,7 @@
 
     CLASSIFY              from the port              --> its meter, and the DSCP set
     DELIVER               to the port                --> its meter, then out
-    LEAVE, ENTER_FIT      of a floating address      --> its meter (`floating.py`)
+    LEAVE, ENTER_FIT      of a floating IP           --> its meter (`floating.py`)
 
 Excess packets are dropped, not queued: see docs/design/policy-and-services.md.
 """
@@ -33,7 +33,7 @@ _FRAMES_MIN = 2
 
 
 def station(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """The meters of a port that is plugged in here, and its way in; `port_security.py` has its way out."""
+    """The meters of a port that is plugged in here, and its ingress; `port_security.py` has its egress."""
     station = lens.station(id)
     if station is None or station.ofport is None:
         return
@@ -46,7 +46,7 @@ def station(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 
 
 def floating(lens: Lens, id: str) -> Iterator[Meter]:
-    """The meters of a floating address whose endpoint is here."""
+    """The meters of a floating IP whose endpoint is here."""
     for way in Way:
         if (meter := _of_floating(lens, id, way)) is not None:
             yield meter
@@ -65,7 +65,7 @@ def receiving(lens: Lens, station: Station) -> bytes:
 
 
 def through(lens: Lens, floating: str, way: Way) -> bytes:
-    """The instruction by which packets pass a floating address; nothing where they are not bounded."""
+    """The instruction by which packets pass a floating IP; nothing where they are not bounded."""
     meter = _of_floating(lens, floating, way)
     return b"" if meter is None else actions.meter(meter.id)
 

@@ -34,7 +34,7 @@ _TO_TRANSPORT = goto(Table.TRANSPORT)
 
 
 def router(lens: Lens, id: str) -> Iterator[Flow]:
-    """The way between one router and those elsewhere, both directions."""
+    """Yield the flows between one router and those elsewhere, in both directions."""
     router = lens.router(id)
     if router is None or not router.speaks_bgp:
         return
@@ -54,7 +54,7 @@ def router(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def prefix(lens: Lens, id: str) -> Iterator[Flow]:
-    """The way to one prefix."""
+    """Yield the route to one prefix."""
     learned = lens.remote_prefix(id)
     router = None if learned is None else lens.router(learned.router)
     here = lens.here()

@@ -24,7 +24,7 @@ _NEW = State.TRACKED | State.NEW, State.TRACKED | State.NEW | State.RELATED
 
 
 def station(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """The restraints of a port that is plugged in here."""
+    """Yield the flows that throttle a port that is plugged in here."""
     station = lens.station(id)
     if station is None or station.ofport is None or (restraint := lens.restraint(id)) is None:
         return

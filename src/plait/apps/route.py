@@ -1,10 +1,10 @@
 """A router's routes: on the sender's host a packet is routed once, to the network where it ends.
 
 to an address of its own, or of another router on a subnet that it reaches --> LOCAL
-a subnet          --> its network, by the interface there; the next hop is whom the packet is for
+a subnet          --> its network, by the interface there; the next hop is the packet's destination
 a static route    --> its next hop, an endpoint of a subnet of the router's
 several next hops --> a LINK by a hash of the connection; NEXT_HOP sends it on by that link
-anything else     --> EXIT, if the router has a way out (`way_out.py`)
+anything else     --> EXIT, if the router has egress (`way_out.py`)
 
 Only next hops that an endpoint has are used; when a route has none left, senders receive an ICMP error.
 
@@ -98,7 +98,7 @@ def _route(
 def by_links(
     priority: int, asked: Mapping[str, Value], links: Sequence[bytes], onward: bytes
 ) -> Iterator[Flow]:
-    """The way by one of `links` (actions), and `onward`; a hash of the connection chooses from several."""
+    """Route by one of `links` (actions), and `onward`; a hash of the connection chooses from several."""
     if len(links) == 1:
         yield flow(Table.ROUTE, priority, match(**asked), instructions(apply(dec_ttl(), links[0]), onward))
         return
@@ -114,7 +114,7 @@ def _exists(lens: Lens, hop: Hop) -> bool:
 
 
 def _dealt(ways: list[bytes | None], usable: list[bytes]) -> list[bytes]:
-    """Every link's way: its own, or in place of one that is gone each of the others in turn."""
+    """Yield every link's next hop: its own, or in place of one that is gone each of the others in turn."""
     return [way or usable[turn % len(usable)] for turn in range(LINKS_PER_HOP) for way in ways]
 
 
@@ -131,7 +131,7 @@ def _way(lens: Lens, hop: Hop, network: Network, largest_bytes: int) -> bytes:
         next_hop = move("ipv4_dst", NEXT_HOP.field, 32)
     actions = next_hop + NETWORK.set(network.vni) + set_field("eth_src", mac_number(hop.interface.mac))
     mtu_bytes = lens.mtu_bytes(network)
-    # Looking at the size costs the switch a second way through the tables: only where it can matter.
+    # Looking at the size costs the switch a second pass through the tables: only where it can matter.
     if mtu_bytes is not None and mtu_bytes < largest_bytes:
         actions += check_pkt_larger(mtu_bytes + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset)
     return actions

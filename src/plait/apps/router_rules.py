@@ -97,7 +97,7 @@ MISSES: dict[int, bytes] = {
 NO_HOST = _to_agent(Punt.NO_HOST)
 """For a route none of whose next hops is there."""
 NO_ROUTE = _to_agent(Punt.NO_ROUTE)
-"""For a route to a joined router that knows no way on."""
+"""For a route to a joined router that has no onward route."""
 
 
 def flows() -> Iterator[Flow]:

@@ -17,7 +17,7 @@ from plait.wire.openflow.oxm import match
 
 
 def slot(lens: Lens, id: str) -> Iterator[Flow]:
-    """Lead one kind of traffic to the address sets that its rules name."""
+    """Send one kind of traffic to the address sets that its rules name."""
     rules = lens.slot(id)
     if not any(rule.remote_set for rule in rules):
         return

@@ -1,8 +1,8 @@
-"""The address of a service inside its own network: its MAC, and the way of its packets from there.
+"""The address of a service inside its own network: its MAC, and the path of its packets from there.
 
-who has the service's address? (ARP, ND)    --> ANSWER, with the service's MAC
+ARP or ND for the service's address         --> ANSWER, with the service's MAC
 to the MAC, for an endpoint of the network  --> NEIGHBOUR
-to the MAC, for one of another network      --> ROUTE, in the name of a router that leads there
+to the MAC, for one of another network      --> ROUTE, in the name of a router that reaches it
 
 BACKEND has replaced the service's address by a backend's before. NEIGHBOUR drops packets to the service
 itself.
@@ -61,10 +61,10 @@ def service(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _ways(lens: Lens, service: Service) -> dict[str, Router]:
-    """Prefixes of other networks that have backends -> the first of this one's routers that leads there."""
+    """Prefixes of other networks that have backends -> the first of this one's routers that reaches them."""
     routers = sorted({interface.router for interface in lens.interfaces_on(service.network)})
     ways: dict[str, Router] = {}
-    # Without routers it does not matter who its backends are, and nothing changes when they do.
+    # Without routers its backends do not matter, and their changes change nothing.
     elsewhere = {each.network for each in lens.backends(service.id)} - {service.network} if routers else set()
     if not elsewhere:
         return ways

@@ -6,7 +6,7 @@ CLASSIFY    from the parent's device, with the subport's tag --> without it, int
 Packets that enter by the trunk end come out of the subport, and go on as from others (`flows/trunk.py`).
 
 Flows that set `in_port` would need no patch ports, but `output:in_port` and the agent's own packets would
-then need a second way out. A helper bridge would need a second set of flows.
+then need a second output path. A helper bridge would need a second set of flows.
 """
 
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ from plait.wire.openflow.oxm import match
 
 
 def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """Both ways of a subport of this host, while its parent has one."""
+    """Yield both directions of a subport of this host, while its parent has one."""
     subport = lens.station(id)
     if subport is None or subport.ofport is None:
         return

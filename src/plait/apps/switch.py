@@ -1,4 +1,4 @@
-"""Flows that every switch has: table misses, answers to ARP and ND, and the way into tunnels.
+"""Flows that every switch has: table misses, answers to ARP and ND, and the output to tunnels.
 
 Flows that all routers share are in `router_rules.py`.
 """

@@ -9,8 +9,8 @@
 
 Later fragments have no port numbers to judge. So each passes a connection tracker once more before it leaves
 the switch. The tracker holds fragments until all have arrived: if the first was denied, none leaves. First
-fragments take the same way, because a tracker reassembles only fragments that it receives itself. If a
-tracker follows anyway (services, the way out, a filtered receiver), that one is enough.
+fragments take the same path, because a tracker reassembles only fragments that it receives itself. If a
+tracker follows anyway (services, SNAT, a filtered receiver), that one is enough.
 
 The tracker remembers a connection by a copy of its packet. The packet itself is not recirculated: Open
 vSwitch's own datapath does that 6 times at most (`flows/trace.py`, rule 6).

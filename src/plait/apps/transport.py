@@ -1,4 +1,4 @@
-"""A network's way between hosts: its tunnel, its VNI, and what fits through.
+"""A network's transport between hosts: its tunnel, its VNI, and its MTU.
 
 L2 --tun_dst set--> TRANSPORT: tun_id, tunnel port, larger than the MTU? --> ENCAPSULATE: out, or drop
 tunnel port, tun_id --> CLASSIFY: the network, FROM_TUNNEL --> L2; of an external network --> EXIT
@@ -45,7 +45,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def host(lens: Lens, id: str) -> Iterator[Flow]:
-    """The way to a host whose tunnels arrive at other UDP ports than those of this one, or have moved."""
+    """Yield the flows to a host whose tunnels use other UDP ports than this one's, or have moved."""
     living = lens.host(id)
     if living is None or id == lens.here_is():
         return
@@ -61,7 +61,7 @@ def host(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def into_tunnel(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
-    """The way of what leaves this host in `network`."""
+    """Yield the flow for packets that leave this host in `network`."""
     mtu_bytes = lens.tunnel_mtu_bytes(network)
     if mtu_bytes is None:
         return

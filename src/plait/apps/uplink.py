@@ -1,4 +1,4 @@
-"""Neighbours outside: the way to them, and their ARP and ND announcements.
+"""External neighbours: the flows to them, and their ARP and ND announcements.
 
 RESOLVE   by an uplink: answers, announcements --> the agent
 UPLINK    the next hop's MAC is known --> out; unknown --> the agent asks (a miss, see switch.py)
@@ -67,7 +67,7 @@ def neighbour(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def neighbour_of(match: bytes) -> tuple[int, str] | None:
-    """VNI and address of the neighbour that a flow of UPLINK leads to; None: it leads to none."""
+    """VNI and address of the neighbour that a flow of UPLINK sends to; None if there is none."""
     found = decode_match(match)
     vni, hop = found.get(NETWORK.field), found.get(NEXT_HOP.field)
     parts = [found.get(part, 0) for part in ("reg12", "reg13", "reg14", "reg15")]

@@ -1,4 +1,4 @@
-"""The ways of packets that a rule or a default decides on, and which of them the agent gets for its log.
+"""The paths of packets that a rule or a default decides on, and which of them the agent gets for its log.
 
 An allowed connection has its first packet logged; a stateless group knows no first packet, so each
 one is. What is denied is always logged. Each project that logs has a meter, so none silences another.
@@ -34,7 +34,7 @@ def switch(lens: Lens, id: str) -> Iterator[Meter]:
 
 
 def to_log(lens: Lens, groups: Iterable[str], note: str) -> bytes:
-    """The action that logs a packet of a port in these groups; `note` tells the agent who decided.
+    """The action that logs a packet of a port in these security groups; `note` identifies what decided.
 
     It passes the meter of the first of their projects that has one, or else one that the host has for all.
     """

@@ -1,4 +1,4 @@
-"""A router's way out of its networks: packets that match none of its routes go to its external network.
+"""A router's egress: packets that match none of its routes go to its external network.
 
     ROUTE     a gateway --> the external network's prefixes, 0.0.0.0/0 and ::/0 --> EXIT
               a static route with a next hop there --> the same; OUTSIDE: to that next hop
@@ -6,7 +6,7 @@
     EXIT_NEW  a new connection that was not translated --> its sender gets an error: no route
 
 Answers of a published port return by the host that received the request. So EXIT also gets packets on hosts
-that have no way out themselves.
+that have no egress themselves.
 """
 
 from collections.abc import Container, Iterator
@@ -41,7 +41,7 @@ _TO_EXIT = goto(Table.EXIT)
 _TO_LOCAL = goto(Table.LOCAL)
 _TO_UPLINK = goto(Table.UPLINK)
 GATEWAY_PRIORITY = 50
-"""In OUTSIDE: of the way to the external network's own gateway, below those to prefixes."""
+"""In OUTSIDE: the priority of the external network's default route, below those of prefixes."""
 _DEFAULT = {4: "0.0.0.0/0", 6: "::/0"}
 NEW = {"ct_state": (State.TRACKED | State.NEW, State.TRACKED | State.NEW)}
 
@@ -65,7 +65,7 @@ class Outside(msgspec.Struct, frozen=True):
 def way_out(lens: Lens, router: Router) -> Way:
     """Return the host by which the router's packets leave.
 
-    Floating addresses and IPv6 without translation leave by the endpoint's own host in any case.
+    Floating IPs and IPv6 without translation leave by the endpoint's own host in any case.
     """
     if router.gateway is None:
         return Way.NOWHERE
@@ -75,7 +75,7 @@ def way_out(lens: Lens, router: Router) -> Way:
 
 
 def next_hops(lens: Lens, id: str) -> Iterator[Flow]:
-    """The ways to what a router's static routes lead to by machines of its external network."""
+    """Yield the flows of a router's static routes whose next hops are on its external network."""
     router = lens.router(id)
     external = None if router is None or router.gateway is None else lens.network(router.gateway.network)
     if router is None or external is None or lens.uplink(external) is None:
@@ -93,7 +93,7 @@ def next_hops(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def outside_priority(bits: int) -> int:
-    """In OUTSIDE: of a way to a prefix of that length."""
+    """In OUTSIDE: the priority of a route to a prefix of that length."""
     return GATEWAY_PRIORITY + 1 + bits
 
 
@@ -106,7 +106,7 @@ def _statics(lens: Lens, router: Router, external: Network) -> Iterator[StaticRo
 
 
 def outside(lens: Lens, network: str) -> Outside | None:
-    """An external network, if this host has an uplink to it and an exit there."""
+    """An external network, if this host has an uplink to it and an SNAT address there."""
     external = lens.network(network)
     uplink = None if external is None else lens.uplink(external)
     exit = None if uplink is None else lens.exit(network)
@@ -149,7 +149,7 @@ def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int
     by_others = [each.destination for each in _statics(lens, router, external)]
     for prefix in {*_DEFAULT.values(), *on_link, *by_others}:
         if prefix not in known:
-            # Packets that routers elsewhere send here are for endpoints, never for the way out.
+            # Packets that routers elsewhere send here are for endpoints, never for egress.
             asked = match(**of_router, **FROM_TUNNEL.is_(0), **prefix_match(prefix, "dst"))
             yield flow(Table.ROUTE, route_priority(span(prefix).bits), asked, out)
     for eth_type in (ETH_IPV4, ETH_IPV6):

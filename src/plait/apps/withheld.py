@@ -21,7 +21,7 @@ from plait.wire.openflow.actions import apply, output
 from plait.wire.openflow.oxm import match
 
 _SENT_PRIORITY = 58
-"""In RESOLVE: above the way out of endpoints' requests (`physical.py`), below all answers."""
+"""In RESOLVE: above the egress of endpoints' requests (`physical.py`), below all answers."""
 
 
 def address(lens: Lens, id: str) -> Iterator[Flow]:

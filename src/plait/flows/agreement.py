@@ -1,4 +1,4 @@
-"""Whether a real switch takes the same way as the simulated one, by the output of `ofproto/trace`.
+"""Whether a real switch takes the same path as the simulated one, by the output of `ofproto/trace`.
 
 A step is (table, priority, cookie): enough to tell flows apart, whatever numbers a switch gave its ports.
 """
@@ -27,7 +27,7 @@ def expected_steps(
     send: Callable[[Packet], Trace], packet: Packet, cookie_of: Callable[[Flow], int]
 ) -> tuple[SwitchStep, ...]:
     """Return the steps that `ofproto/trace` should print. Where the packet's size decides, it follows both
-    ways: first that of a packet that is too large."""
+    paths: first that of a packet that is too large."""
     return tuple(_numbered(send(Packet(packet.fields, None)).steps, cookie_of))
 
 

@@ -16,7 +16,7 @@ ALIASES_V4 = IPv4Network("100.64.0.0/10")
 ALIASES_V6 = IPv6Network("fd70:6c61:6974::/96")
 INDEX_BITS = 8
 TRANSLATED = (1 << INDEX_BITS) - 1
-"""The index of what is translated on its way out; lower ones count a port's addresses of a family."""
+"""The index of connections with SNAT; lower ones count a port's addresses of a family."""
 LINK_LOCAL = TRANSLATED - 1
 """The index of the link-local address that follows from a port's MAC."""
 SERVICES_OFPORT = 65010

@@ -15,7 +15,7 @@ from plait.model.chains import Member, Mode
 
 
 class Direction(IntEnum):
-    """The way of a packet through its chain."""
+    """The path of a packet through its chain."""
 
     REQUEST = 0
     ANSWER = 1
@@ -35,7 +35,7 @@ class Refusal(IntEnum):
 
 
 CHAINED_MAC: Final = mac_number("02:70:6c:63:00:00")
-"""The source of frames on their way to a member's port, which takes no others."""
+"""The source of frames that are sent to a member's port, which takes no others."""
 SIDE_MACS: Final = mac_number("02:70:6c:63:00:01"), mac_number("02:70:6c:63:00:02")
 """The sources of requests and of answers as functions see them: a bridge learns each at one port only."""
 

@@ -1,6 +1,6 @@
 """Flows that are clauses of conjunctions: `conjunction` is their only action. See `lookup.py`.
 
-One flow has room for 4,080 clauses. More than CLAUSES_MAX are spread over several flows that match the same
+One flow holds 4,080 clauses. More than CLAUSES_MAX are spread over several flows that match the same
 packets: their matches differ in a bit of a register that is always zero.
 """
 

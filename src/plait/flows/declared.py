@@ -14,7 +14,7 @@ class Undeclared(ValueError):
 
 
 def check(flow: Flow) -> None:
-    """Raises `Undeclared` when a flow matches, or leads to, what its table does not declare."""
+    """Raises `Undeclared` for a flow with a match field or a next table that its table does not declare."""
     declaration = DECLARATIONS.get(flow.table)
     if declaration is None:
         raise Undeclared(f"{flow}: table {flow.table} is not declared")
@@ -28,7 +28,7 @@ def check(flow: Flow) -> None:
 
 
 def _leads_to(flow: Flow) -> Iterator[int]:
-    """The tables that a flow sends packets to, at once or by way of the connection tracker."""
+    """The tables that a flow sends packets to, directly or through the connection tracker."""
     for part in decode_instructions(flow.instructions):
         if isinstance(part, GotoTable):
             yield part.table

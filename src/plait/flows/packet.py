@@ -49,7 +49,7 @@ _PING_BYTES = {ETH_IPV4: 84, ETH_IPV6: 104}
 class Packet(msgspec.Struct, frozen=True):
     """One frame: its `fields` (a missing one counts as 0) and its size with the Ethernet header.
 
-    Where flows check the size, a packet without one takes both ways, first as one that is too large.
+    Where flows check the size, a packet without one takes both paths, first as one that is too large.
     """
 
     fields: Mapping[str, int]

@@ -4,7 +4,7 @@
         |                                          |
         |                                          +--pings of the gateway--> LOCAL --> back out
         |                                          +--DHCP, RS, reports of groups--> the agent
-        |                                          +--ARP, ND that nobody answers--> the agent
+        |                                          +--ARP, ND without an answer--> the agent
         +--from a host that is watched--> PEERS    |
         +--from the host's services--> HOST        +--names, metadata, answers to health checks--> DELIVER
         |                                |         |
@@ -39,11 +39,11 @@
                            |                                                             v
                            +--here, has none----------------------------------------> RESTORE
                            |                                                             |
-                           |                     DELIVER <--what a service's backend says+
+                           |                     DELIVER <--a service's backend's replies+
                            +--on another host--> TRANSPORT --> ENCAPSULATE
 
-Where a port's rules judge each packet by itself, no connection tracker comes before them: EGRESS leads to
-EGRESS_RULES, and UNTRACKED to INGRESS_RULES.
+Where a port's rules judge each packet by itself, no connection tracker comes before them: EGRESS continues in
+EGRESS_RULES, and UNTRACKED in INGRESS_RULES.
 
 SERVICE puts a backend's address in place of a service's, RESTORE the service's in place of the backend's:
 both on the client's host, in the zone that the client's port has for translated connections. A client that is
@@ -52,15 +52,15 @@ do the same with addresses of external networks, on the host of the endpoint. A 
 between RESTORE and DELIVER, and its resets REFUSAL (`apps/refusals.py`). Answers of an endpoint's own DNS
 server pass DNS_ANSWER there (`apps/dns_answers.py`).
 The agent gets packets that a router can't forward (ROUTE, NEIGHBOUR, LOCAL) or that are too large for their
-next link (EXIT, NEIGHBOUR, ENTER_FIT, ENCAPSULATE), and informs the sender. A route with one next hop leads
+next link (EXIT, NEIGHBOUR, ENTER_FIT, ENCAPSULATE), and informs the sender. A route with one next hop goes
 to NEIGHBOUR at once.
-L2 leads packets of a service chain to CHAIN, and that to a function's port. They return as new packets, which
-PORT_SECURITY leads to CHAIN again, or to CHAIN_END and L2.
+L2 sends packets of a service chain to CHAIN, and on to a function's port. They return as new packets, which
+PORT_SECURITY sends to CHAIN again, or to CHAIN_END and L2.
 In networks with the transport `direct`, DIRECT_SENDER and DIRECT come before TRANSPORT, and DIRECT_FROM to
-DIRECT_JOINED lead from CLASSIFY to L2 (`apps/direct.py`).
+DIRECT_JOINED come between CLASSIFY and L2 (`apps/direct.py`).
 A packet goes down only, so no loop is possible. Fragments alone come back, once each: to the table where
-they waited for their datagram, and to CLASSIFY or ENTER once their port is known. Between the numbers is
-room for tables to come.
+they waited for their datagram, and to CLASSIFY or ENTER once their port is known. Gaps between the numbers
+are reserved for future tables.
 The tables from OBSERVE to MIRROR see only copies, and are empty unless the host is observed
 (`apps/observing.py`) or takes part in a mirror (`apps/mirrors.py`).
 Where endpoints are asked for, a packet may wait in ASK, and then meets its table once more (`apps/ask.py`).
@@ -166,7 +166,7 @@ WITHHELD_PRIORITY: Final = 127
 
 
 class Declaration(msgspec.Struct, frozen=True):
-    """A table's purpose, the fields it may match, the tables it may lead to, and what happens on a miss."""
+    """A table's purpose, the fields it may match, its next tables, and what happens on a miss."""
 
     table: Table
     purpose: str
@@ -203,7 +203,7 @@ PIPELINE: tuple[Declaration, ...] = (
     ),
     _declare(
         Table.PEERS,
-        "which other host says that it lives?",
+        "which other host sends this BFD packet?",
         "tun_src tun_ipv6_src",
         (),
         "drop: a host that this one does not watch",
@@ -253,11 +253,11 @@ PIPELINE: tuple[Declaration, ...] = (
     ),
     _declare(
         Table.RESOLVE,
-        "who has this address? ARP, ND, group reports, DHCP and pings of the gateway stop here",
+        "which endpoint has this address? ARP, ND, IGMP, MLD, DHCP and pings of the gateway stop here",
         "reg0 reg2 in_port arp_op arp_spa arp_tpa arp_sha icmpv4_type icmpv6_type icmpv6_code nw_ttl"
         f" nd_target eth_src eth_dst ip_frag tcp_dst udp_src udp_dst {_ADDRESSES} {_IP_FIELDS}",
         (Table.RESOLVE, Table.ANSWER, Table.SERVICE, Table.DELIVER, Table.LOCAL, Table.ASK),
-        "on to SERVICE; but ARP, ND and router discovery that nobody answered end here",
+        "on to SERVICE; but ARP, ND and router discovery without an answer end here",
     ),
     _declare(
         Table.ANSWER,
@@ -307,7 +307,7 @@ PIPELINE: tuple[Declaration, ...] = (
         "is the client its own backend? Then back to it",
         f"ct_state in_port reg10 {_ADDRESSES} {_IP_FIELDS}",
         (Table.EGRESS, Table.DELIVER),
-        "on to EGRESS: the backend is somebody else",
+        "on to EGRESS: the backend is another endpoint",
     ),
     _declare(
         Table.EGRESS,
@@ -321,7 +321,7 @@ PIPELINE: tuple[Declaration, ...] = (
         "may the sender send this, and may it answer this?",
         _RULE_FIELDS,
         (Table.EGRESS_RULES, Table.EGRESS_ADMIT, Table.GATEWAY, Table.ASK),
-        "drop: no rule of the sender's groups allows it",
+        "drop: no rule of the sender's security groups allows it",
     ),
     _declare(
         Table.EGRESS_ADMIT,
@@ -357,11 +357,11 @@ PIPELINE: tuple[Declaration, ...] = (
         f"reg0 reg2 reg9 metadata in_port tun_id eth_dst ip_frag tcp_flags"
         f" {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.EXIT_NEW, Table.LEAVE, Table.ENTER, Table.ENTER_BACKEND, Table.TRANSPORT),
-        "drop: there is no way out",
+        "drop: this host has no egress to the external network",
     ),
     _declare(
         Table.EXIT_NEW,
-        "the way back of what came in by another host; the address of a new connection",
+        "replies to what entered by another host; the SNAT address of a new connection",
         "ct_state ct_zone ct_label ct_mark reg0 reg2 reg9 in_port ip_frag tcp_flags "
         f"{_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.LEAVE, Table.TRANSPORT),
@@ -369,7 +369,7 @@ PIPELINE: tuple[Declaration, ...] = (
     ),
     _declare(
         Table.LEAVE,
-        "as whom? Nothing leaves with an address that is not its own outside",
+        "with which source address? A packet leaves only with its sender's external address",
         f"ct_state ct_mark reg0 reg9 in_port tcp_flags icmpv4_type icmpv6_type {_ADDRESSES} {_IP_FIELDS}",
         (Table.OUTSIDE,),
         "drop: its address is none that it could have outside",
@@ -379,28 +379,28 @@ PIPELINE: tuple[Declaration, ...] = (
         "where to on the external network? Back in, if the address is here",
         f"reg0 metadata {_ADDRESSES} {_IP_FIELDS}",
         (Table.UPLINK, Table.ENTER),
-        "drop: the external network has no way there",
+        "drop: the external network has no route to the destination",
     ),
     _declare(
         Table.UPLINK,
         "out of the host's uplink, to the MAC of the next hop",
         f"reg0 reg2 reg10 reg12 reg13 reg14 reg15 {_IP_FIELDS}",
         (),
-        "the agent asks who has the address",
+        "the agent resolves the next hop",
     ),
     _declare(
         Table.ENTER,
         "to which endpoint, by its external address?",
         f"reg0 reg2 reg11 ip_frag eth_src eth_dst {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.ENTER_FIT, Table.LOCAL, Table.L2),
-        "drop: nobody here has the address",
+        "drop: no endpoint here has the address",
     ),
     _declare(
         Table.ENTER_FIT,
         "does it fit, and has it hops left? Then it gets the address that its receiver has inside",
         f"ct_state ct_nw_proto reg0 reg2 reg11 nw_ttl eth_src eth_dst {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.ENTER_BACKEND, Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT),
-        "drop: nobody here has the address",
+        "drop: no endpoint here has the address",
     ),
     _declare(
         Table.ENTER_BACKEND,
@@ -411,11 +411,11 @@ PIPELINE: tuple[Declaration, ...] = (
             *(Table.ENTER, Table.LOCAL, Table.ENTER_SLOT, Table.NEIGHBOUR),
             *(Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT),
         ),
-        "drop: the connection is nobody's",
+        "drop: the connection belongs to no endpoint",
     ),
     _declare(
         Table.ENTER_SLOT,
-        "to which backend of a published service? Whose slot the connection has",
+        "to which backend of a published service? To the one in the connection's slot",
         f"ct_mark reg10 reg11 ip_frag {_IP_FIELDS}",
         (Table.ENTER_OTHER_SLOT, Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT),
         "drop: the service has no backend",
@@ -457,7 +457,7 @@ PIPELINE: tuple[Declaration, ...] = (
             *(Table.L2, Table.COPIES, Table.CHAIN, Table.DIRECT_SENDER, Table.TRANSPORT, Table.ASK),
             *(Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.DELIVER),
         ),
-        "drop: unknown unicast, broadcast and multicast that nobody subscribed to",
+        "drop: unknown unicast, broadcast and multicast without subscribers",
     ),
     _declare(
         Table.COPIES,
@@ -485,7 +485,7 @@ PIPELINE: tuple[Declaration, ...] = (
         "may the receiver receive this, and is this its answer?",
         _RULE_FIELDS,
         (Table.INGRESS_RULES, Table.INGRESS_ADMIT, Table.RESTORE, Table.ASK),
-        "drop: no rule of the receiver's groups allows it",
+        "drop: no rule of the receiver's security groups allows it",
     ),
     _declare(
         Table.INGRESS_ADMIT,
@@ -513,7 +513,7 @@ PIPELINE: tuple[Declaration, ...] = (
         "out to the other host without a tunnel, between the underlay addresses of both",
         f"in_port reg0 reg2 tun_dst tun_ipv6_dst tcp_flags {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.TRANSPORT, Table.ENCAPSULATE),
-        "on to TRANSPORT: no MAC leads to that host's range, or the packet can have no number",
+        "on to TRANSPORT: no MAC is known for that host's range, or the packet can have no number",
     ),
     _declare(
         Table.TRANSPORT,

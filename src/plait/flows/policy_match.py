@@ -1,7 +1,8 @@
 """Turns rules into matches, in the table of their direction and, mirrored, in the other one.
 
-A packet that goes the way of its connection meets the rules of its own direction. One that comes back meets,
-mirrored, those that the connection came in by: so each packet is judged by the rules as they stand now.
+A packet in its connection's original direction meets the rules of its own direction. One that comes back
+meets, mirrored, those that the connection came in by: so each packet is judged by the rules as they stand
+now.
 
     egress rule    EGRESS_RULES, ct -rpl: to the other side, to its port     --> EGRESS_ADMIT
                    INGRESS_RULES, ct +rpl: from the other side, from its port --> INGRESS_ADMIT
@@ -32,19 +33,19 @@ _ANSWERS = {4: {8: 0, 13: 14, 15: 16, 17: 18}, 6: {128: 129, 139: 140}}
 """The ICMP type that answers each type of request (RFC 792, RFC 950, RFC 4443, RFC 4620)."""
 
 ONWARD: Fields = {"ct_state": (0, State.REPLY)}
-"""Matches packets that go the way of their connection, and those that have none."""
+"""Matches packets in their connection's original direction, and those that have none."""
 FIRST: Fields = {"ct_state": (State.TRACKED | State.NEW, State.TRACKED | State.REPLY | State.NEW)}
 NOT_FIRST: Fields = {"ct_state": (State.TRACKED, State.TRACKED | State.REPLY | State.NEW)}
 """Match the first packet of a connection, and the later ones in the same direction."""
 BACK: Fields = {"ct_state": (State.TRACKED | State.REPLY, State.TRACKED | State.REPLY)}
-"""Matches packets that go the opposite way."""
+"""Matches packets in the reply direction."""
 
 ADMIT = {Table.EGRESS_RULES: goto(Table.EGRESS_ADMIT), Table.INGRESS_RULES: goto(Table.INGRESS_ADMIT)}
 """The instructions that admit a packet, by the table that decides."""
 
 
 class Side(msgspec.Struct, frozen=True):
-    """Where a rule is looked up: a table, and which way of a connection."""
+    """Where a rule is looked up: a table, and a direction of a connection."""
 
     table: Table
     is_onward: bool
@@ -76,7 +77,7 @@ def of_policy(number: int) -> Fields:
 
 
 def traffic(slot: Slot, side: Side) -> Fields | None:
-    """Return a piece of traffic as `side` sees it; None for the way back of ICMP that has no answer."""
+    """Return a piece of traffic as `side` sees it; None for the reply to ICMP that has none."""
     fields: Fields = {"eth_type": _ETH_TYPES[slot.family]}
     match slot.protocol:
         case Protocol.ANY:

@@ -19,8 +19,8 @@ from plait.wire.openflow.oxm import decode_match
 _OF_TABLE: dict[int, str] = {
     Table.PORT_SECURITY: "endpoints are neither routers nor DHCP servers, and announce no neighbours",
     Table.RESOLVE: "no endpoint of this network has the address that is asked for",
-    Table.EGRESS_RULES: "the sender's groups do not allow it, or it belongs to no connection",
-    Table.INGRESS_RULES: "the receiver's groups do not allow it, or it belongs to no connection",
+    Table.EGRESS_RULES: "the sender's security groups do not allow it, or it belongs to no connection",
+    Table.INGRESS_RULES: "the receiver's security groups do not allow it, or it belongs to no connection",
     Table.ROUTE: "link-local, multicast and local addresses are not routed",
     Table.LOCAL: "a router answers echo requests, and no other ICMP",
     Table.TRANSPORT: "it came from another host, and never leaves for one",
@@ -30,13 +30,13 @@ _OF_CHAIN: dict[object, str] = {
     Refusal.NOT_JOINED: "no router joins the receiver's network with those of its chain's functions",
     Refusal.NOT_CHAINED: "the port belongs to a function, and takes only the packets of its chain",
 }
-_OWN_ADDRESS = "the sender asks for its own address: nobody else has it, so nobody answers"
-_NOT_HERE_YET = "the network that the route leads to is not known here yet"
+_OWN_ADDRESS = "the sender asks for its own address: no other endpoint has it, so it gets no answer"
+_NOT_HERE_YET = "the route's destination network is not known here yet"
 _PORT_TAKEN = "the UDP port at which the other host's tunnels arrive is another program's on this host"
 _OVERDUE = "it is a fragment whose datagram never came together"
 _CROWDED = "the port holds too many connections, and opens no more"
 GUARDED = "endpoints may not reach the hosts' tunnels, their mesh, or the private link of the host uplink"
-RECIRCULATED = "its way is too long for the switch, which looks a packet up again 6 times at most"
+RECIRCULATED = "its path is too long for the switch, which recirculates a packet 6 times at most"
 _WITHHELD = "another machine on the physical network has this address, or is being asked whether it has"
 _NO_IPV6 = "the port has no IPv6 address"
 _ASKS_AS_OWNER = frozenset({"arp_sha", "eth_src"})
@@ -45,16 +45,16 @@ _OF_PUNT: dict[int, str] = {
     Punt.TTL_EXPIRED: "its TTL has run out at the router; the sender gets an ICMP error",
     Punt.NO_ROUTE: "the router has no route to it; the sender gets an ICMP error",
     Punt.NO_HOST: "no endpoint has the address, or the next hop's; the sender gets an ICMP error",
-    Punt.NO_PORT: "nobody listens there at the router; the sender gets an ICMP error",
+    Punt.NO_PORT: "that port of the router is closed; the sender gets an ICMP error",
     Punt.DHCP: "it asks for an address; its host answers, if it comes from the port's own MAC",
     Punt.DHCPV6: "it asks for an address or options; its host answers, if it comes from the port's own MAC",
-    Punt.ROUTER_SOLICITATION: "it asks who is a router; its host answers",
-    Punt.CLAIM: "it says that an address of its pairs is its own from now on: its host takes note",
+    Punt.ROUTER_SOLICITATION: "it is a router solicitation; its host answers",
+    Punt.CLAIM: "it claims one of the port's allowed address pairs: its host records the claim",
     Punt.UPLINK: "its next hop outside is not known yet: the host asks for it, and sends the packet on",
-    Punt.NEIGHBOUR: "a neighbour outside says where it is: the host takes note",
+    Punt.NEIGHBOUR: "an external neighbour announces its MAC: the host records it",
     Punt.PUBLISHED_ERROR: "it may be an error about what a published port answered: its host finds out",
-    Punt.MTU_NOTE: "it says what fits, and the connection tracker may spoil that: its host takes note",
-    Punt.MTU_RESTORE: "the connection tracker may have spoiled what it says that fits: its host mends it",
+    Punt.MTU_NOTE: "it reports an MTU that the connection tracker may corrupt: its host records the MTU",
+    Punt.MTU_RESTORE: "the connection tracker may have corrupted the MTU that it reports: its host fixes it",
     Punt.ECHO_TAKEN: "another endpoint pings that address with the same number: its host gives it another",
     Punt.ECHO_ANSWERED: "it answers a ping whose number was taken: its host gives that back",
     Punt.LARGE_ECHO: "it is a ping for the router or the service, larger than one packet: its host answers",
@@ -63,16 +63,16 @@ _OF_PUNT: dict[int, str] = {
     Punt.MISSED: "the switch is still being filled; its host sends the flows for the receiver next",
     Punt.BACKEND_REFUSAL: "a backend refuses the connection: the client gets the refusal at its second try",
     Punt.REFUSED: "not the port's own addresses",
-    Punt.NEW_SENDER: "its sender's address is not known yet: its host takes note",
+    Punt.NEW_SENDER: "its sender's address is not known yet: its host learns it",
     Punt.FRAGMENT: "it is a fragment, of which only the first has a port: its host finds out which",
     Punt.PROBE: "it has the address of probes, by which a host checks the members of functions",
-    Punt.DIRECT_GATEWAY: "the gateway of the direct ranges says where it is: the host takes note",
+    Punt.DIRECT_GATEWAY: "the gateway of the direct ranges announces its MAC: the host records it",
     Punt.ASK: "an endpoint that it needs is not known here yet: it waits while its host asks the store",
     Punt.DIRECT_OPENING: "its connection has no number yet: the hosts agree on one, and the packet goes on",
     Punt.DIRECT_NUMBER: "its number has no flow: the host sends it on if it knows the connection",
     Punt.DIRECT_MESSAGE: "it is another host's message about the number of a connection",
-    Punt.DIRECT_CLOSING: "it ends a connection with a number: the host takes note",
-    Punt.MEMBERSHIP: "it says which multicast groups the endpoint wants: its host takes note",
+    Punt.DIRECT_CLOSING: "it ends a connection with a number: the host records its end",
+    Punt.MEMBERSHIP: "it reports the endpoint's multicast groups: its host records them",
 }
 
 

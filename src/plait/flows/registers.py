@@ -8,7 +8,7 @@ reg2 bit 1     OVERSIZE     it is larger than the network's MTU
 reg2 bit 2     TO_OURS      it leaves for an address outside that is Plait's to give
 reg2 bit 3     UNJUDGED     a fragment that no filter could judge: before it leaves it waits for the others
 reg2 4 - 11    PUNTED_FOR   in SHARE: the reason for which it goes to the agent
-reg2 13 - 15   ASKED…       it has asked for its way, for its receiver's groups, for its sender's
+reg2 13 - 15   ASKED…       it has asked for its path, for its receiver's groups, for its sender's
 reg2 16 - 31   NAT_ZONE     zone of the port's translated connections: the sender's, then the receiver's
 reg3           TUNNEL_PORT  OpenFlow port that ENCAPSULATE puts it out of
 reg4           SCRATCH      free inside one table
@@ -55,7 +55,7 @@ class Register(msgspec.Struct, frozen=True, gc=False):
     def is_(self, value: int, mask: int | None = None) -> dict[str, int | tuple[int, int]]:
         """The keyword of `match` that asks for this value, or only for the bits of it that `mask` names.
 
-        A match has room for one of a register's parts.
+        A match can hold only one of a register's parts.
         """
         if self._is_whole and mask is None:
             return {self.field: value}

@@ -10,7 +10,7 @@ the given state of its connection, or that which a tracker remembers; no other t
 Rule 5: which of several links a packet takes depends on a hash; the caller chooses the link.
 Rule 6: a packet that `ct` sends to a table is looked up again by the datapath, and so is one for which a
 group selects by a hash. Open vSwitch's own datapath does that RECIRCULATIONS_MAX times, and drops the packet
-where it should once more. The way out of a tunnel counts as one.
+where it should once more. A tunnel's decapsulation counts as one.
 Source: OpenFlow 1.4.0, 5; ovs-actions(7); MAX_RECIRC_DEPTH in lib/dpif-netdev.c of 3.1.
 """
 
@@ -122,10 +122,10 @@ class Tracked(msgspec.Struct, frozen=True):
 
 
 class Trace(msgspec.Struct, frozen=True):
-    """The way of a packet through one switch. A packet that is copied has several ends.
+    """The path of a packet through one switch. A packet that is copied has several ends.
 
-    `links`: between how many ways a hash decided, each time that one did. `recirculations`: how often the
-    datapath looked it up again, on the way where that was most.
+    `links`: between how many links a hash decided, each time that one did. `recirculations`: how often the
+    datapath looked it up again, on the path with the most.
     """
 
     steps: tuple[Step, ...]
@@ -190,9 +190,9 @@ class Switch:
     ) -> Trace:
         """Send `packet` in by a port; what comes from a tunnel has a `tun_id`. Raises NotSimulated.
 
-        `tun_src`: the far end's IPv4 address. `state`: what every look at connection tracking says of it;
-        with a `tracker` it says what it remembers, and translates. `link`: which of several ways it takes,
-        modulo how many there are.
+        `tun_src`: the far end's IPv4 address. `state`: the state that every conntrack lookup reports;
+        a `tracker` reports what it remembers instead, and translates. `link`: which of several links it
+        takes, modulo how many there are.
         """
         connections = FixedState(state) if tracker is None else tracker
         walk = _Walk(
@@ -210,7 +210,7 @@ _Act = parsed.Action | parsed.GotoTable
 
 
 class _Walk:
-    """One packet on its way: fields and registers change as it goes."""
+    """One packet in the pipeline: fields and registers change as it goes."""
 
     def __init__(
         self,
@@ -253,7 +253,7 @@ class _Walk:
     def look_up(self, table: int, fields: dict[str, int]) -> None:
         """Find the flow of a table and run its instructions."""
         if self._depth > DEPTH_MAX or len(self.steps) >= STEPS_MAX:
-            raise NotSimulated(f"table {table} is reached again and again: the flows lead in a circle")
+            raise NotSimulated(f"table {table} is reached again and again: the flows form a loop")
         flows = self._tables.get(table)
         flow = None if flows is None else flows.lookup(fields)
         self.steps.append(Step(table, flow))

@@ -77,7 +77,7 @@ class Seen(NamedTuple):
             self.connection.label = fields.get("ct_label", 0)
 
     def translate(self, fields: dict[str, int]) -> None:
-        """Give the packet the ends that its receiver knows; its state says which of them differ."""
+        """Give the packet the ends that its receiver knows; its state shows which of them differ."""
         if self.connection is None:
             return
         before = ends_of(fields)
@@ -112,7 +112,7 @@ class Tracker:
         self._zones: dict[int, dict[Ends, Connection]] = {}
 
     def find(self, zone: int, fields: Mapping[str, int], *, commit: bool, nat: Nat | None) -> Seen:
-        """Return the packet's connection; with `commit` remember a new one, translated as `nat` says."""
+        """Return the packet's connection; with `commit` remember a new one, translated by `nat`."""
         known = self._zones.setdefault(zone, {})
         ends = ends_of(fields)
         connection = known.get(ends)

@@ -10,7 +10,7 @@ from plait.flows.zones import LAST_PORT
 
 _TRUNK_ENDS = 0x4000
 TAGGED = 0x1000
-"""The bit of `vlan_vid` that says that there is a tag (OpenFlow 1.4, section 7.2.3.7)."""
+"""The bit of `vlan_vid` that is set if there is a tag (OpenFlow 1.4, section 7.2.3.7)."""
 
 
 def trunk_end(ofport: int) -> int:

@@ -16,7 +16,7 @@ def tunnel_to(vtep: str) -> bytes:
 
 
 def to_vtep(vtep: str) -> dict[str, Value]:
-    """Return the keyword of `match` for packets on their way to this underlay address."""
+    """Return the keyword of `match` for packets that are sent to this underlay address."""
     return {"tun_ipv6_dst": ipv6_number(vtep)} if ":" in vtep else {"tun_dst": ipv4_number(vtep)}
 
 

@@ -51,7 +51,7 @@ REFUSALS = (IntentError, Invalid, StoreError, LinkUnusable)
 TROUBLE = (IntentError, Invalid, StoreError, OSError)
 """Errors that removing an endpoint may raise; the removal is tried again."""
 
-_SEE_STATUS = "'plait status' says what is missing"
+_SEE_STATUS = "'plait status' shows what is missing"
 _MEETS_WITHIN_S = 2.0
 _LET_GO_WITHIN_S = 1.0
 
@@ -59,8 +59,8 @@ _LET_GO_WITHIN_S = 1.0
 class Veth(msgspec.Struct, frozen=True, kw_only=True):
     """A pair of interfaces, one of them the endpoint's.
 
-    In `namespace` (a name or path) it is set up. Without one it stays on the host under this name, for
-    somebody who moves it into a container and sets it up as `Attached.config` says.
+    In `namespace` (a name or path) it is set up. Without one it stays on the host under this name, for a
+    caller that moves it into a container and configures it by `Attached.config`.
     """
 
     interface: str = "eth0"
@@ -76,7 +76,7 @@ class Tap(msgspec.Struct, frozen=True, kw_only=True):
 class AttachmentSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The wanted state of an endpoint. `port` names neither host nor device: both follow from the attachment.
 
-    `published`: port numbers of this host, on the network `external`, that lead to the endpoint.
+    `published`: port numbers of this host, on the network `external`, that are forwarded to the endpoint.
     """
 
     port: PortSpec
@@ -95,7 +95,7 @@ class Attached(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Attachments:
-    """See the module's docstring. Keys are texts of up to 255 bytes, such as `cni/web/4f3a/eth0`."""
+    """This host's attachments. Keys are texts of up to 255 bytes, such as `cni/web/4f3a/eth0`."""
 
     def __init__(self, site: Site) -> None:
         self._site = site
@@ -241,7 +241,7 @@ class Attachments:
         await self._links.make_veth(device, link.interface, key, link.namespace, offload)
 
     async def _set_up(self, wanted: AttachmentSpec, attached: Attached) -> None:
-        """Configure the endpoint's interface; the default route goes to a network that leads out.
+        """Configure the endpoint's interface; the default route goes to a network with egress.
 
         Answers to connections by published ports must leave by the network that these came in by.
         """
@@ -251,7 +251,7 @@ class Attachments:
             await to_its_end(partial(set_up, wanted.link.interface, attached.config.end))
 
     async def _is_way_out(self, port: Port) -> bool:
-        """Whether a container in several networks leaves by this one, as the only one that leads out."""
+        """Whether a container in several networks leaves by this one, as the only one with egress."""
         view = self._site.engine.view
         beside = view.members("ports of namespace", port.namespace or "").values()
         others = [each for each in beside if isinstance(each, Port) and each.id != port.id]
@@ -328,7 +328,7 @@ class Attachments:
                     await self._has_changed.wait()
 
     async def _port_at(self, device: str) -> Port | None:
-        """The port that has the device, as the store says. Raises StoreError."""
+        """Return the port that has the device, read from the store. Raises StoreError."""
         claim = keys.device(self._host, device)
         owner = (await self._site.store.get([claim])).items.get(claim)
         if owner is None:

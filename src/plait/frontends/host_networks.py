@@ -40,7 +40,7 @@ _COMPONENT = "networks of the host"
 
 
 class HostNetworks:
-    """See the module's docstring."""
+    """Keeps this host's own ports in the configured networks."""
 
     def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site

@@ -1,4 +1,4 @@
-"""Ports of this host that lead to a container, by one of its networks: its answers leave by only one."""
+"""A container's published ports. They use one of its networks, because its replies leave by only one."""
 
 import asyncio
 from collections.abc import Sequence
@@ -20,14 +20,14 @@ from plait.store import keys
 
 
 async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], external: str) -> None:
-    """Let ports of this host on an external network (name, PROJECT/NAME or id) lead to a container.
+    """Publish a container's ports at this host on an external network (name, PROJECT/NAME or id).
 
     Raises IntentError, Invalid, StoreError.
     """
     if (other := await published_beside(site, port.namespace or "", port.id)) is not None:
         raise IntentError(
-            f"port {other.number}/{other.protocol} leads to this container already by another network, and "
-            "answers leave by one only",
+            f"port {other.number}/{other.protocol} is already published for this container by another "
+            "network, and replies leave by one only",
             "configure one of the networks without 'external' and without the capability 'portMappings'",
         )
     await publish_here(site, port, numbers, external)
@@ -61,7 +61,7 @@ async def publish_here(site: Site, port: Port, numbers: Sequence[PortNumber], ex
 
 
 async def published_beside(site: Site, namespace: str, port: str = "") -> Publication | None:
-    """Return a published port that leads to a container by another network than that of `port`."""
+    """Return a container's published port that uses a network other than that of `port`."""
     beside = site.engine.view.members("ports of namespace", namespace)
     others = [id for id, each in beside.items() if isinstance(each, Port) and id != port]
     for uses in (await uses_of_all(site.store, others)).values() if others else ():
@@ -73,7 +73,7 @@ async def published_beside(site: Site, namespace: str, port: str = "") -> Public
 async def outside_of(site: Site, project: str, network: str, external: str | None = None) -> str:
     """Return what the external network is called on which ports of a network's containers are published.
 
-    It is `external` (an id) or the one that a router of the network (an id) leads to. Raises IntentError if
+    It is `external` (an id) or the external network of a router of the network (an id). Raises IntentError if
     there is none.
     """
     id = external or await _led_out_to(site, project, network)
@@ -81,7 +81,7 @@ async def outside_of(site: Site, project: str, network: str, external: str | Non
 
 
 async def leads_out(site: Site, project: str, network: str, external: str | None = None) -> bool:
-    """Whether a default route in a network (an id) leads out: by a router, or by a physical gateway.
+    """Whether a default route in a network (an id) gives egress: by a router, or by a physical gateway.
 
     Raises StoreError.
     """
@@ -94,7 +94,7 @@ async def leads_out(site: Site, project: str, network: str, external: str | None
 
 
 async def is_routed_out(site: Site, project: str, network: str, external: str | None = None) -> bool:
-    """Whether a router leads out of a network (an id), as the store says: this host may hear of it later.
+    """Whether a router gives a network (an id) egress. Reads the store, because the view may lag behind.
 
     Raises StoreError.
     """
@@ -117,6 +117,6 @@ async def _led_out_to(site: Site, project: str, network: str) -> str:
             "create the network without --internal",
         )
     raise IntentError(
-        f"no port can be published, because no router leads out of network {of.name!r}",
+        f"no port can be published, because no router gives network {of.name!r} egress",
         f"run 'plait host-uplink enable {of.name}', or create the network with '-o plait.external=NETWORK'",
     )

@@ -1,7 +1,7 @@
 """The guards that keep the mesh's packets from travelling unencrypted. Other programs may remove each.
 
     a route       refuses packets to the mesh while its device is down or missing
-    chain leave   drops the same packets on their way out of any other device, whatever the routes are
+    chain leave   drops the same packets when they leave by any other device, whatever the routes are
     chain come    drops packets to this host's address in the mesh that another device has received
     a policy      of IPsec drops the same packets; the mesh's devices and `lo` are exempt from policies
 
@@ -23,7 +23,7 @@ _RTM_DELROUTE = 25
 
 
 class Guards:
-    """Keeps the guards of a host's way into the mesh. Calls block."""
+    """Keeps the guards of a host in the mesh. Calls block."""
 
     def __init__(self, way: Way) -> None:
         self._way = way

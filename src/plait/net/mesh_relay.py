@@ -2,7 +2,7 @@
 
     python -m plait.net.mesh_relay FD PUBLIC_KEY PUBLIC_KEY     FD: a bound UDP socket
 
-A handshake shows for whom it is, by a checksum (mac1) that takes the receiver's public key. So the relay
+A handshake identifies its receiver by a checksum (mac1) that takes the receiver's public key. So the relay
 learns where the two are, also when a NAT gives one another port, and passes on what stays encrypted.
 Strangers know neither key. All that comes from the two places is passed on, also handshakes for other keys,
 so the hosts keep the relay when their keys change. The process ends after some minutes without packets.
@@ -63,7 +63,7 @@ def serve(entrance: socket.socket, relay: Relay) -> None:
         except TimeoutError:
             return
         except OSError:
-            continue  # A host that is away for the moment: ICMP reports it here.
+            continue  # A host that is briefly unreachable: ICMP reports it here.
 
 
 if __name__ == "__main__":

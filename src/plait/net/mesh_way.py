@@ -1,4 +1,4 @@
-"""The way of this host's packets into the mesh, and back: devices and routes.
+"""The path of this host's packets into the mesh, and back: devices and routes.
 
     kernel's datapath      tunnels, programs of the host --> the WireGuard device
     userspace datapath     tunnels, programs of the host --> a bridge --> a veth pair --> a namespace, which
@@ -7,7 +7,7 @@
 The userspace datapath sends tunnels by its own bridges alone, in Ethernet frames, which WireGuard does not
 take. The device's UDP socket stays in the host's namespace, where the device was made.
 
-Only missing parts are made, so that a repair disturbs no packet. `mesh_guards.py` closes all other ways.
+Only missing parts are made, so that a repair disturbs no packet. `mesh_guards.py` closes all other paths.
 Source: ip-route(8).
 """
 
@@ -30,10 +30,10 @@ from plait.net.wireguard import WireguardUnusable
 T = TypeVar("T")
 
 BRIDGE = "br-mesh"
-"""The bridge of the userspace datapath that leads into the mesh."""
+"""The bridge of the userspace datapath that connects to the mesh."""
 
 UNUSABLE = (WireguardUnusable, NamespaceUnusable, OSError)
-"""All that is raised if the host refuses a part of the way."""
+"""All that is raised if the host refuses a device or a route."""
 LAST_RESORT = 0xFFFFFFFF
 """The metric of the route that refuses packets while the device is missing."""
 

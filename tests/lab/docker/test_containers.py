@@ -120,7 +120,7 @@ def test_docker_gets_a_prefix_that_the_host_does_not_reach_or_the_reason(
             "network", "inspect", "one", "--format", "{{(index .IPAM.Config 0).Subnet}}"
         )
         assert shown.startswith("172.")
-        with pytest.raises(CommandError, match=r"say '--subnet 10\.7\.0\.0/24' if the network is to have it"):
+        with pytest.raises(CommandError, match=r"use '--subnet 10\.7\.0\.0/24' if the network is to have it"):
             engines["h1"].docker(*create, "--ipam-opt", f"plait.network={web}", "two")
         engines["h1"].docker(*create, "--opt", f"plait.network={web}", "--subnet", "10.7.0.0/24", "two")
     with routes(lab.host("h1"), *ranges), pytest.raises(CommandError, match="choose one with --subnet"):
@@ -289,7 +289,7 @@ def test_ports_are_published_by_the_network_that_leads_out_whatever_it_is_called
     front, back = f"{'a' if leads_out_first else 'z'}-front", "m-back"
     create_network(front, *out, h1)
     create_network(back, h1)
-    with pytest.raises(CommandError, match="no router leads out of network 'm-back'"):
+    with pytest.raises(CommandError, match="no router gives network 'm-back' egress"):
         h1.docker("run", "--rm", "--network", back, "--publish", "8080:80", IMAGE)
     asked = ("--publish", "8080:80", "--label=plait.publish=8081:80", "--stop-signal=KILL")
     h1.docker("create", "--name", "server", "--network", back, *asked, IMAGE, *SERVE, "80")

@@ -119,7 +119,7 @@ def test_a_port_is_in_force_when_docker_run_returns_and_a_taken_one_is_refused_b
     with serving(inside, "web", 80), serving(lab.provider.far, "far", 7000):
         assert ask(lab.provider.far, h1.address, 8080) == ("web", FAR_V4)
         assert ask(inside, FAR_V4, 7000) == ("far", h1.address)
-    with pytest.raises(CommandError, match="8080/tcp is published at this host already, and leads to port"):
+    with pytest.raises(CommandError, match="8080/tcp is published at this host already, for port"):
         start(engine, "web", "second", "--publish", "8080:80")
 
     bridged = start(engine, "bridge", "bridged", "--publish", "8081:80", command=(*SERVE, "80"))

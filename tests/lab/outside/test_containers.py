@@ -66,7 +66,7 @@ def test_ports_of_a_container_are_published_by_one_of_its_networks(
     )
     assert not cni(socket, "ADD", one, **first)[0]
     refused = cni(socket, "ADD", one, interface="eth1", **second)[1]["msg"]
-    assert "port 8091/tcp leads to this container already" in refused
+    assert "port 8091/tcp is already published for this container" in refused
     assert "configure one of the networks without 'external'" in refused
     assert not lab.frontend.run(lambda intent: intent.ports.list(network=other.network.id))
     assert cni(socket, "DEL", one, **first) == (0, None)

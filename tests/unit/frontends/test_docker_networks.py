@@ -259,7 +259,7 @@ async def test_refused_docker_network_leaves_nothing(cluster: Cluster) -> None:
         ({"network": "new", "groups": "nobody"}, "no group 'nobody'"),
         ({"network": "new", "router": "nobody"}, "no router 'nobody'"),
         ({"network": "new", "external": "web"}, "is not external"),
-        ({"network": "new", "internal": True, "external": "web"}, "an internal network leads nowhere"),
+        ({"network": "new", "internal": True, "external": "web"}, "an internal network has no egress"),
     ):
         with pytest.raises((IntentError, Invalid), match=error):
             await cluster.create(h1, **options)

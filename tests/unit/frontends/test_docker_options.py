@@ -53,7 +53,7 @@ def test_options_say_what_a_network_is_to_be() -> None:
         ({"plait.dscp": "99"}, "option plait.dscp=99: "),
         (
             {f"{BRIDGE}enable_icc": "false"},
-            f"option {BRIDGE}enable_icc=false can't be followed: say '-o plait.g",
+            f"option {BRIDGE}enable_icc=false can't be followed: use '-o plait.g",
         ),
         ({f"{BRIDGE}enable_ip_masquerade": "0"}, f"option {BRIDGE}enable_ip_masquerade=0 can't be followed"),
         ({f"{BRIDGE}gateway_mode_ipv4": "isolated"}, f"option {BRIDGE}gateway_mode_ipv4=isolated can't be"),

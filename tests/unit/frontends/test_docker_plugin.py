@@ -98,7 +98,7 @@ async def test_unknown_endpoint_may_be_removed_but_not_used(plugin: Plugin, call
         (
             "IpamDriver.RequestPool",
             {"Pool": "10.0.0.0/24", "Options": {"plait.groups": "servers"}},
-            "--ipam-opt plait.groups does nothing: say '--opt plait.groups=",
+            "--ipam-opt plait.groups does nothing: use '--opt plait.groups=",
         ),
         (
             "NetworkDriver.CreateEndpoint",

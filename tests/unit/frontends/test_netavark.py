@@ -61,7 +61,7 @@ def test_a_range_of_ports_is_all_of_them() -> None:
         ({"subnets": [{"subnet": "10.0.0.0/24", "lease_range": {"start_ip": "10.0.0.9"}}]}, "--ip-range"),
         ({"routes": [{"destination": "10.1.0.0/24", "gateway": "10.0.0.9"}]}, "plait subnet set"),
         ({"network_dns_servers": ["192.0.2.53"]}, "--dns can't be followed"),
-        ({"labels": {"plait.groups": "servers"}}, "say '--opt plait.groups="),
+        ({"labels": {"plait.groups": "servers"}}, "use '--opt plait.groups="),
         ({"network_interface": "br7"}, "--interface-name br7 is for bridges"),
     ],
 )

@@ -1,6 +1,6 @@
-"""Contact with each other host: where others see this one, by which way each answers, and what to try next.
+"""Contact with each other host: where others see this one, by which path each answers, and what to try next.
 
-    a host elsewhere says where it sees this one  --> this host's record: others know of its NAT
+    another site reports this host's endpoint     --> this host's record: others know of its NAT
     a host does not answer                        --> its next endpoint; between two hidden hosts, a relay
 
 Both ends of a pair choose the relay in the same order, so they meet there.
@@ -30,7 +30,7 @@ LOOK_EVERY_S = 5.0
 HIDDEN_AGAIN_S, OPEN_AGAIN_S = 25.0, 600.0
 """Between questions of a host behind a NAT, which may give it another endpoint, and of others."""
 FIRST_PAUSE_S, LAST_PAUSE_S = 0.5, 60.0
-"""Between questions that nobody answered."""
+"""Between unanswered questions."""
 RELAYS_TRIED = 3
 MOST_REPORTED = 256
 """Contacts in this host's record: those that are worse than others come first."""
@@ -64,7 +64,7 @@ class Device(Protocol):
 
 
 class Contacts:
-    """See the module's docstring. `on_change` gets the present contacts."""
+    """Chooses the endpoint or relay of each peer. `on_change` gets the present contacts."""
 
     def __init__(
         self,
@@ -131,7 +131,7 @@ class Contacts:
                 return None if port is None else str(port)
         return None
 
-    # -- the way to each other host
+    # -- the path to each other host
 
     async def _watch(self) -> None:
         reported: tuple[Contact, ...] = ()

@@ -138,7 +138,7 @@ class Detours:
 def _install(installed: Installed, ends: Mapping[str, End], *, device: DeviceState, routed: Set[str]) -> None:
     """Give the detour these ends.
 
-    The device that carries a pair's packets has found the way through NATs or a relay. The other device gets
+    The device that carries a pair's packets has found a path through NATs or a relay. The other device gets
     its endpoint.
     """
     way = installed.way

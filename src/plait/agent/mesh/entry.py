@@ -114,7 +114,7 @@ class Entered:
         return replace(here, encryption=f"wireguard ({details})", other_vtep=former)
 
     def reaches(self, host: LiveHost) -> bool:
-        """Return whether tunnels may lead to another host."""
+        """Return whether tunnels may be sent to another host."""
         if not host.encryption:
             return self.accepts_plain
         # A former address inside the mesh would bring the host the tunnels of another one.

@@ -25,7 +25,7 @@ from plait.model.mesh import MeshHost, public_key
 
 
 class Phase(StrEnum):
-    """See the module's docstring."""
+    """A step of the handover."""
 
     ASKING = "asking"
     OPENING = "opening"

@@ -1,10 +1,10 @@
-"""This host in the mesh: a WireGuard device with all other hosts as peers, and the tunnels' way there.
+"""This host in the mesh: a WireGuard device with all other hosts as peers, and the routes into it.
 
     hosts' records in the store --follow--> peers, by difference
-    the switch is there         --lead-->   device, way, peers; then the address that tunnels leave from
+    the switch is there         --lead-->   device, routes, peers; then the address that tunnels leave from
     something is missing        --repair--> what is missing is made again
 
-Rule 1: a store that is away or unknown removes no peer.
+Rule 1: an unavailable or unknown store removes no peer.
 Rule 2: the record of this host is written again when it changes, or was removed.
 Rule 3: the address belongs to the process: if the store has given it to another host, the agent begins anew.
 Rule 4: a new key is on disk first, then in the store, then in the device: others know the key of a host that
@@ -58,14 +58,14 @@ log = structlog.get_logger("plait.mesh")
 T = TypeVar("T")
 
 CHECK_EVERY_S = 5.0
-"""Between looks at what no event of the kernel tells of."""
+"""Between checks for changes that the kernel sends no notice of."""
 FILTER_EVERY_S = 30.0
 """Between checks of the filter without a notice of the kernel."""
 ROUTES_EVERY_S = 60.0
 
 
 class Mesh:
-    """See the module's docstring.
+    """Keeps this host's WireGuard device, its peers, routes and guards, and its record in the store.
 
     `living`: see `Rotation`. `on_state` gets the name of a part, and "ok" or its problem.
     `on_mtu` is called when `mtu_bytes` has changed, the largest packet
@@ -126,10 +126,10 @@ class Mesh:
         """The address that tunnels leave from."""
         return self._here.address
 
-    # -- the way
+    # -- devices and routes
 
     async def lead(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
-        """Make the way for the tunnels of this switch. Raises SwitchMisconfigured, and as `vswitch`."""
+        """Create the tunnels' devices and routes. Raises SwitchMisconfigured, and as `vswitch`."""
         self._vswitch = vswitch
         self._way = Way(self._settings.digest, self.address, self._settings.network, is_userspace)
         self._guards, self._filtered_at = Guards(self._way), -inf
@@ -137,7 +137,7 @@ class Mesh:
             await self._arrange(self._way)
         except UNUSABLE as error:
             self._report(str(error))
-            raise SwitchMisconfigured(f"no way into the mesh: {error}") from None
+            raise SwitchMisconfigured(f"the WireGuard mesh can't be set up: {error}") from None
 
     async def _arrange(self, way: Way) -> None:
         """Make what is missing, and set the peers. Raises `UNUSABLE`, and as `Vswitch.lead_out`."""

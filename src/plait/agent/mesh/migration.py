@@ -32,7 +32,7 @@ _NOWHERE = "nowhere"
 
 
 class Migration:
-    """See the module's docstring.
+    """Moves this host through the stages of the migration.
 
     `are_cached_behind` returns whether the switch may still forward by earlier flows. `on_state` gets the
     name of this part, and what the host waits for.
@@ -96,7 +96,7 @@ class Migration:
             return f"no answer from {some('host', silent)} in the mesh: start the agent, and {way_out}"
         if behind := [host.name for host in unready if host not in self._ready]:
             return f"waiting for {some('host', behind)} to move into the mesh"
-        # A host that is away for a moment would return to a cluster that it can't reach.
+        # A host that is briefly unavailable would return to a cluster that it can't reach.
         known = {
             key.removeprefix(keys.INVENTORY) for key in (await self._store.snapshot(keys.INVENTORY)).items
         }

@@ -2,7 +2,7 @@
 
 Rule 1: a host is a peer for as long as the store knows it, whether it lives or not.
 Rule 2: a peer whose device is new is removed and added again. Otherwise handshakes of a host whose clock went
-back would be refused: they look like old ones that somebody sends again (WireGuard, section 5.1).
+back would be refused: they look like replayed ones (WireGuard, section 5.1).
 Rule 3: a host behind a NAT dials, and keeps its NAT open by a small packet every 25 s. Hosts that are behind
 none learn its endpoint from what it sends. Two hidden hosts send to where a third one sees the other.
 """
@@ -74,7 +74,7 @@ def endpoints(here: MeshHost, there: MeshHost) -> tuple[str, ...]:
     if not there.is_hidden:
         return there.endpoints
     if here.is_hidden and endpoint(here.seen_at)[0] == endpoint(there.seen_at)[0]:
-        return (*there.endpoints, there.seen_at)  # Behind one NAT, which may not lead back inside.
+        return (*there.endpoints, there.seen_at)  # Behind one NAT, which may not support hairpins.
     return (there.seen_at,)
 
 

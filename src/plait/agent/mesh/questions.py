@@ -19,14 +19,14 @@ RELAY = "relay"
 DETOUR = "detour"
 TUNNELS = "tunnels"
 ANSWERS_WITHIN_S = 3.0
-"""With room for the handshake that the first question brings about."""
+"""Includes the time for the handshake that the first question causes."""
 _GREETING = "plait 1 "
 _IS = " = "
 _MAX_BYTES = 200
 _HEADER_BYTES = 28
 """IPv4 and UDP."""
 _AT_ONCE = 100
-"""Open questions; the socket has room for their answers."""
+"""Open questions; the socket's buffer holds their answers."""
 
 Address = tuple[str, int]
 Answer = Callable[[str, str], Awaitable[str | None]]

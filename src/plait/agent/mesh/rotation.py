@@ -26,7 +26,7 @@ from plait.store.api import Store
 from plait.store.follow import Changes, Full, follow
 
 FIRST_PAUSE_S, LAST_PAUSE_S = 0.25, 3.0
-"""Between rounds; the pause grows while nothing changes. Packets on a way that was left arrive in it."""
+"""Between rounds; the pause grows while nothing changes. Packets on the former path arrive meanwhile."""
 IDLE_S = 60.0
 FORCED_AFTER_S = 20.0
 """Also the time after which `plait status` names the hosts that a rotation waits for."""
@@ -53,7 +53,7 @@ class Owner(Protocol):
 
 
 class Rotation:
-    """See the module's docstring.
+    """Rotates this host's key, and takes part in the rotations of other hosts.
 
     `living` returns the living hosts' names, None until they are known. `on_state` gets "ok" or the problem.
     """

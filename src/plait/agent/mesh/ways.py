@@ -1,8 +1,7 @@
-"""How this host speaks to each other one: since when, and whether it has to try another way. Without sockets
-and clock.
+"""The path to each peer: since when it works, and whether to try another one. No sockets, no clock.
 
     bytes received grow                        --> the peer answers
-    bytes sent grow, and none are received     --> it may be away, or a NAT is in between: after a while try
+    bytes sent grow, and none are received     --> it may be down, or a NAT is in between: after a while try
                                                    the next endpoint
 
 A peer answers data within 10 s, if only by an empty packet (WireGuard, section 6.5). Nothing answers an empty
@@ -56,7 +55,7 @@ class Ways:
             pair.received_bytes, pair.sent_bytes = peer.received_bytes, peer.sent_bytes
 
     def silent(self, now: float) -> list[str]:
-        """Return the peers to which another way has to be tried."""
+        """Return the peers to which another path has to be tried."""
         return [
             key
             for key, pair in self._pairs.items()
@@ -65,17 +64,17 @@ class Ways:
         ]
 
     def change(self, key: str, now: float, *, is_relayed: bool) -> None:
-        """Another way to the peer is tried from now on."""
+        """Note that another path to the peer is tried from now on."""
         pair = self._pairs[key]
         pair.tried_since, pair.is_relayed, pair.since = now, is_relayed, None
 
     def spoken_since(self, key: str) -> float | None:
-        """Return since when the peer has answered by the present way; None if it never has."""
+        """Return since when the peer has answered by the present path; None if it never has."""
         pair = self._pairs.get(key)
         return None if pair is None else pair.since
 
     def silent_since(self, key: str, now: float) -> float | None:
-        """Return since when a peer has not answered; None if it does, or was told nothing."""
+        """Return since when a peer has not answered; None if it does, or nothing was sent to it."""
         pair = self._pairs.get(key)
         if pair is None or pair.silent_since is None or now - pair.silent_since < PATIENCE_S:
             return None

@@ -10,7 +10,7 @@ Rule 2: addresses that the agent finds at its start are probed while in use, so 
 Rule 3: all gateway hosts probe a router's addresses, so a failover waits for no probe.
 Rule 4: probes have this host's MAC, because switches would learn a shared one at the wrong host.
 
-Three probes take 0.12 s instead of the 4 to 7 s of RFC 5227, because a floating address that moves is silent
+Three probes take 0.12 s instead of the 4 to 7 s of RFC 5227, because a floating IP that moves is silent
 meanwhile; a later answer still counts. Addresses of pairs and routed IPv6 prefixes are not probed, because
 they pass from one MAC to another on purpose.
 """
@@ -48,7 +48,7 @@ _Addresses = Iterator[tuple[str, str, str]]
 
 
 class AddressConflicts:
-    """See the module's docstring. `is_connected`: whether the agent has a connection to the switch."""
+    """Probes and withholds addresses. `is_connected`: whether the agent is connected to the switch."""
 
     def __init__(self, engine: Engine, send: Send, is_connected: Callable[[], bool]) -> None:
         self._engine = engine
@@ -97,7 +97,7 @@ class AddressConflicts:
                     await self._wake.wait()
 
     async def _probe(self) -> None:
-        """Send the probes that are due, and release the addresses that nobody has answered for."""
+        """Send the probes that are due, and release the addresses whose probes got no answer."""
         now, view = monotonic(), self._engine.view
         probes, freed = [], []
         for where in self._probes.due(now):

@@ -125,7 +125,7 @@ def _whole(value: object) -> int:
 def _way_back(reason: int, answer: bytes, ofport: int) -> bytes:
     """The actions for an answer.
 
-    The quoted packet may have been translated on its way. Sending the answer through the packet's connection
+    The quoted packet may have been translated. Sending the answer through the packet's connection
     restores the addresses that the sender used. IPv6 answers have them already (`untranslated.py`).
     """
     is_v4 = int.from_bytes(answer[12:14], "big") == ETH_IPV4

@@ -1,6 +1,6 @@
 """Pings that have one number, go to one address outside, and leave with one that many endpoints share.
 
-The connection tracker translates addresses of pings, never their numbers, so the second one has no way out
+The connection tracker translates addresses of pings, never their numbers, so the second one can't leave
 (`apps/echoes.py`). It leaves with another number, which the agent gives it. Which one it had is kept with the
 connection, as its mark, so nothing is to be remembered here.
 
@@ -33,7 +33,7 @@ _ADDRESSES = {True: slice(22, 54), False: slice(26, 34)}
 
 
 class Echoes:
-    """See the module's docstring."""
+    """Renumbers pings whose identifier is taken, and restores it in their replies."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -41,7 +41,7 @@ class Echoes:
         self._datagrams = count(randrange(1 << 16))
 
     def renumber(self, punted: Punted) -> Onward | None:
-        """A ping whose number is taken, on its way out with another. Raises MalformedMessage."""
+        """Return a ping whose identifier is taken, with another one. Raises MalformedMessage."""
         is_v6 = int.from_bytes(punted.frame[12:14], "big") == ETH_IPV6
         zone, addresses = self._way_out(punted)
         address = next((each for each in addresses if (":" in each) == is_v6), None)

@@ -41,7 +41,7 @@ class Holder(NamedTuple):
 
 
 class EndpointAnnouncements:
-    """See the module's docstring."""
+    """Sends the announcements of addresses whose MAC has changed."""
 
     def __init__(self, engine: Engine, send: Send) -> None:
         self._engine = engine
@@ -124,7 +124,7 @@ def holder_of(view: View, key: Key) -> Holder | None:
 
 
 def _remember(of: OrderedDict[tuple[str, str], T], place: tuple[str, str], what: T) -> None:
-    """As the latest; the oldest goes where there is no room."""
+    """As the latest; the oldest is dropped when the capacity is reached."""
     of[place] = what
     of.move_to_end(place)
     if len(of) > REMEMBERED:

@@ -22,14 +22,14 @@ from plait.wire.openflow.actions import output
 from plait.wire.resolution import Sender, encode_question
 
 TIMES = 3
-"""How often an endpoint is asked: it may not run yet, and its flows may be on their way."""
+"""How often an endpoint is asked: it may not run yet, and its flows may not be installed yet."""
 PORTS_AT_ONCE = 20
 PAUSE_S = 1.0
-"""Between rounds of so many, whose answers leave room in the meter of reports."""
+"""Between rounds of so many, whose answers stay within the meter of reports."""
 
 
 class EndpointQueries:
-    """See the module's docstring."""
+    """Schedules and sends the queries to this host's endpoints."""
 
     def __init__(self, engine: Engine, send: Send) -> None:
         self._engine = engine

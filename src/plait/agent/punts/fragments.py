@@ -16,7 +16,7 @@ REMEMBERED_MAX = 1000
 
 
 class Fragments:
-    """See the module's docstring."""
+    """Finds the port of each fragment by the first fragment of its datagram."""
 
     def __init__(self) -> None:
         self._links: dict[tuple[bytes, int, int], int] = {}

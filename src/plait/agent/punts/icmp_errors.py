@@ -27,7 +27,7 @@ from plait.wire.openflow.actions import resubmit
 
 
 class IcmpErrors:
-    """See the module's docstring."""
+    """Builds the ICMP errors for punted packets."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine

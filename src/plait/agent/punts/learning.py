@@ -1,6 +1,6 @@
 """IPv6 addresses that endpoints make themselves are learned, kept and given up (docs/design/guests.md).
 
-    a probe for duplicates that nobody answers    --> the port has the address
+    an unanswered probe for duplicates            --> the port has the address
     a question for routers, groups or by DHCPv6   --> the same of a link-local one, if the probe was missed
     another packet that port security drops       --> the same of one of a SLAAC prefix
     the address's multicast group is left (MLD)   --> the port has it no more
@@ -56,7 +56,7 @@ AskFirst = Callable[[Iterable[Question], Callable[[], object]], bool]
 
 
 class Learning:
-    """See the module's docstring."""
+    """Learns the IPv6 addresses of this host's endpoints."""
 
     def __init__(self, engine: Engine, ask_first: AskFirst | None = None) -> None:
         self._engine = engine

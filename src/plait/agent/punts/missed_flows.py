@@ -14,7 +14,7 @@ from plait.wire.resolution import decode_question
 
 
 class MissedFlows:
-    """See the module's docstring."""
+    """Moves the flows that packets have missed to the front of the queue."""
 
     def __init__(self, engine: Engine, requests: RepeatedRequests) -> None:
         self._engine = engine
@@ -30,7 +30,7 @@ class MissedFlows:
 
 
 def _missed_key(punted: Punted) -> bytes:
-    """Return the key of the flow that would have led the packet on, if its receiver is known."""
+    """Return the key of the flow that would have forwarded the packet, if its receiver is known."""
     if len(punted.frame) < ETHERNET_HEADER_BYTES:
         raise MalformedMessage("frame", 0, "shorter than its header")
     if punted.table == Table.RESOLVE:

@@ -13,7 +13,7 @@ from plait.wire.origin import origin_of
 
 
 class NewSenders:
-    """See the module's docstring."""
+    """Learns the owners of addresses from the packets that endpoints send."""
 
     def __init__(self, engine: Engine, claims: Claims, learning: Learning) -> None:
         self._engine = engine

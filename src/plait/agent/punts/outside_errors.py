@@ -3,9 +3,9 @@
 The agent gets the packet before any translation, so the error reveals no internal address. If this host has
 no address of the family, the error comes from the address that the packet was sent to.
 
-A packet that left one network here and came in again for another one gets its error the same way. The error
-goes to the sender's external address, like an answer, where the translation restores the packet that the
-sender sent.
+A packet that left one network here and came in again for another one gets its error by the same path. The
+error goes to the sender's external address, like an answer, where the translation restores the packet that
+the sender sent.
 """
 
 from ipaddress import ip_address
@@ -72,7 +72,7 @@ def _segment(view: View, ofport: int) -> str | None:
 
 
 def _mtu_bytes(view: View, external: Network, vni: int) -> int:
-    """Return the MTU of the way that the packet was to take: of its network, and of the tunnel before it."""
+    """Return the MTU of the path that the packet was to take: of its network, and of the tunnel before it."""
     network = next((each for each in view.all(Network) if each.vni == vni), external)
     if network == external:
         return smallest_mtu_bytes(Lens(view), external)

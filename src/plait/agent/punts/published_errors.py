@@ -31,13 +31,13 @@ _VERSIONS = {4: 4, 16: 6}
 
 
 class PublishedErrors:
-    """See the module's docstring."""
+    """Forwards ICMP errors to the endpoints behind published ports."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
 
     def forward(self, punted: Punted) -> Onward | None:
-        """The error on its way; None where nothing is published. Raises MalformedMessage."""
+        """Return the error to forward; None where nothing is published. Raises MalformedMessage."""
         about = quote(punted.frame)
         view = self._engine.view
         network = next((each for each in view.all(Network) if each.vni == punted.vni), None)

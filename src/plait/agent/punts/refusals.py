@@ -24,7 +24,7 @@ class BackendRefusals:
         self._dropped: OrderedDict[Hashable, None] = OrderedDict()
 
     def forward(self, punted: Punted) -> Onward | None:
-        """Return the reset on its way to the client, or None to drop it. Raises MalformedMessage."""
+        """Return the reset to forward to the client, or None to drop it. Raises MalformedMessage."""
         sequence, acknowledged = decode_tcp_numbers(punted.frame)
         connection = punted.out_port, decode_conversation(punted.frame), acknowledged
         # The reset of a closed port has the sequence number 0 (RFC 9293, section 3.10.7.1).

@@ -18,14 +18,14 @@ from plait.wire.resolution import decode_question
 
 
 class RepeatedRequests:
-    """See the module's docstring."""
+    """Holds unanswered requests, and repeats them when the switch has their answers."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._unanswered = Unanswered()
 
     def answer(self, punted: Punted) -> Onward | None:
-        """Hold the question, unless its answer was on the way to the switch while it was asked."""
+        """Hold the question, unless its answer was being sent to the switch while it was asked."""
         question = Question(punted.ofport, answers(punted.vni, decode_question(punted.frame)), punted.frame)
         if self._has_answer(question):
             return _again(question)

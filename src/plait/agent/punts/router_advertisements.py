@@ -36,7 +36,7 @@ Send = Callable[[bytes, bytes], Awaitable[None]]
 
 
 class RouterAdvertisements:
-    """See the module's docstring."""
+    """Schedules and sends the router advertisements of this host's endpoints."""
 
     def __init__(self, engine: Engine, send: Send) -> None:
         self._engine = engine

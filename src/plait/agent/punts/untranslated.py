@@ -1,4 +1,4 @@
-"""Restore the service's address in a packet that was on its way to a backend, for errors that quote it.
+"""Restore the service's address in a packet that was translated for a backend, for errors that quote it.
 
 IPv6 errors have to quote the packet as its sender sent it. The switch translates IPv4 errors when it sends
 them. In IPv6 errors it damages the quoted packet (Open vSwitch 3.1): the MTU if a UDP packet is quoted, the

@@ -1,9 +1,9 @@
 """Announce external addresses that are new at this host out of the uplink, as their owner would.
 
-    exits, floating addresses of own endpoints, own endpoints' addresses on physical networks and those that
-    are routed as they are, those of routers that this is the first living gateway host of, with the floating
-    ones that these have
-    --> new here, and not withheld --> gratuitous ARP, unsolicited advertisement; once more a second later
+    SNAT addresses, floating IPs of own endpoints, own endpoints' addresses on physical networks and those
+    that are routed as they are, and the addresses and floating IPs of routers whose first living gateway
+    host this is
+        --> new here, and not withheld --> gratuitous ARP, unsolicited advertisement; once more a second later
 
 Physical switches and routers send packets to the place where they saw an address last. Without the
 announcement, packets for an endpoint that has moved would go to its old host until they ask again.
@@ -49,7 +49,7 @@ class AddressBinding(NamedTuple):
 
 
 class UplinkAnnouncements:
-    """See the module's docstring. The first announcement waits for `ready`, by default for the view."""
+    """Sends the announcements. The first one waits for `ready`, by default for the view."""
 
     def __init__(
         self,

@@ -46,7 +46,7 @@ Counts = Callable[[], Awaitable[Mapping[tuple[int, str], int]]]
 
 
 class UplinkNeighbours:
-    """See the module's docstring."""
+    """Resolves and confirms this host's neighbours on external networks."""
 
     def __init__(self, engine: Engine, send: Send, counts: Counts) -> None:
         self._engine = engine
@@ -162,7 +162,7 @@ class UplinkNeighbours:
             await self._send(frame, away + output(uplink))
 
     async def _send_unreachable(self, where: Where, frame: bytes) -> None:
-        """Send an error in by the uplink, like an external router: so it is translated on its way."""
+        """Send an error in by the uplink, like an external router, so that it is translated."""
         network = self._engine.view.get(Network, where.network)
         own = self._own(where.network, ip_address(where.address).version)
         with suppress(MalformedMessage):

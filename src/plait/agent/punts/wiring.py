@@ -146,7 +146,7 @@ class PacketServices:
         self._learning.recall()
 
     def switch_connected(self) -> None:
-        """Repeat advertisements and queries, because none were sent while the switch was away."""
+        """Repeat advertisements and queries, because none were sent while the switch was unavailable."""
         self._advertisements.send_all_again()
         self._queries.ask_again()
         self._direct_link.switch_connected()

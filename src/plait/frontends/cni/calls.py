@@ -63,7 +63,7 @@ class Cni:
                 wanted = await self._with_external(spec_of(request))
                 settings = ContainerSettings()
                 if request.is_podmans:
-                    # Other runtimes have no labels, or pass them on as the configuration says.
+                    # Other runtimes have no labels, or pass them on as they are configured to.
                     settings = await self._labels.read(request.container, request.namespace)
                 return result.added(
                     request, await attach(self._site, self._attachments, request.key, wanted, settings)

@@ -30,11 +30,11 @@ _SPECIFIED = (
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*\Z")
 _LONGEST_NAME = 63
 _UNCHOSEN_BURST = (1 << 31) - 1
-"""Runtimes that let nobody choose a burst say so much or more: it would be no limit for minutes."""
+"""Runtimes without a burst setting send this value or more, which would lift the limit for minutes."""
 
 
 class PortMapping(msgspec.Struct, rename="camel"):
-    """A port of the host that leads to one of the container's."""
+    """A port of the host that is forwarded to one of the container's."""
 
     host_port: int
     container_port: int
@@ -117,7 +117,7 @@ class Request(msgspec.Struct, frozen=True):
 
     @property
     def valid_keys(self) -> frozenset[str] | None:
-        """Attachments that the runtime knows of; None if it does not say, which is no order to remove all.
+        """Attachments that the runtime knows of; None if it sends no list, which is no order to remove all.
 
         libcni calls the list `cni.dev/valid-attachments`, the specification's text `cni.dev/attachments`.
         """

@@ -1,6 +1,6 @@
 """The servers of a test's endpoints. Each answers with a receipt: its host's number, and the bytes received.
 
-A published port leads here from outside, so connections are bounded in number, size and time.
+A published port makes them reachable from outside, so connections are bounded in number, size and time.
 """
 
 import asyncio

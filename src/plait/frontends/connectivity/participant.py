@@ -4,8 +4,8 @@
 
 Rule 1: without a request there is no timer and no lease: only the watch of an empty prefix.
 Rule 2: a host takes part in one test at a time, probes once, and sends only from the test's own endpoints.
-Rule 3: its part ends with the request, when the store is away, and after `LIFETIME_S`. If the agent dies,
-the kernel removes the endpoints, and the next agent their ports.
+Rule 3: its part ends with the request, when the store is unavailable, and after `LIFETIME_S`. If the agent
+dies, the kernel removes the endpoints, and the next agent their ports.
 """
 
 import asyncio
@@ -62,7 +62,7 @@ _LISTENERS = (
 
 
 class Participant:
-    """See the module's docstring."""
+    """Runs this host's part of each requested connectivity test."""
 
     def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site

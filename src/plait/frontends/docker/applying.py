@@ -81,7 +81,7 @@ class _Place(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Applying:
-    """See the module's docstring."""
+    """Writes a container's names, security groups, services and published ports to the store."""
 
     site: Site
     engine: Engine
@@ -168,9 +168,9 @@ class Applying:
     ) -> None:
         """Note what the plugin could not know or refuse at the start of a container in Plait's networks."""
         if container.publishes and not routed:
-            applied.note(container, "has no published port: none of its networks leads out")
+            applied.note(container, "has no published port: none of its networks has egress")
         # If the plugin could not tell which container was starting, it has left the default route to another
-        # network. That matters once this network leads out.
+        # network. That matters once this network has egress.
         applied.lacks_route = not any(each.joined.gateway or each.joined.gateway_v6 for each in places)
         if applied.lacks_route and routed:
             applied.note(container, f"{NO_DEFAULT_ROUTE}: restart it")

@@ -45,7 +45,7 @@ _TROUBLE = (OSError, HttpError, msgspec.DecodeError)
 
 
 class Containers:
-    """See the module's docstring."""
+    """Inspects this host's containers, applies their names and labels, and reports their problems."""
 
     def __init__(
         self,
@@ -212,7 +212,9 @@ class Containers:
                 await self._networks.keep_in(docker)
             except IntentError as error:
                 log.warning("internal network leads out", network=docker.id[:12], reason=str(error))
-                text = f"Docker's internal network {docker.id[:12]} leads out, {error}, and restart the agent"
+                text = (
+                    f"Docker's internal network {docker.id[:12]} has egress, {error}, and restart the agent"
+                )
                 leaks.append(faults.problem(text))
         faults.replace("internal networks", leaks)
         # Guests first: without them, their owners' ports would leave their services.

@@ -31,7 +31,7 @@ class DnsSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DnsServers:
-    """See the module's docstring."""
+    """Handles the DNS settings of containers that have servers of their own."""
 
     def __init__(self, site: Site) -> None:
         self._site = site

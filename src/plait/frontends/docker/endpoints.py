@@ -2,10 +2,10 @@
 
     RequestAddress     begun: address, MAC and device are claimed, and the link stands
     CreateEndpoint     known by the endpoint's id, too
-    Join               up; told what the container's end has, and Docker moves it there
+    Join               up; Docker gets the settings of the container's end, and moves it there
     DeleteEndpoint     taken out, with all that it had
 
-Docker says the MAC with the first call and with the second: by it they meet. From `CreateEndpoint` on the
+The first two calls both carry the MAC, which correlates them. From `CreateEndpoint` on the
 attachment is marked with the endpoint's id, by which all later calls name it, also to an agent that was
 restarted. From `Join` on it is Docker's to remove. Before, and without a link, it goes when its address is
 given back: that is Docker's last call about an endpoint. After `DeleteEndpoint` that call is late: the
@@ -74,7 +74,7 @@ class Endpoints:
     async def reserve(self, pool: str, address: str, mac: str) -> str:
         """Plug in an endpoint with `address` ("": any of the pool); returns it with its prefix length.
 
-        For an address of the other family, the MAC says whose it is. A call that was heard before gets the
+        For an address of the other family, the MAC identifies the endpoint. A repeated call gets the
         same answer. Raises IntentError, Invalid, StoreError, LinkUnusable.
         """
         docker, of = await self._networks.with_pool(pool)
@@ -116,8 +116,8 @@ class Endpoints:
     async def create(
         self, network: str, endpoint: str, wanted: Interface, groups: tuple[str, ...] = ()
     ) -> Interface:
-        """Know an endpoint by its id; returns what was left to us. A call that was heard before gets the
-        same. `groups` (names) are to filter it.
+        """Know an endpoint by its id; returns what was left to us. A repeated call gets the same answer.
+        `groups` (names) are to filter it.
 
         Where addresses are another IPAM driver's, it is plugged in now. Raises as `reserve`.
         """
@@ -174,9 +174,9 @@ class Endpoints:
             self._preferred.pop(key, None)
 
     async def routes_inside(self, attached: Attached, networks: AbstractSet[str | None]) -> list[Route]:
-        """Return routes to all that a network without a way out has, instead of its default routes.
+        """Return routes to all that a network without egress reaches, instead of its default routes.
 
-        Such a network leads to the subnets of its routers and to the host's resolver. Docker refuses a second
+        Such a network reaches the subnets of its routers and the host's resolver. Docker refuses a second
         route to the same destination, and a route to one of the container's networks: `networks` are the
         Docker networks that the container may have besides (None: any). Raises StoreError, OSError.
         """
@@ -271,7 +271,7 @@ class Endpoints:
         try:
             self._begun[key] = await self._attachments.begin(key, wanted)
         except NotFound:
-            # It may be the network itself that somebody deleted.
+            # The network itself may have been deleted.
             await self._networks.recheck(docker.id)
             raise
         finally:

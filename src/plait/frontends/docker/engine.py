@@ -30,7 +30,7 @@ _CHANGES = ("start", "die", "destroy", "rename", "pause", "unpause", "kill", "he
 class _EngineObject(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     """Fields as Docker writes them; others are passed over.
 
-    Fields that say which endpoints live have no default: without one, all of a container would be a leftover.
+    Fields that list live endpoints have no default, because a missing one would make them all leftovers.
     """
 
 
@@ -55,7 +55,7 @@ class Health(_EngineObject, frozen=True, kw_only=True):
 
 
 class State(_EngineObject, frozen=True, kw_only=True):
-    """`error`: why it could not be started. `health` None: nobody checks it."""
+    """`error`: why it could not be started. `health` None: it has no health check."""
 
     running: bool
     paused: bool = False

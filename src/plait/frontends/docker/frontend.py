@@ -13,7 +13,7 @@ from plait.frontends.http import serving
 
 
 class Docker:
-    """See the module's docstring."""
+    """The Docker frontend of an agent."""
 
     def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site
@@ -42,5 +42,5 @@ class Docker:
 
 
 def swarm_socket(config: Config) -> Path:
-    """Where the plugin leads that a swarm has, beside the agent's own socket."""
+    """Return the socket that a swarm's plugin uses, beside the agent's own socket."""
     return Path(config.socket).with_name("swarm.sock")

@@ -51,7 +51,7 @@ class Networks:
         self.names: dict[str, str] = {}
         """Ids of all networks that Docker has, also of other drivers, by its names for them."""
         self.mislabelled: dict[str, str] = {}
-        """Ids of those with a label that is meant to filter containers: Docker tells no driver of labels."""
+        """Ids of those with a label meant to filter containers: Docker passes no labels to drivers."""
         self.ignored_labels: dict[str, str] = {}
         """Another label that is meant as an option of Plait's, by the id of its network."""
 
@@ -131,7 +131,7 @@ class Networks:
     async def create(self, request: NetworkRequest) -> None:
         """Let a Docker network stand for the one that it names, which is made if there is none.
 
-        A call that was heard before changes nothing. Raises IntentError, Invalid, StoreError; then what was
+        A repeated call changes nothing. Raises IntentError, Invalid, StoreError; then what was
         made for it is gone again.
         """
         if await self.find(request.network_id) is not None:
@@ -176,7 +176,7 @@ class Networks:
             self._proposed.discard(prefix)
 
     async def keep_in(self, docker: DockerNetwork) -> None:
-        """Let nothing lead out of what an internal Docker network stands for: earlier agents did not say so.
+        """Mark the network of an internal Docker network as internal, which earlier agents did not do.
 
         Raises IntentError, StoreError.
         """
@@ -196,7 +196,7 @@ class Networks:
             await give_up(self._site.intent(docker.project), docker.network)
 
     async def lead_out(self, ids: AbstractSet[str | None]) -> bool:
-        """Whether one of these Docker networks may lead out, as other drivers' do. Raises StoreError."""
+        """Whether one of these Docker networks may have egress, as other drivers' do. Raises StoreError."""
         dockers = {each.id: each for each in await self.all()} if ids else {}
         for id in ids:
             if id is None or (docker := dockers.get(id)) is None:

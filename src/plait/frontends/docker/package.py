@@ -1,6 +1,6 @@
 """The plugin that a swarm wants: Docker's managed kind, which comes as a folder and is run by Docker.
 
-It does nothing but lead to the agent. Docker looks for its socket in a folder of the host's that the plugin
+It only points Docker to the agent. Docker looks for its socket in a folder of the host's that the plugin
 sees, too; the plugin puts a link there, by which Docker finds the agent's socket, and sleeps.
 """
 
@@ -22,7 +22,7 @@ while :; do sleep 86400 & wait; done
 
 
 def write_package(folder: Path, socket: Path) -> None:
-    """Make `folder`, for `docker plugin create plait FOLDER`; it leads to `socket`. Raises Invalid."""
+    """Make `folder`, for `docker plugin create plait FOLDER`; it links to `socket`. Raises Invalid."""
     root = folder / "rootfs"
     try:
         root.mkdir(parents=True)

@@ -116,7 +116,7 @@ class Plugin:
             reply = refusal(path, reason)
         except Exception:
             log.exception("call failed, the agent goes on", call=path[1:])
-            reply = refusal(path, "this failed inside Plait's agent: its log says why")
+            reply = refusal(path, "this failed inside Plait's agent: its log has the reason")
         log.debug("answered", call=path[1:], took_ms=round(1000 * (monotonic() - began), 1))
         return encoded(reply)
 
@@ -168,7 +168,7 @@ class Plugin:
             if not request.address:  # Else the swarm repeats what it was given: its labels are in the store.
                 await self.service_labels.write_for_task()
             return {"Address": await self.swarm.request(request.pool_id, request.address)}
-        # A gateway is nobody's: the network that will have it comes next, and says so again.
+        # A gateway needs no reservation: the next call creates its network, and names it again.
         prefix = checks.prefix(prefix_of(request.pool_id))
         gateway = request.address or default_gateway(prefix) or prefix.network_address
         return {"Address": f"{gateway}/{prefix.prefixlen}"}
@@ -189,7 +189,7 @@ class Plugin:
         labels.refuse_unknown(request.asked, given_as="option")
         groups = labels.read_groups(request.asked)
         if unfit := set(request.asked) - set(labels.GROUPS):
-            raise Invalid(f"option {min(unfit)!r} is a label: say '--label {min(unfit)}=...'")
+            raise Invalid(f"option {min(unfit)!r} is a label: use '--label {min(unfit)}=...'")
         # Docker 29 removes the network from a container that is refused in a later call.
         await refuse_taken(self._site, await self.networks.get(request.network_id), request.published)
         chosen = await self.endpoints.create(request.network_id, request.endpoint_id, wanted, groups)
@@ -219,7 +219,7 @@ class Plugin:
             await self._site.links.set_mtu(interface, mtu_bytes)
         return {
             "InterfaceName": {"SrcName": interface, "DstPrefix": "eth"},
-            # Also of an internal network, which leads nowhere: names are asked for by way of it.
+            # An internal network has a gateway, too, because DNS queries pass through it.
             "Gateway": next((each for each in gateways if ":" not in each), ""),
             "GatewayIPv6": next((each for each in gateways if ":" in each), ""),
             "StaticRoutes": [

@@ -1,6 +1,6 @@
 """Docker's pools of addresses.
 
-Docker asks for a pool before it says which network it is for, and for an address with nothing but the pool's
+Docker asks for a pool before it names the network, and for an address with nothing but the pool's
 id. So the id is one that the network will have, too: the prefix, counted among those of this host's Docker
 networks that have the same. Nothing has to be remembered between the two calls, and nothing is left of a
 network that never came.
@@ -45,7 +45,7 @@ class Proposed:
         """Raises Invalid if Docker holds too many: an error is all that ends its loop."""
         if self._held.total() >= MOST_PROPOSED:
             raise Invalid(
-                f"Docker takes {prefix} for no new network, because this host reaches it otherwise: say "
+                f"Docker takes {prefix} for no new network, because this host reaches it otherwise: use "
                 f"'--subnet {prefix}' if the network is to have it all the same, or choose another prefix"
             )
         self._held[prefix] += 1
@@ -78,5 +78,5 @@ def refuse_range(sub_pool: str) -> None:
     if sub_pool:
         raise Invalid(
             f"--ip-range {sub_pool} is for hosts that don't know of each other: leave it out, or "
-            "say by 'plait subnet set --pool' which addresses are given"
+            "restrict the addresses with 'plait subnet set --pool'"
         )

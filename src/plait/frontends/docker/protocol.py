@@ -47,7 +47,7 @@ class PoolRequest(Message, frozen=True, kw_only=True):
 
 
 class AddressRequest(Message, frozen=True, kw_only=True):
-    """`address` "": any. `options` say whether it is for a gateway, or which MAC will have it."""
+    """`address` "": any. `options` show whether it is for a gateway, or which MAC will have it."""
 
     pool_id: str
     address: str = ""
@@ -63,8 +63,7 @@ class AddressRequest(Message, frozen=True, kw_only=True):
 
 
 class Pool(Message, frozen=True, kw_only=True):
-    """A pool as it became part of a network; `gateway` with prefix length. `address_space` says whose it
-    is."""
+    """A pool as it became part of a network; `gateway` with prefix length. `address_space` is its owner."""
 
     address_space: str = ""
     pool: str = ""
@@ -82,7 +81,7 @@ class NetworkRequest(Message, frozen=True, kw_only=True):
 
     @property
     def pools(self) -> list[Pool]:
-        """Those of both families that say which addresses they have."""
+        """Those of both families that name their addresses."""
         return [each for each in (*(self.v4 or ()), *(self.v6 or ())) if each.pool]
 
     @property
@@ -143,7 +142,7 @@ class EndpointRequest(Message, frozen=True, kw_only=True):
 
 
 class NetworkCall(Message, frozen=True, kw_only=True):
-    """Any call about a network that needs only to say which one."""
+    """Any call about a network that only names the network."""
 
     network_id: str
 
@@ -161,7 +160,7 @@ M = TypeVar("M", bound=Message)
 def decode(kind: type[M], call: str, body: bytes) -> M:
     """Raises Invalid for whatever is not that call."""
     if not body:
-        # It sends a call again whose answer never came, but not what the call said.
+        # Docker repeats a call that got no answer, but without its body.
         raise Invalid("Plait's agent was restarted while Docker waited for its answer: try again")
     try:
         return msgspec.json.decode(body, type=kind)

@@ -1,6 +1,6 @@
-"""`docker run -p`: ports of this host that lead to a container, with the client's address kept.
+"""`docker run -p`: ports of this host that are forwarded to a container, with the client's address kept.
 
-Docker names them when a network becomes the container's way out, and takes them back when another one does.
+Docker names them when a network becomes the container's egress, and revokes them when another one does.
 """
 
 import random
@@ -47,7 +47,7 @@ async def publish(site: Site, docker: DockerNetwork, port: Port, bindings: Seque
 
 
 async def unpublish(site: Site, docker: DockerNetwork, port: Port) -> None:
-    """Let nothing lead there any more. Raises StoreError."""
+    """Unpublish the ports. Raises StoreError."""
     published = (await uses_of(site.store, port.id)).publications
     await site.intent(docker.project).published.unpublish_all([each.id for each in published])
 
@@ -55,8 +55,8 @@ async def unpublish(site: Site, docker: DockerNetwork, port: Port) -> None:
 async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[PortBinding]) -> None:
     """Raises IntentError, Invalid for ports that `publish` will refuse for certain, and StoreError.
 
-    Docker names a container's ports with each of its endpoints, and names no container. So a port that leads
-    into another network may be this container's own.
+    Docker names a container's ports with each of its endpoints, and names no container. So a port that is
+    forwarded into another network may be this container's own.
     """
     choices = [_numbers(docker, binding) for binding in bindings]
     wanted = merged(numbers[0] for numbers in choices if len(numbers) == 1)
@@ -78,7 +78,7 @@ async def _external_of(site: Site, docker: DockerNetwork) -> str | None:
 
 
 async def _refuse_published(site: Site, docker: DockerNetwork, external: str, number: PortNumber) -> None:
-    """Raises Taken if a port leads to another container of the network, or to a service."""
+    """Raises Taken if a port is forwarded to another container of the network, or to a service."""
     known = site.engine.view.members(*number_outside(external, number.protocol, number.number))
     for each in [each for each in known.values() if isinstance(each, Publication)]:
         is_here = each.floating is None and each.host in (None, site.config.host)
@@ -88,8 +88,7 @@ async def _refuse_published(site: Site, docker: DockerNetwork, external: str, nu
         if is_here and is_others and overlaps and (await site.store.get([keys.publication(each.id)])).items:
             holder = await describe_port(site.store, (each.port or each.service or "").encode())
             raise Taken(
-                f"port {number.number}/{number.protocol} is published at this host already, and leads to "
-                f"{holder}",
+                f"port {number.number}/{number.protocol} is published at this host already, for {holder}",
                 "choose another number, or stop that container",
             )
 

@@ -1,4 +1,4 @@
-"""Containers that Docker could not start because the store was away: started when it is back.
+"""Containers that Docker could not start during an outage of the store: they are started after it.
 
 Docker asks once. When a site gets its power back, hosts are often up before the store is, and a container
 with `--restart always` would stay down for good: Docker restarts what has ended, not what never began. The
@@ -24,7 +24,7 @@ PROMISE = "Plait starts it when the store is back, if it is to restart"
 
 
 class Restarts:
-    """See the module's docstring."""
+    """Starts the containers that the plugin refused while the store was unavailable."""
 
     def __init__(self, site: Site, engine: Engine) -> None:
         self._site = site

@@ -5,7 +5,8 @@
     a host starts a task            --> its service's labels count as its own
 
 Rule 1: a task runs only after a manager has given it an address, so its labels are in the store by then. If
-the manager's Docker does not answer in time, the store says so, and new tasks are closed until it answers.
+the manager's Docker does not answer in time, the store records that, and new tasks are closed until it
+answers.
 Rule 2: a record has only labels that may be meant for Plait, so most swarms have none.
 """
 
@@ -38,7 +39,7 @@ _Record = dict[str, dict[str, str]]
 
 
 class ServiceLabels:
-    """See the module's docstring."""
+    """Writes the labels of a swarm's services to the store, and reads them for tasks."""
 
     def __init__(self, site: Site, engine: Engine) -> None:
         self._store = site.store

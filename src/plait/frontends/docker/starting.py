@@ -24,7 +24,7 @@ from plait.model.checks import Invalid
 from plait.model.policy import CLOSED
 
 _LISTS_WITHIN_S = 1.0
-"""While Docker itself starts, with its containers, it answers nobody."""
+"""While Docker itself starts, with its containers, it answers no request."""
 _INSPECTS_WITHIN_S = 0.25
 """If no inspection returns for so long, Docker works on all remaining candidates."""
 _AT_ONCE = 16
@@ -34,7 +34,7 @@ Labels = Mapping[str, str]
 
 
 class Starting:
-    """See the module's docstring."""
+    """Finds the containers that a call of the plugin may be about."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine

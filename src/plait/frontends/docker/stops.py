@@ -19,7 +19,7 @@ Backends = Sequence[tuple[Service, str]]
 
 
 class Stops:
-    """See the module's docstring."""
+    """Drains a container's backends when it receives its stop signal."""
 
     def __init__(self, site: Site) -> None:
         self._site = site

@@ -3,7 +3,7 @@
     manager   RequestPool, AllocateNetwork, RequestAddress   an address belongs to the swarm
     host      CreateNetwork, RequestAddress for that one     it belongs to a port, as everywhere
 
-The store records the given addresses for the manager that leads next. A new leader requests again all that
+The store records the given addresses for the swarm's next leader. A new leader requests again all that
 its swarm has, and gets it. A service's virtual address is stored with the service that answers there
 (virtual.py), and removed with it.
 
@@ -122,7 +122,8 @@ class SwarmPools:
 
 
 async def note(store: Store, prefix: str, address: str, service: Service) -> None:
-    """Say what answers at an address that a manager gave; if it has been released, the service goes at once.
+    """Record the service at an address that a manager gave; if it has been released, the service goes at
+    once.
 
     Raises StoreError.
     """
@@ -140,7 +141,7 @@ async def note(store: Store, prefix: str, address: str, service: Service) -> Non
 
 
 async def check(site: Site, request: NetworkRequest) -> None:
-    """Raises IntentError, Invalid if hosts could not have the network: managers say so at once."""
+    """Raises IntentError, Invalid if hosts could not have the network: managers refuse it at once."""
     requested = options.read(request.options or {})
     if requested.network is None:
         return

@@ -1,7 +1,7 @@
 """A swarm's service at its virtual address: one of Plait's answers there, with the tasks behind it.
 
-For its own driver Docker has IPVS do that, in every container. Managers choose the address, and don't say
-whose it will be (swarm.py); dockerd on a task's host knows, once the task is up.
+For its own driver Docker has IPVS do that, in every container. Managers choose the address, and don't name
+its service (swarm.py); dockerd on a task's host knows, once the task is up.
 
 Docker reports a task's service only after the start, and without an event, so the agent asks several times.
 """
@@ -49,7 +49,7 @@ async def create(site: Site, docker: DockerNetwork, task: Container, address: st
     if not ports:
         raise Invalid(
             f"service {name!r} does not answer at its address {address}, because its image exposes no port: "
-            "say EXPOSE there, or create the service with '--endpoint-mode dnsrr'"
+            "add EXPOSE to the image, or create the service with '--endpoint-mode dnsrr'"
         )
     intent = site.intent(docker.project)
     network = await intent.networks.get(docker.network)
@@ -64,7 +64,8 @@ async def create(site: Site, docker: DockerNetwork, task: Container, address: st
     try:
         service = await _create(intent, spec)
     except Taken:
-        # The name is another's, such as a service's that labels made. Docker leads its own containers here.
+        # The name is another's, such as a service's that labels made. Docker resolves it to this address for
+        # its own containers.
         service = await _create(intent, replace(spec, aliases=()))
     return service
 

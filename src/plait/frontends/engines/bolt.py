@@ -66,7 +66,7 @@ def _find(data: memoryview, page_size: int, bucket: bytes, key: bytes) -> tuple[
         if flags & _IS_LEAF:
             return _in_leaf(page, count, key)
         page = data[_child(page, count, key) * page_size :]
-    raise Damaged("its pages lead in a circle")
+    raise Damaged("its pages form a loop")
 
 
 def _in_leaf(page: memoryview, count: int, key: bytes) -> tuple[bool, bytes] | None:

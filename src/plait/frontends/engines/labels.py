@@ -2,8 +2,8 @@
 
 plait.service=web:80:8080        it is a backend of service web: port 80 there is 8080 here
 plait.health=http:/healthz       the health check of its service
-plait.groups=servers,monitored   groups whose rules filter it; plait.group is the same
-plait.publish=8080:80            port 8080 outside leads to its service, or to it alone
+plait.groups=servers,monitored   its security groups; plait.group is the same
+plait.publish=8080:80            external port 8080 is forwarded to its service, or to it alone
 """
 
 import re
@@ -76,7 +76,7 @@ def read_groups(labels: Mapping[str, str]) -> tuple[str, ...]:
     named = {label: _listed(labels[label]) for label in GROUPS if label in labels}
     for label, groups in named.items():
         if not groups:
-            raise Invalid(f"label {label} is empty: name a group, or leave it out")
+            raise Invalid(f"label {label} is empty: name a security group, or leave it out")
     return tuple(checks.name(each, "group") for groups in named.values() for each in groups)
 
 

@@ -25,7 +25,7 @@ class NetworkOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Requested properties of a Docker network; None: the default.
 
     `network`: the name in Plait, by which hosts agree. `router` joins it with others; `external` is the
-    network by which it leads out and on which containers' ports are published. Its containers are in
+    network for its egress, and the one on which containers' ports are published. Its containers are in
     `groups`. Rates are (kbit/s, kbit of burst), of each container. `domain` is appended to containers' names,
     besides Plait's. `listen`: the host's address for ports that are published without one.
     """
@@ -104,11 +104,14 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
 _TRUE, _FALSE = ("true", "t", "1"), ("false", "f", "0")
 _WITH_NAT = "Plait translates to the address of the host's route: leave it out"
 _RESTRICTING: Mapping[str, tuple[tuple[str, ...], str]] = {
-    f"{_BRIDGES}enable_icc": (_TRUE, "say '-o plait.groups=GROUP' with a group that has no rule for ingress"),
-    f"{_BRIDGES}enable_ip_masquerade": (_TRUE, "say --internal for a network without egress"),
-    f"{_BRIDGES}inhibit_ipv4": (_FALSE, "say --internal for a network without egress"),
-    f"{_BRIDGES}gateway_mode_ipv4": (("nat",), "say --internal, or '-o plait.external=NETWORK'"),
-    f"{_BRIDGES}gateway_mode_ipv6": (("nat",), "say --internal, or '-o plait.external=NETWORK'"),
+    f"{_BRIDGES}enable_icc": (
+        _TRUE,
+        "use '-o plait.groups=GROUP' with a security group without ingress rules",
+    ),
+    f"{_BRIDGES}enable_ip_masquerade": (_TRUE, "use --internal for a network without egress"),
+    f"{_BRIDGES}inhibit_ipv4": (_FALSE, "use --internal for a network without egress"),
+    f"{_BRIDGES}gateway_mode_ipv4": (("nat",), "use --internal, or '-o plait.external=NETWORK'"),
+    f"{_BRIDGES}gateway_mode_ipv6": (("nat",), "use --internal, or '-o plait.external=NETWORK'"),
     f"{_DOCKERS}host_ipv4": ((), _WITH_NAT),
     f"{_DOCKERS}host_ipv6": ((), _WITH_NAT),
     f"{_DOCKERS}container_iface_prefix": (("eth",), "interfaces are called eth0 and so on: leave it out"),
@@ -124,10 +127,10 @@ def may_filter(label: str) -> bool:
 
 
 def refuse_for_pool(options: Iterable[str]) -> None:
-    """Raises Invalid for an option of a network that is given with its addresses, where nobody reads it."""
+    """Raises Invalid for an option of a network that is given with its addresses, where it has no effect."""
     for name in options:
         if name in _OPTIONS and name not in ("plait.network", "plait.project"):
-            raise Invalid(f"--ipam-opt {name} does nothing: say '--opt {name}=...'")
+            raise Invalid(f"--ipam-opt {name} does nothing: use '--opt {name}=...'")
 
 
 def read(options: Mapping[str, Any]) -> NetworkOptions:

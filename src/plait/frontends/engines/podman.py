@@ -123,7 +123,7 @@ def _in_sqlite(path: Path, container: str) -> str | bytes | None:
 
 def _in_bolt(path: Path, container: str) -> str | bytes | None:
     with path.open("rb") as file:
-        # podman opens the file for moments only, and locks out everybody else then.
+        # podman opens the file for moments only, and locks it meanwhile.
         fcntl.flock(file, fcntl.LOCK_SH)
         with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
             return bolt.read(data, b"ctr", container.encode(), b"config")

@@ -24,7 +24,7 @@ async def propose(version: int, taken: AbstractSet[str], chance: random.Random, 
 def choose(version: int, taken: AbstractSet[str], reached: Sequence[Reached], chance: random.Random) -> str:
     """Return a prefix for a new network that no other network here has; each call proposes another one.
 
-    IPv6: a /64 with a random global id (RFC 4193, section 3.2), which nobody else has. IPv4: a /24 outside of
+    IPv6: a /64 with a random global id (RFC 4193, section 3.2), which is unique. IPv4: a /24 outside of
     all that the host has routes to or, where these cover everything (as a VPN's do), outside of its links.
     Raises Invalid if there is none.
     """

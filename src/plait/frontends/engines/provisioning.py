@@ -38,8 +38,8 @@ class Asked(msgspec.Struct, frozen=True):
 class Provided(msgspec.Struct, frozen=True, kw_only=True):
     """The network that an engine's network stands for.
 
-    `is_new`: it was made for this. `subnets`: one for each that was asked for. `external`: the network that
-    it was to lead out to; `groups`: those of its containers; both by id.
+    `is_new`: it was made for this. `subnets`: one for each that was asked for. `external`: the external
+    network for its egress; `groups`: those of its containers; both by id.
     """
 
     network: Network
@@ -67,7 +67,7 @@ async def provide(
     """
     if is_internal and (options.router is not None or options.external is not None):
         raise Invalid(
-            "an internal network leads nowhere: leave out --internal, or plait.router and plait.external"
+            "an internal network has no egress: leave out --internal, or plait.router and plait.external"
         )
     for _ in range(ATTEMPTS - 1):
         with suppress(Stale):
@@ -149,7 +149,7 @@ async def network_for(
 
 
 async def keep_in(intent: Intent, network: Network) -> Network:
-    """Let nothing lead out of a network. Raises IntentError while a router is on it."""
+    """Mark a network as internal. Raises IntentError while a router is on it."""
     if network.is_internal:
         return network
     try:

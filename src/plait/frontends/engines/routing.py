@@ -70,7 +70,7 @@ async def _by_default(intent: Intent, network: Network) -> str | None:
 
 
 async def _unpublished(intent: Intent, network: Network) -> Sequence[Publication]:
-    """Unpublish the ports that lead into a network, and return them."""
+    """Unpublish the ports that are forwarded into a network, and return them."""
     services = {each.id for each in await intent.services.list(network=network.id)}
     every = await intent.published.list()
     own = [each for each in every if each.port_network == network.id or each.service in services]

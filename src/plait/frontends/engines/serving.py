@@ -89,7 +89,7 @@ async def call(site: Site, port: Port, names: Iterable[str]) -> None:
     aliases = tuple(each for each in names if each.lower() not in services)[:MAX_ALIASES]
     if aliases and port.name != aliases[0]:
         with suppress(Taken, Invalid):
-            # In one change, which the flows of everything that leads to the port follow.
+            # In one change, which the flows of everything that forwards to the port follow.
             await intent.ports.set(port.id, name=aliases[0], aliases=aliases)
             return
     if port.aliases != aliases:
@@ -167,7 +167,7 @@ async def serve(
 
 
 async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], external: str | None) -> None:
-    """Let these ports of this host lead to a container without a service, and no others of its labels.
+    """Publish these ports of this host for a container without a service, and no others of its labels.
 
     Raises IntentError, Invalid, StoreError.
     """
@@ -223,7 +223,7 @@ def shortened(name: str) -> str:
 async def _declared_publications(
     site: Site, port: Port, numbers: Sequence[PortNumber], external: str | None
 ) -> tuple[DeclaredPublication, ...]:
-    """Raises IntentError if no router leads out of the port's network."""
+    """Raises IntentError if no router gives the port's network egress."""
     if not numbers:
         return ()
     called = await outside_of(site, port.project, port.network, external)

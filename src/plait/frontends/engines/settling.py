@@ -24,7 +24,7 @@ log = structlog.get_logger("plait.services")
 
 
 class Settling:
-    """See the module's docstring."""
+    """Settles the services whose containers are gone."""
 
     def __init__(self, site: Site) -> None:
         self._site = site

@@ -134,7 +134,7 @@ class Netavark:
     async def _with_published(
         self, container: Container, wanted: AttachmentSpec, namespace: str
     ) -> AttachmentSpec:
-        """podman names the same ports in all networks of a container: the first that leads out has them."""
+        """podman names the same ports in all networks of a container: the first with egress has them."""
         numbers = numbers_of(container)
         if not numbers or not container.network.publishes:
             return wanted
@@ -157,4 +157,4 @@ def _read(text: str, kind: type[R]) -> R:
     try:
         return msgspec.json.decode(text, type=kind)
     except msgspec.DecodeError as error:
-        raise Invalid(f"what podman says can't be read ({error}): is this version of podman newer?") from None
+        raise Invalid(f"podman's request can't be read ({error}): is this version of podman newer?") from None

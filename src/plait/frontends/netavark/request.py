@@ -66,7 +66,7 @@ class PodmanNetwork(msgspec.Struct, frozen=True):
 
 
 class PortMapping(msgspec.Struct, frozen=True):
-    """`range` ports of the host from `host_port` on that lead to as many of the container's."""
+    """`range` ports of the host from `host_port` on that are forwarded to as many of the container's."""
 
     host_port: int
     container_port: int
@@ -112,12 +112,12 @@ class Container(msgspec.Struct, frozen=True):
 def refuse_unfit(network: PodmanNetwork) -> None:
     """Raises Invalid for what `podman network create` takes and Plait can't do."""
     for name in filter(labels.is_ours, network.labels or {}):
-        raise Invalid(f"label {name!r} of a network does nothing: say '--opt {name}=...'")
+        raise Invalid(f"label {name!r} of a network does nothing: use '--opt {name}=...'")
     for subnet in network.subnets or ():
         if subnet.lease_range:
             raise Invalid(
-                "--ip-range is for hosts that don't know of each other: leave it out, or say by "
-                "'plait subnet set --pool' which addresses are given"
+                "--ip-range is for hosts that don't know of each other: leave it out, or restrict "
+                "the addresses with 'plait subnet set --pool'"
             )
     if network.routes:
         raise Invalid("--route can't be followed: leave it out, and 'plait subnet set --route' adds it")
@@ -147,7 +147,7 @@ def spec_of(container: Container, namespace: str) -> AttachmentSpec:
 
 
 def numbers_of(container: Container) -> list[PortNumber]:
-    """All ports of the host that are to lead to a container. Raises Invalid."""
+    """Return all ports of the host to publish for a container. Raises Invalid."""
     return [number for mapping in container.port_mappings or () for number in _numbers(mapping)]
 
 
