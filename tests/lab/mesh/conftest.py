@@ -17,6 +17,7 @@ PORT = NEW_PORT
 _IPV4, _ICMP, _TCP, _UDP = b"\x08\x00", 1, 6, 17
 _FRAGMENT_OFFSET = 0x1FFF
 _PORT_UNREACHABLE = b"\3\3"
+_WIREGUARD_HEADERS = {kind.to_bytes(4, "little") for kind in (1, 2, 3, 4)}
 
 
 @pytest.fixture(scope="module")
@@ -62,6 +63,9 @@ def _is_wireguard(frame: bytes) -> bool:
     if int.from_bytes(frame[20:22], "big") & _FRAGMENT_OFFSET:
         return frame[23] == _UDP  # The first fragment has the ports.
     if frame[23] == _ICMP and frame[34:36] == _PORT_UNREACHABLE:
-        frame = frame[:14] + frame[42:]
+        quoted = frame[:14] + frame[42:]
+        is_from_mesh = quoted[23] == _UDP and int.from_bytes(quoted[34:36], "big") == PORT
+        # A packet for a missing detour is quoted with the detour's port, which nftables has written.
+        return _is_wireguard(quoted) or (is_from_mesh and quoted[42:46] in _WIREGUARD_HEADERS)
     ports = int.from_bytes(frame[34:36], "big"), int.from_bytes(frame[36:38], "big")
     return frame[23] == _UDP and ports == (PORT, PORT)
