@@ -118,7 +118,9 @@ async def test_a_member_has_idle_hosts_and_itself_deleted_but_no_others(cluster,
         await Hosts(store).shut_out("living")
     await leaving.delete_by_manager(files, "idle")
     monkeypatch.setattr(services, "disable", lambda *units: None)
-    steps = leaving.Leaver(files, "h1", is_forced=False, leave_mesh=lambda: None).steps()
+    # The real removal has an event loop of its own.
+    leaver = leaving.Leaver(files, "h1", is_forced=False, leave_mesh=lambda: asyncio.run(asyncio.sleep(0)))
+    steps = leaver.steps()
     # Interrupted before its last step, and repeated without any rights.
     await carry_out(steps[:-1], print, is_dry=False)
     await cluster.until_roles("h1")

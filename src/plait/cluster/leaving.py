@@ -1,5 +1,6 @@
 """`plait cluster leave`: remove this host from the cluster, and delete its cluster files."""
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
@@ -80,7 +81,7 @@ class Leaver:
                     await delete_by_manager(self.files, self.host)
 
     async def _remove(self) -> None:
-        self.leave_mesh()
+        await asyncio.to_thread(self.leave_mesh)
         self.files.remove()
 
     async def _ports(self, store: Store) -> int | None:
