@@ -113,7 +113,7 @@ def test_the_page_follows_changes_and_lists_them(show, site):
     site.call(scenery.report, [port], PortState.UP)
     expect(page.get_by_label("new, up")).to_be_visible()
     site.shop(lambda shop: shop.ports.delete("new"))
-    expect(page.locator("aside h2")).to_have_text("Not here any more")
+    expect(page.locator("aside h2")).to_have_text("Not found")
     page.keyboard.press("5")
     changes = page.locator("tr", has_text="shop/new").locator("td:nth-child(2)")
     expect(changes).to_have_text(["port deleted", "port changed", "port created"])
@@ -402,7 +402,7 @@ def test_an_empty_page_fills_and_outlasts_its_store_and_its_server(visit, tmp_pa
         networks.to_have_count(3)
 
         etcd.kill()
-        verdict(page).to_have_text("The store is away")
+        verdict(page).to_have_text("The store is unavailable")
         networks.to_have_text(["first", "second", "third"])
         etcd.start()
         verdict(page).to_have_text("No hosts yet")

@@ -1,10 +1,10 @@
-// The page. It only reads: every request but signing in and out is a GET.
+// The web UI. It only reads: every request but signing in and out is a GET.
 //
 //   data/    the API, the live rows, and functions of them; no markup
 //   views/   the header, and one file for each tab
 //   panel/   the right side: problems, or the selected object
 //
-// Rule 1: the screen is a function of the rows and of the address behind `#`, so a link shares a view.
+// Rule 1: the screen is a function of the rows and of the URL's fragment, so a link shares a view.
 // Rule 2: values enter markup only by `html`, which makes text nodes of them.
 
 import { render } from "./vendor/preact.js";

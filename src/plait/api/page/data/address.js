@@ -1,4 +1,4 @@
-// The state of the view, kept behind the `#` of the address.
+// The state of the view, kept in the URL's fragment.
 
 import { useLayoutEffect, useState } from "../vendor/hooks.js";
 

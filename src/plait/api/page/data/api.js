@@ -1,4 +1,4 @@
-// Requests to the API. Paths are relative, so that a proxy may serve the page below any prefix.
+// Requests to the API. Paths are relative, so that a proxy may serve the web UI below any prefix.
 
 import { useEffect, useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
 

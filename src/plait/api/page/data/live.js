@@ -4,7 +4,7 @@ import { useState } from "../vendor/hooks.js";
 import { noAnswer, read, sleep, stream, useWhileVisible } from "./api.js";
 import { keyOf } from "./cluster.js";
 
-const SILENCE_MS = 40_000; // The server sends a sign of life every 15 s.
+const SILENCE_MS = 40_000; // The server sends a keepalive every 15 s.
 const FIRST_RETRY_MS = 250;
 const LAST_RETRY_MS = 4000;
 const KEPT_EVENTS = 500;
@@ -57,7 +57,7 @@ class Follower {
         this.#retryMs = FIRST_RETRY_MS;
         if (name === "reset") await this.#load(signal);
         else if (name === "changes" && data.revision > this.#revision) this.#apply(data);
-        else if (name === "store") this.#report("The store is away", data.reason && new Error(data.reason));
+        else if (name === "store") this.#report("The store is unavailable", data.reason && new Error(data.reason));
       }
     } finally {
       clearTimeout(watchdog);

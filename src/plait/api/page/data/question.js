@@ -1,4 +1,4 @@
-// The fields of the form "Why?" as a request. The command works in one project, and the page may show all.
+// The fields of the form "Why?" as a request. The command works in one project, and the web UI may show all.
 
 import { projectPath } from "./api.js";
 
@@ -21,7 +21,7 @@ export function requestOf(cluster, { from, to, port, protocol }) {
 }
 
 function fromInside(cluster, sender, from, to) {
-  if (!sender) throw new Error(`there is no endpoint '${from}': choose one of the list, or an address outside`);
+  if (!sender) throw new Error(`there is no endpoint '${from}': choose one from the list, or an external address`);
   const receiver = cluster.named("port", to, sender.project) ?? cluster.named("service", to, sender.project);
   // The command knows endpoints of another project only by their addresses.
   const target = receiver?.project === sender.project ? receiver.name : receiver?.addresses[0];
@@ -29,7 +29,7 @@ function fromInside(cluster, sender, from, to) {
   return { owner: sender, ends, from_address: sender.addresses.includes(from) && from };
 }
 
-/** The command finds the floating address or published port of a name. Its only argument is the target. */
+/** The command finds the floating IP or published port of a name. Its only argument is the target. */
 function fromOutside(cluster, client, to) {
   const spellings = (row) => [row.name, `${row.project}/${row.name}`];
   const service = cluster.all("service").find((each) => spellings(each).includes(to));
@@ -48,7 +48,7 @@ function endpoint(cluster, text) {
 }
 
 /** Return the command that allows it, with the project of the end that denies: a shell may be in another one. */
-export function wayOutOf(cluster, answer, project) {
+export function remedyOf(cluster, answer, project) {
   const { there, from_outside: entering } = answer;
   const denial = [there?.out, ...(there?.in ?? []), entering?.in].find((each) => each && !each.allowed);
   if (!answer.way_out || !denial) return answer.way_out;

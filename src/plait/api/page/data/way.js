@@ -1,5 +1,5 @@
-// An answer of `plait why` as ways to draw. A way is `{title, steps}`; a step is `{caption, name, detail}` with
-// an `outcome`: "passed", "stopped" or "unreached". Steps at which groups decide have their `judgement`.
+// An answer of `plait why` as paths to draw. A path is `{title, steps}`; a step is `{caption, name, detail}` with
+// an `outcome`: "passed", "stopped" or "unreached". Steps at which security groups decide have their `judgement`.
 
 export function waysOf(answer) {
   const { there, back, from_outside: entering } = answer;
@@ -16,15 +16,15 @@ export function waysOf(answer) {
 
 const end = (caption, name, address) => ({ isEnd: true, caption, name, detail: address === name ? null : address });
 
-/** The way back is drawn only if the answer is lost on it. */
+/** The return path is drawn only if it drops the reply. */
 function thereAndBack(title, steps, { back, passes }) {
   if (!back || back.passes) return [way(title, steps, passes)];
   const source = { ...steps.at(-1), caption: "from" };
   const returning = [...passageSteps(source, back), { ...steps[0], caption: "to" }];
-  return [way(title, steps, true), way("The answer", returning, false)];
+  return [way(title, steps, true), way("The reply", returning, false)];
 }
 
-/** A way that fails at none of its steps fails at its end. */
+/** A path that fails at none of its steps fails at its end. */
 function way(title, steps, passes) {
   const stop = passes ? Infinity : steps.findIndex((step, index) => step.stops || index === steps.length - 1);
   const outcome = (index) => (index < stop ? "passed" : index === stop ? "stopped" : "unreached");
@@ -50,8 +50,8 @@ function filterStep(side, judgement) {
 }
 
 function* routingSteps({ router, route, outside, elsewhere, has_way: hasWay }) {
-  if (router) yield { caption: "router", name: router, detail: hasWay ? route : "no way on", stops: !hasWay };
-  else yield { caption: "way", name: hasWay ? "direct" : "none", detail: hasWay && "same network", stops: !hasWay };
+  if (router) yield { caption: "router", name: router, detail: hasWay ? route : "no route", stops: !hasWay };
+  else yield { caption: "path", name: hasWay ? "direct" : "none", detail: hasWay && "same network", stops: !hasWay };
   if (elsewhere) yield { caption: "by EVPN", name: elsewhere.prefix, detail: elsewhere.vteps.join(", ") };
   if (outside) {
     yield {
@@ -73,7 +73,7 @@ function* enteringSteps(entering) {
   if (entering.in) yield filterStep("into", entering.in);
 }
 
-/** Return one way for each backend that may be chosen, failing ones first. */
+/** Return one path for each backend that may be chosen, failing ones first. */
 function serviceWays(answer, start, service) {
   const chosen = service.backends.filter((backend) => backend.chosen).sort((one, other) => one.passes - other.passes);
   const detail = service.port && `${chosen.length} of ${service.backends.length} backends`;

@@ -37,9 +37,9 @@ export function factsOf(cluster, row) {
 const mono = (text) => text && html`<span class="mono">${text}</span>`;
 const message = (text) => text && html`<p class="quiet"><${Message} text=${text} /></p>`;
 const published = (each) => `${each.published} on ${each.network} → ${each.target_port}`;
-const rate = (way, kbitS) => kbitS && `${way} ${kbitS / 1000} Mbit/s`;
+const rate = (direction, kbitS) => kbitS && `${direction} ${kbitS / 1000} Mbit/s`;
 
-/** A dead backend has the mark of its death, although its port is up. */
+/** A backend that fails its health check is marked as dead, although its port is up. */
 function backendLink(cluster, { name, project, state }) {
   const port = cluster.named("port", name, project);
   return html`<${Link} row=${port && state === "dead" ? { ...port, state } : port} name=${name} />`;
@@ -48,13 +48,15 @@ function backendLink(cluster, { name, project, state }) {
 const KINDS = {
   port: (port, { cluster, link, of }) => ({
     Addresses: port.addresses.map(mono),
-    Floating: of("floating").map((each) => mono(each.address)),
-    Published: of("published").map(published),
+    "Floating IPs": of("floating").map((each) => mono(each.address)),
+    "Published ports": of("published").map(published),
     Network: link("network", port.network),
     Host: cluster.named("host", port.host) ?? port.host,
-    Groups: port.groups.length ? port.groups.map((name) => cluster.named("group", name, port.project)) : "none",
+    "Security groups": port.groups.length
+      ? port.groups.map((name) => cluster.named("group", name, port.project))
+      : "none",
     Services: of("backend", "name").map((each) => link("service", each.service)),
-    Limits: [rate("in", port.qos?.ingress_kbit_s), rate("out", port.qos?.egress_kbit_s)],
+    "Rate limits": [rate("ingress", port.qos?.ingress_kbit_s), rate("egress", port.qos?.egress_kbit_s)],
     MAC: mono(port.mac),
     Device: mono(port.device),
   }),
@@ -70,22 +72,22 @@ const KINDS = {
     Subnets: of("subnet").map((each) => mono(each.prefix)),
     Physical: network.external,
     Routers: [...new Set(of("interface").map((each) => each.router))].map((name) => link("router", name)),
-    "Way out of": of("router", "gateway"),
-    Floating: of("floating").map((each) => html`${mono(each.address)} ${each.port}`),
-    Published: of("published").map((each) => `${each.published} → ${each.port ?? each.service}`),
+    "External gateway of": of("router", "gateway"),
+    "Floating IPs": of("floating").map((each) => html`${mono(each.address)} ${each.port}`),
+    "Published ports": of("published").map((each) => `${each.published} → ${each.port ?? each.service}`),
     Services: of("service"),
     Endpoints: of("port"),
   }),
   router: (router, { link, of }) => ({
     Networks: of("interface").map((each) => html`${link("network", each.network)} ${mono(each.address)}`),
-    "Way out": link("network", router.gateway),
+    "External gateway": link("network", router.gateway),
     Routes: router.routes.map(mono),
     Peers: of("peering").map((each) => html`${link("router", each.peer)} ${each.state}`),
   }),
   service: (service, { cluster, link, of }) => ({
     Addresses: service.addresses.map(mono),
     Ports: service.ports.join(", "),
-    Published: of("published").map(published),
+    "Published ports": of("published").map(published),
     Network: link("network", service.network),
     Backends: of("backend").map(
       (each) =>
@@ -100,6 +102,6 @@ const KINDS = {
         .map((rule) => html`<${State} state=${rule.action} /> ${trafficOf(rule)} ${side} ${rule.other_side}`),
       html`<${State} state=${group[direction]} /> by default`,
     ];
-    return { In: rules("ingress", "from"), Out: rules("egress", "to"), Members: of("port", "groups") };
+    return { Ingress: rules("ingress", "from"), Egress: rules("egress", "to"), Members: of("port", "groups") };
   },
 };

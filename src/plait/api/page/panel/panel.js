@@ -8,6 +8,7 @@ import { Traffic } from "./traffic.js";
 import { Who } from "./who.js";
 
 const HINT = "Select an endpoint to see who may reach it, and its connections and drops as they happen.";
+const CAPTIONS = { port: "endpoint", group: "security group", service: "load-balanced service" };
 const KEYS = [
   ["/", "search"],
   ["1–5", "views"],
@@ -21,11 +22,11 @@ export function Panel({ address, cluster, live, problems, verdict }) {
   const row = cluster.selectable(address.select);
   const { caption, name, facts } = row
     ? {
-        caption: joined(row.kind === "port" ? "endpoint" : row.kind, row.project),
+        caption: joined(CAPTIONS[row.kind] ?? row.kind, row.project),
         name: row.name,
         facts: factsOf(cluster, row),
       }
-    : (cellOf(cluster, address) ?? { name: "Not here any more", caption: "deleted, or of another project", facts: {} });
+    : (cellOf(cluster, address) ?? { name: "Not found", caption: "deleted, or of another project", facts: {} });
   return html`<aside class="card selected" key=${address.select} aria-label="Selection">
     <a class="close" href=${href({ select: null })} aria-label="Close">×</a>
     <small>${caption}</small>

@@ -1,4 +1,4 @@
-// Connections and drops of one endpoint as they happen: `plait observe`, with equal ones joined.
+// Connections and drops of one endpoint as they happen: `plait observe`, with equal ones merged.
 
 import { useState } from "../vendor/hooks.js";
 import { href } from "../data/address.js";

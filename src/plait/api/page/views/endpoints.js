@@ -10,7 +10,7 @@ const HEADS = {
   addresses: "Addresses",
   network: "Network",
   host: "Host",
-  groups: "Groups",
+  groups: "Security groups",
 };
 
 export function Endpoints({ address, cluster, matches }) {

@@ -1,4 +1,4 @@
-// The changes since the page was opened, the newest first.
+// The changes since the web UI was opened, the newest first.
 
 import { href } from "../data/address.js";
 import { keyOf } from "../data/cluster.js";
@@ -12,7 +12,7 @@ export function Events({ cluster, live, matches }) {
   );
   if (!events.length) {
     return html`<${Empty} title="Nothing has changed yet">
-      <p>Changes appear here while the page is open.</p>
+      <p>Changes appear here while the web UI is open.</p>
       <code>plait events --follow</code>
     <//>`;
   }

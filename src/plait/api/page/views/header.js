@@ -8,7 +8,7 @@ const STATES = {
   up: "Packets flow",
   down: "Something is missing, such as the host or the device",
   silent: "The host has not reported it yet",
-  unknown: "The agent of its host does not run",
+  unknown: "The agent of its host is not running",
   error: "An operator is needed",
 };
 

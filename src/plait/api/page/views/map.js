@@ -104,9 +104,9 @@ function LineHead({ lanes, children }) {
 }
 
 function RouterLine({ cluster, columns, lanes, link, row }) {
-  const peering = ({ peer, state }) => `${state === "joined" ? "joined with" : "waits for"} ${peer}`;
+  const peering = ({ peer, state }) => `${state === "joined" ? "peered with" : "waits for"} ${peer}`;
   const peers = cluster.of(row, "peering").map(peering);
-  const about = joined(!row.enabled && "disabled", row.gateway && `out to ${row.gateway}`, peers);
+  const about = joined(!row.enabled && "disabled", row.gateway && `external gateway to ${row.gateway}`, peers);
   return html`<tr class="router">
     <${LineHead} lanes=${lanes}><a ...${link(keyOf(row), [row])}>${row.title ?? row.name}</a>
       <small>${joined(row.title && row.name, "router")}</small><//>
@@ -123,7 +123,7 @@ function tags(all) {
   return [shown.map(tag), all.length > SHOWN_TAGS && html`<small>+${all.length - SHOWN_TAGS}</small>`];
 }
 
-/** Return the floating addresses and published ports of an external network; each selects its target. */
+/** Return the floating IPs and published ports of an external network; each selects its target. */
 function entrances(cluster, network, link) {
   return [...cluster.of(network, "floating"), ...cluster.of(network, "published")].map((each) => {
     const target = cluster.named(each.service ? "service" : "port", each.service ?? each.port, each.project);
@@ -142,7 +142,7 @@ function NetworkLine({ cells, cluster, columns, detail, lanes, link, row }) {
       <a ...${link(keyOf(row), [row, ...subnets, ...members])}>${row.title ?? row.name}</a>
       ${row.title && html`<small>${row.name}</small>`}
       <small>${prefix}${otherPrefixes.length > 0 && ` +${otherPrefixes.length}`}</small>
-      ${row.external && html`<span class="tag">outside</span>`}
+      ${row.external && html`<span class="tag">external</span>`}
       ${!row.enabled && html`<span class="tag">disabled</span>`}
       ${tags(cluster.of(row, "service").map(service))}
       ${tags(entrances(cluster, row, link))}

@@ -1,4 +1,4 @@
-// Groups with their members, and their rules in the order in which they decide.
+// Security groups with their members, and their rules in the order of evaluation.
 
 import { compare, matcher } from "../data/cluster.js";
 import { Empty, Link, Links, NoMatch, State, Table, counted, html, joined, useLimit } from "../parts.js";
@@ -15,8 +15,8 @@ export function Rules({ address, cluster }) {
     30,
   );
   if (!policies.length) {
-    return html`<${Empty} title="No groups yet">
-      <p>Endpoints without a group are not filtered.</p>
+    return html`<${Empty} title="No security groups yet">
+      <p>Endpoints without a security group are not filtered.</p>
       <code>plait group create web</code>
     <//>`;
   }
@@ -48,7 +48,7 @@ function Policy({ cluster, owner, members, rules }) {
       <h2><${Link} row=${owner} name=${cluster.label(owner)} /></h2><span class="quiet">${about}</span>
       <${Links} rows=${members} limit=${5} />
     </div>
-    <${Table} heads=${["Direction", "Action", "Traffic", "Other side", "Priority", "Rule"]}>
+    <${Table} heads=${["Direction", "Action", "Traffic", "Remote", "Priority", "Rule"]}>
       ${["ingress", "egress"].map(
         (direction) => html`<${Direction} cluster=${cluster} direction=${direction} fallback=${owner[direction]}
           rules=${rules.filter((rule) => rule.direction === direction)} />`,
@@ -59,11 +59,10 @@ function Policy({ cluster, owner, members, rules }) {
 
 function Direction({ cluster, direction, fallback, rules }) {
   const [shown, more] = useLimit(inOrder(rules), 25);
-  const word = direction === "ingress" ? "in" : "out";
   return html`
     ${shown.map(
       (rule) => html`<tr key=${rule.id}>
-        <td>${word}</td><td><${State} state=${rule.action} /></td><td>${trafficOf(rule)}</td>
+        <td>${direction}</td><td><${State} state=${rule.action} /></td><td>${trafficOf(rule)}</td>
         <td>${rule.other_side} <span class="quiet mono">${addressesOf(cluster, rule)}</span></td>
         <td>${rule.priority}</td><td>${rule.name} ${rule.log && html`<span class="tag">logs</span>`}</td>
       </tr>`,
@@ -71,12 +70,12 @@ function Direction({ cluster, direction, fallback, rules }) {
     ${more && html`<tr><td colspan="6">${more}</td></tr>`}
     ${
       fallback &&
-      html`<tr class="quiet"><td>${word}</td><td><${State} state=${fallback} /></td>
+      html`<tr class="quiet"><td>${direction}</td><td><${State} state=${fallback} /></td>
       <td colspan="3">${rules.length ? "everything else" : "everything"}</td><td>default</td></tr>`
     }`;
 }
 
-/** The highest priority decides, and at equal ones a denial. */
+/** The highest priority decides, and at equal priority deny wins. */
 export function inOrder(rules) {
   const rank = (rule) => 2 * rule.priority + (rule.action === "deny");
   return rules.toSorted((one, other) => rank(other) - rank(one));

@@ -15,7 +15,7 @@ export function SignIn({ session }) {
       <input id="token" type="password" autocomplete="current-password" required ref=${focus} />
       <${Failure} error=${session.error} />
       <button class="primary">Sign in</button>
-      <p class="quiet">An admin makes one by <code>plait api token create NAME --role reader --all-projects</code></p>
+      <p class="quiet">An admin creates a token with <code>plait api token create NAME --role reader --all-projects</code></p>
     </form>
   </main>`;
 }

@@ -1,25 +1,25 @@
-// "Can A reach B?": the answer of `plait why`, drawn as the way of the first packet.
+// "Can A reach B?": the answer of `plait why`, drawn as the path of the first packet.
 
 import { useState } from "../vendor/hooks.js";
 import { go } from "../data/address.js";
 import { useResource } from "../data/api.js";
-import { requestOf, wayOutOf } from "../data/question.js";
+import { requestOf, remedyOf } from "../data/question.js";
 import { waysOf } from "../data/way.js";
 import { Empty, Failure, Mark, Message, State, Table, html, useLimit } from "../parts.js";
 
 const SUGGESTIONS = 30;
-const HINT = "Ask from an endpoint or an address outside, to an endpoint, a service or an address. No packet is sent.";
+const HINT = "Ask from an endpoint or an external address, to an endpoint, a service or an address. No packet is sent.";
 
 export function Why({ address, cluster }) {
   const { from, to, port, protocol } = address;
   const asked = from && to ? requestOf(cluster, address) : {};
   const { value, error } = useResource(asked.path, cluster);
-  const wayOut = value && wayOutOf(cluster, value, asked.project);
+  const remedy = value && remedyOf(cluster, value, asked.project);
   return html`
     <${Form} address=${address} cluster=${cluster} key=${[from, to, port, protocol].join()} />
     <${Failure} error=${asked.error ?? error} />
     ${asked.path && !value && !error && html`<${Empty} title="Asking …" />`}
-    ${value && html`<${Answer} answer=${value} command=${asked.command} wayOut=${wayOut} />`}
+    ${value && html`<${Answer} answer=${value} command=${asked.command} remedy=${remedy} />`}
     ${!(from && to) && html`<${Empty} title="Which rule decides?"><p>${HINT}</p><//>`}`;
 }
 
@@ -51,14 +51,14 @@ function Form({ address: { from = "", to = "", port = "", protocol = "" }, clust
   </form>`;
 }
 
-function Answer({ answer, command, wayOut }) {
+function Answer({ answer, command, remedy }) {
   const [ways, more] = useLimit(waysOf(answer), 3);
   const conditions = answer.conditions.map((text) => ` only if ${text}`).join(", and");
   const verdict = !answer.passes ? "No" : conditions ? "Maybe" : "Yes";
   return html`<section class="card answer" aria-live="polite">
     <h2 class="named"><i class="mark ${answer.passes ? "allow" : "error"}"></i>${verdict}</h2>
     <p class="reason"><${Message} text=${answer.reason ?? `the connection passes${conditions}`} /></p>
-    ${[wayOut, ...answer.notes].filter(Boolean).map((text) => html`<p class="quiet"><${Message} text=${text} /></p>`)}
+    ${[remedy, ...answer.notes].filter(Boolean).map((text) => html`<p class="quiet"><${Message} text=${text} /></p>`)}
     ${ways.map((way) => html`<${Way} ...${way} />`)}${more}
     <footer class="quiet">In a shell: <code>${command}</code></footer>
   </section>`;
@@ -85,7 +85,7 @@ function Way({ title, steps }) {
 function Decision({ caption, judgement: { allowed, rule, group, priority, others } }) {
   const [shown, more] = useLimit(others, 10);
   return html`<div class="decision">
-    <${Table} heads=${[`Rules ${caption}`, "Group", "Action", "Priority", "Effect"]}>
+    <${Table} heads=${[`Rules ${caption}`, "Security group", "Action", "Priority", "Effect"]}>
       <tr class="decides" data-allowed=${allowed}>
         <td>${rule ?? "default"}</td><td>${group}</td><td><${State} state=${allowed ? "allow" : "deny"} /></td>
         <td>${priority}</td><td>decides</td>
