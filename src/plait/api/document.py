@@ -17,7 +17,7 @@ the field `a`, as answers and files have it, can stand for `b`.
 
 
 def document() -> str:
-    """Return the page as Markdown."""
+    """Return the reference of API resources as Markdown."""
     return HEAD + "".join(_row(Operation(each)) for each in RESOURCES)
 
 

@@ -63,7 +63,7 @@ class _CachedAnswer:
 
 
 class Answering:
-    """See the module's docstring. `ttl_s`: how long an answer may be remembered; `serial` counts changes."""
+    """Answers queries for Plait's own names. `ttl_s` is the TTL of answers; `serial` counts changes."""
 
     def __init__(self, ttl_s: int, serial: Callable[[], int] = lambda: 0) -> None:
         self._ttl_s = ttl_s

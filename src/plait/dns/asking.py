@@ -48,7 +48,7 @@ class Waiting(NamedTuple):
 
 
 class Asking:
-    """See the module's docstring. Queries wait only while an agent `is_connected`."""
+    """Holds queries during on-demand lookups. Queries wait only while an agent `is_connected`."""
 
     def __init__(self) -> None:
         self.is_connected = False

@@ -173,7 +173,7 @@ class _Seen:
 
 
 class Book:
-    """See the module's docstring. `zone` is behind every name."""
+    """The index of all DNS names of this host's networks. `zone` is the suffix of every name."""
 
     def __init__(self, zone: str) -> None:
         self.zone = labels_of(zone) or ()

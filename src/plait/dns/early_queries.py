@@ -16,7 +16,7 @@ MAX_HELD_OF_CLIENT = 32
 
 
 class EarlyQueries:
-    """See the module's docstring. `is_held`: whether the servers of a client are still unknown."""
+    """Holds the queries of new containers. `is_held`: whether a client's DNS servers are still unknown."""
 
     def __init__(self, is_held: Callable[[int], bool]) -> None:
         self._is_held = is_held

@@ -86,7 +86,7 @@ class _Flight:
 
 
 class Forwarding:
-    """See the module's docstring. `near_ttl_s`: see `Elsewhere.is_near`."""
+    """Forwards queries to upstream servers, and caches the answers. `near_ttl_s`: see `Elsewhere.is_near`."""
 
     def __init__(self, servers: tuple[Server, ...], bits: Bits, *, near_ttl_s: int = 5) -> None:
         self.servers = servers

@@ -16,7 +16,7 @@ ROUND_LASTS_S = 5.0
 
 
 class Loops:
-    """See the module's docstring; `looping` are the servers that lead back."""
+    """Detects forwarding loops. `looping` are the servers that forward queries back to this host."""
 
     def __init__(self, outbox: Outbox, bits: Bits) -> None:
         self.looping: set[Server] = set()

@@ -38,7 +38,7 @@ NOTHING = Node()
 
 
 class Table:
-    """See the module's docstring."""
+    """The forward and reverse DNS records of one network, with their owners."""
 
     def __init__(self) -> None:
         self._nodes: dict[Labels, dict[EntryKey, Node]] = {}

@@ -33,7 +33,7 @@ Output = Open | Close | Reply
 
 
 class Outbox:
-    """See the module's docstring."""
+    """The messages that wait to be sent to servers and clients."""
 
     def __init__(self) -> None:
         self._output: list[Output] = []

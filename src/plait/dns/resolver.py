@@ -47,7 +47,7 @@ class Counts(msgspec.Struct):
 
 
 class Resolver:
-    """See the module's docstring. Drops all queries until it has a client list."""
+    """A host's DNS resolver. Drops all queries until it has a client list."""
 
     def __init__(self, bits: Bits, settings: Settings | None = None) -> None:
         self.settings = settings or Settings()

@@ -18,7 +18,7 @@ CHECK_EVERY_S = 5.0
 
 
 class SilentServers:
-    """See the module's docstring; `silent` are the servers that answered no check."""
+    """Detects upstream servers that are down. `silent` are the servers that answered no check."""
 
     def __init__(self, outbox: Outbox, bits: Bits) -> None:
         self.silent: set[Server] = set()

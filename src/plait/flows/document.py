@@ -15,7 +15,7 @@ this page. Its docstring draws the tables, and [the architecture](../architectur
 
 
 def document() -> str:
-    """Return the page as Markdown."""
+    """Return the reference of flow tables as Markdown."""
     return HEAD + "".join(map(_row, PIPELINE))
 
 

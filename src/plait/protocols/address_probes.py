@@ -6,7 +6,7 @@
 Rule 1: time enters as `now` (monotonic seconds).
 Rule 2: a free address is not probed again (RFC 5227, section 2.1: a host MUST NOT probe periodically).
 
-The first probes take 0.12 s, not the 4 to 7 s of RFC 5227, because a floating address that moves is silent
+The first probes take 0.12 s, not the 4 to 7 s of RFC 5227, because a floating IP that moves is silent
 meanwhile. A later answer still counts. Source: RFC 5227, sections 2.1 and 2.4; RFC 4862, section 5.4.
 """
 

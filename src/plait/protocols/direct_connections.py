@@ -85,7 +85,10 @@ class _Known:
 
 
 class DirectConnections:
-    """See the module's docstring. `host` is this host's name; numbers are given from a random `turn` on."""
+    """Negotiates the numbers of direct connections with other hosts.
+
+    `host` is this host's name. Numbers are allocated from a random `turn` on.
+    """
 
     def __init__(self, host: str, turn: int) -> None:
         self._host = host

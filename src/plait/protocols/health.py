@@ -31,7 +31,7 @@ class Finding(StrEnum):
 
 
 class Course:
-    """See the module's docstring. `is_alive` is the present state: None while there is none.
+    """The health checks of one backend. `is_alive` is the present state: None while there is none.
 
     `uniform(low, high)` is random; the first check is at once, or so soon that many do not begin together.
     """

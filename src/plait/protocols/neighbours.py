@@ -104,7 +104,7 @@ class _Neighbour:
 
 
 class Neighbours:
-    """See the module's docstring. `uniform(low, high)` spreads what would come at once."""
+    """The ARP and ND cache for external neighbours. `uniform(low, high)` adds jitter to its timers."""
 
     def __init__(self, uniform: Callable[[float, float], float]) -> None:
         self._uniform = uniform

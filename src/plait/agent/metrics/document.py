@@ -14,7 +14,7 @@ Generated from `src/plait/agent/metrics/catalogue.py` by `make docs`: change tha
 
 
 def document() -> str:
-    """Return the page as Markdown."""
+    """Return the metrics reference as Markdown."""
     rows = (f"| `{one.name}` | {one.kind} | {', '.join(one.labels)} | {one.meaning} |\n" for one in METRICS)
     return HEAD + "".join(rows)
 

@@ -52,7 +52,7 @@ class Drop(NamedTuple):
 
 
 def drops(tables: Iterable[Table], packet: Packet) -> Iterator[Drop]:
-    """Yield a drop for each hook's chain that refuses the packet, on its way in or on its way out."""
+    """Yield a drop for each hook's chain that refuses the packet, on ingress or on egress."""
     for table in (each for each in tables if packet.version in each.versions):
         for base in (each for each in table.chains.values() if each.hook in _OUTGOING):
             decided = _decide(table, base, packet, is_outgoing=_OUTGOING[base.hook])
