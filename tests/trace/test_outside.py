@@ -126,6 +126,38 @@ def test_a_floating_address_is_its_endpoints_both_ways(version: int) -> None:
     )
 
 
+def test_an_address_with_two_floating_ips_uses_that_of_the_router_it_sends_to() -> None:
+    uplink, router_mac, floating_mac = UPLINK + 1, "02:99:00:00:00:03", "02:f0:00:00:00:05"
+    place = {"network": "wan2", "subnet": "wan24", "address": "192.0.2.100", "mac": floating_mac}
+    on_web = {"network": "web", "subnet": "web4", "prefix": "10.1.0.0/24", "address": "10.1.0.254"}
+    second = (
+        Network(id="wan2", name="wan2", vni=901, physical="wan2"),
+        Subnet(id="wan24", name="wan24", network="wan2", prefix="192.0.2.0/24", gateway="192.0.2.1"),
+        Neighbour("wan2", "192.0.2.1", GATEWAY_MAC),
+        Router(id="r3", name="r3", vni=1003, gateway=RouterGateway(network="wan2")),
+        RouterInterface(router="r3", mac=router_mac, **on_web),
+        Exit(host="h1", network="wan2", mac="02:ee:00:00:00:21"),
+        FloatingAddress(id="g", name="g", port="c", port_network="web", inside=C.ip, **place),
+    )
+    uplinks = Change(Uplinks, "", Uplinks((("wan", UPLINK), ("wan2", uplink))))
+    hosts = Hosts({"h1": (uplinks, *(Change(type(each), each.id, each) for each in second))})
+    ways = (
+        (UPLINK, ROUTER, FLOATING[0], FLOATING_MAC[4], 5000),
+        (uplink, mac_number(router_mac), "192.0.2.100", floating_mac, 5001),
+    )
+    for ofport, router, floating, mac, number in ways:
+        _, end = hosts.sent("h1", ofport, from_outside(mac, tcp(CLIENT[0], number, floating, 22)))
+        assert isinstance(end, Delivered), end
+        assert (end.ofport, end.packet.fields["eth_src"]) == (C.ofport, router)
+        assert ends_of(end.packet) == ends_of(tcp(CLIENT[0], number, C.ip, 22))
+        for own in (22, 6000):  # the reply, and a new connection
+            sent = changed(from_inside(C, tcp(C.ip, own, CLIENT[0], number)), eth_dst=router)
+            _, end = hosts.sent("h1", 2, sent)
+            assert isinstance(end, Delivered), end
+            assert end.ofport == ofport
+            assert ends_of(end.packet) == ends_of(tcp(floating, own, CLIENT[0], number))
+
+
 def test_two_tenants_with_one_address_leave_as_their_host_and_get_each_their_own_answers() -> None:
     hosts, client = Hosts(), CLIENT[0]
     assert A.ip == X.ip

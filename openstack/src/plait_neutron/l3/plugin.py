@@ -130,17 +130,6 @@ class PlaitRouterPlugin(
                     raise sync.Impossible(reason=f"the route to {to[0]} by {to[1]} is not possible: {why}")
         return added, removed
 
-    def _update_fip_assoc(self, context: Context, fip: Row, floating: Any) -> Any:
-        """Refuse a second floating IP of an address. Neutron allows one of each external network."""
-        before = floating.fixed_port_id, floating.fixed_ip_address
-        event = super()._update_fip_assoc(context, fip, floating)
-        port, address = floating.fixed_port_id, floating.fixed_ip_address
-        if port is not None and (port, address) != before:
-            filters = {"port_id": [port], "fixed_ip_address": [str(address)]}
-            if any(each["id"] != floating.id for each in self.get_floatingips(context.elevated(), filters)):
-                raise sync.Impossible(reason=f"{address} has a floating IP already: disassociate that first")
-        return event
-
     def _make_router_dict(self, *arguments: Any, **options: Any) -> dict[str, Any]:
         """Return a router as it is, whatever Neutron's database has from before Plait."""
         made: dict[str, Any] = super()._make_router_dict(*arguments, **options)

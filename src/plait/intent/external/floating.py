@@ -1,6 +1,6 @@
 """Floating addresses: addresses of an external network that lead to an endpoint, or are reserved for one."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
@@ -163,9 +163,7 @@ class FloatingAddresses:
             floating, port=port.id, port_network=port.network, inside=fixed.address, router=None
         )
         uses = await uses_of(self.store, port.id)
-        twin = next((each for each in uses.floating if each.inside == fixed.address), None)
-        if twin is not None and twin.id != floating.id:
-            raise _has_one(fixed.address, port, twin)
+        _refuse_second(floating, fixed.address, port, uses.floating)
         way = (await read_way_out(self.store, port, network)).check(fixed)
         return after, [KeyAt(keys.port(port.network, port.id), revision), uses.unchanged, way, *more]
 
@@ -175,10 +173,8 @@ class FloatingAddresses:
         """Return an address that ports share, and compares that hold while no other one leads to it."""
         of_network = keys.floating_of_network(port.network, "")
         floats = await self.store.snapshot(of_network)
-        for item in floats.items.values():
-            twin = decode(FloatingAddress, item.value)
-            if twin.inside == inside and twin.id != floating.id:
-                raise _has_one(inside, port, twin)
+        others = (decode(FloatingAddress, item.value) for item in floats.items.values())
+        _refuse_second(floating, inside, port, others)
         return await shared_address(self.store, port, inside), [PrefixUnchanged(of_network, floats.revision)]
 
     async def _network(self, floating: FloatingAddress) -> Network:
@@ -225,11 +221,19 @@ class FloatingAddresses:
         )
 
 
-def _has_one(inside: str, port: Port, twin: FloatingAddress) -> Taken:
-    return Taken(
-        f"address {inside} of port {port.name!r} has floating address {twin.address} already",
-        f"'plait floating release {twin.name}' comes first, or choose another of its addresses",
-    )
+def _refuse_second(
+    floating: FloatingAddress, inside: str, port: Port, others: Iterable[FloatingAddress]
+) -> None:
+    """Raise Taken if an address has another floating IP of the same external network.
+
+    It may have one of each network, because the router that the endpoint sends to selects the network.
+    """
+    for twin in others:
+        if (twin.inside, twin.network) == (inside, floating.network) and twin.id != floating.id:
+            raise Taken(
+                f"address {inside} of port {port.name!r} has floating address {twin.address} already",
+                f"'plait floating release {twin.name}' comes first, or choose another of its addresses",
+            )
 
 
 def _changed(

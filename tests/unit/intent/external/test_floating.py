@@ -136,6 +136,23 @@ async def test_a_floating_address_may_stand_for_one_that_ports_share(
     assert await audit(store) == []
 
 
+@pytest.mark.parametrize("inside", ["10.0.0.2", "10.0.0.200"])
+async def test_an_address_has_one_floating_ip_of_each_external_network(
+    intent: Intent, store: MemoryStore, refused, inside: str
+) -> None:
+    await routed_out(intent)
+    await intent.ports.set("a", address_pairs=[AddressPair("10.0.0.200/32")])
+    await intent.networks.create("second", physical="lab", subnets=["198.51.100.0/24"])
+    await intent.routers.create("other")
+    await intent.interfaces.add("other", "web4", address="10.0.0.254")
+    await intent.gateways.set("other", "second")
+    for network in ("ext", "second"):
+        made = await intent.floating.create(network, port="a", inside=inside)
+        await refused(intent.floating.create(network, port="a", inside=inside), Taken, made.address)
+    assert [each.inside for each in await intent.floating.list()] == [inside, inside]
+    assert await audit(store) == []
+
+
 async def test_without_a_way_out_the_command_that_makes_one_is_named(intent: Intent, refused) -> None:
     await routed_out(intent)
     await intent.networks.create("lone", subnets=["10.9.0.0/24"])
