@@ -24,6 +24,7 @@ from plait_neutron.sync.problems import Problems
 from plait_neutron.sync.queue import PATIENCE
 from plait_neutron.sync.report import differences, reason
 from plait_neutron.sync.worker import Worker
+from tests.l3.transactions import ended_by_outermost_session
 from tests.unit.neutron_case import Cloud, WithPlait
 from tests.unit.test_histories import Inline
 
@@ -53,11 +54,12 @@ class Followed(WithPlait, ml2.Ml2PluginV2TestCase):
 
     def setUp(self) -> None:
         super().setUp()
-        cfg.CONF.set_override("agent_down_time", 3600)  # Nobody reports the hosts again.
+        self.enterContext(ended_by_outermost_session(self.engine))
+        cfg.CONF.set_override("agent_down_time", 3600)  # No heartbeats are sent here.
         self.told = Told()
         self.told.kinds = sync.worker.kinds
         self.enterContext(patch.object(sync, "worker", self.told))
-        self.enterContext(patch.object(problems, "TTL_S", 3600.0))  # Nobody renews the lease here.
+        self.enterContext(patch.object(problems, "TTL_S", 3600.0))  # The lease is not renewed here.
         self._runner = self.enterContext(asyncio.Runner())
         self.store = MemoryStore()
         self.problems = Problems(self.store, "openstack")
@@ -83,7 +85,7 @@ class Followed(WithPlait, ml2.Ml2PluginV2TestCase):
         return str(self.cloud.create("subnet", network_id=network, **fields)["id"])
 
     def add_router(self) -> str:
-        """Create a router that leads out of the inside network."""
+        """Create a router between the inside network and the external one."""
         router = self.cloud.create("router", name="edge", external_gateway_info={"network_id": self.outside})
         self.l3.add_router_interface(get_admin_context(), router["id"], {"subnet_id": self.subnet_id})
         return str(router["id"])

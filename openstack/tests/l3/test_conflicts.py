@@ -185,6 +185,25 @@ class TestConflicts(Followed):
         self.cloud.update("port", second, allowed_address_pairs=[])
         leads_to(third)
 
+    def test_a_refused_association_of_a_floating_ip_leaves_nothing_behind(self) -> None:
+        """Neutron refuses it after its UPDATE, and reads a trunk's parent in a second session before that."""
+        self.add_router()
+        forwarded, other = self.machine(VIRTUAL), self.machine()
+        subport = {"port_id": self.machine(host=""), "segmentation_type": "vlan", "segmentation_id": 7}
+        trunk = {"port_id": other, "project_id": "p", "sub_ports": [subport]}
+        directory.get_plugin("trunk").create_trunk(get_admin_context(), {"trunk": trunk})
+        floating = self.cloud.create("floatingip", floating_network_id=self.outside)["id"]
+        forwarding = {"protocol": "tcp", "external_port": 80, "internal_port": 80}
+        forwarding |= {"internal_port_id": forwarded, "internal_ip_address": VIRTUAL}
+        directory.get_plugin(plugins.PORTFORWARDING).create_floatingip_port_forwarding(
+            get_admin_context(), floating, {"port_forwarding": forwarding}
+        )
+        self.agree()
+        answer = Cloud(self, may_refuse=True).update("floatingip", floating, port_id=other)
+        assert answer["NeutronError"]["type"] == "FipInUseByPortForwarding"
+        assert self.l3.get_floatingip(get_admin_context(), floating)["port_id"] is None
+        assert self.agree() == []
+
     def test_hosts_take_no_address_of_an_external_network(self) -> None:
         self.cloud.create("subnet", network_id=self.outside, ip_version=6, cidr="2001:db8:ffff::/64")
         self.agree()
