@@ -29,7 +29,7 @@ def main() -> None:
 
 
 @main.command("sync")
-@click.option("--check", is_flag=True, help="Only say what differs.")
+@click.option("--check", is_flag=True, help="List the differences and change nothing.")
 @click.option(
     "--config-file",
     "files",
@@ -38,7 +38,7 @@ def main() -> None:
     help="Neutron's configuration; repeatable [default: as neutron-server].",
 )
 def sync_command(*, check: bool, files: tuple[Path, ...]) -> None:
-    """Make Plait the same as Neutron's database; the servers do this by themselves every few minutes."""
+    """Synchronize Plait's store with Neutron's database. The API servers also do this every few minutes."""
     neutron_config.register_common_config_options()
     neutron_config.init([], default_config_files=[str(file) for file in files] or server._get_config_files())
     logging.disable(logging.WARNING)
@@ -53,7 +53,7 @@ def sync_command(*, check: bool, files: tuple[Path, ...]) -> None:
 
 
 async def _sync(*, check: bool) -> int:
-    """Return how many things differ in the end."""
+    """Return how many objects differ in the end."""
     store = Unsealed(open_store(cfg.CONF.plait.store))
     with ThreadPoolExecutor(4) as executor:
         settler = sync.worker.settler(store, Neutron(executor))

@@ -10,21 +10,21 @@ OPTIONS = (
         "store",
         default="etcd://127.0.0.1:2379",
         secret=True,
-        help="URL of Plait's store, as the agents have it.",
+        help="URL of Plait's store, the same as in the agents' configuration.",
     ),
     cfg.StrOpt(
         "project",
         default="openstack",
-        help="Plait's project that holds everything of this cloud. Nothing else should make things there.",
+        help="Plait project that holds this cloud's objects. Nothing else should create objects in it.",
     ),
     cfg.StrOpt(
         "vif_type",
         default="tap",
         choices=[
-            ("tap", "Nova makes a tap device, and Plait's agent plugs it in"),
+            ("tap", "Nova creates a tap device, and Plait's agent plugs it in"),
             ("ovs", "Nova plugs the device into the integration bridge"),
         ],
-        help="How machines are plugged in.",
+        help="How instances are connected to the switch.",
     ),
     cfg.StrOpt(
         "integration_bridge",
@@ -41,10 +41,10 @@ OPTIONS = (
 
 
 def register() -> None:
-    """Make the options known; to do it twice is no error."""
+    """Register the options. A second call does nothing."""
     cfg.CONF.register_opts(OPTIONS, "plait")
 
 
 def list_options() -> Sequence[tuple[str, Sequence[Any]]]:
-    """For oslo-config-generator."""
+    """Return the options for oslo-config-generator."""
     return [("plait", OPTIONS)]

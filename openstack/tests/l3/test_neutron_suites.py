@@ -1,4 +1,4 @@
-"""Neutron's own test classes for routers and floating addresses, with Plait's drivers."""
+"""Neutron's own test classes for routers and floating IPs, with Plait's drivers."""
 
 from typing import Any
 
@@ -24,7 +24,7 @@ class TestRouters(
     test_l3.L3NatTestCaseBase,
     test_extraroute.ExtraRouteDBTestCaseBase,
 ):
-    """Routers, their ways out, their routes, and floating addresses. External networks are VLANs."""
+    """Routers, their external gateways, their routes, and floating IPs. External networks are VLANs."""
 
     network_types = ("vlan",)
     l3_plugin = "plait_neutron.l3.plugin.PlaitRouterPlugin"
@@ -33,7 +33,7 @@ class TestRouters(
         super().setUp(*args, **kwargs)
         self.setup_notification_driver()
 
-    # A floating address is DOWN until Plait has it.
+    # A floating IP is DOWN until Plait has it.
 
     def test_create_floatingip_with_assoc(self) -> None:
         super().test_create_floatingip_with_assoc(expected_status=DOWN)

@@ -31,7 +31,7 @@ from tests.unit.neutron_case import Cloud, WithPlait, with_settler
 
 
 class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
-    """A network behind a router that leads to an external one, in a VLAN."""
+    """A network behind a router whose external network is a VLAN."""
 
     extensions: ClassVar = ["port_security", "qos"]
     l3_plugin = "plait_neutron.l3.plugin.PlaitRouterPlugin"

@@ -1,4 +1,4 @@
-"""Errors that nobody foresaw: each holds back the thing that has it, and the log names it."""
+"""Unexpected errors: each delays only the object that has it, and the log names it."""
 
 from collections.abc import Mapping
 

@@ -1,4 +1,4 @@
-"""Addresses and MACs that Neutron lets several things name, while Plait gives each to one.
+"""Addresses and MACs that Neutron lets several objects name, while Plait gives each to one.
 
 Rule 1: a port on a host, a router and a floating IP keep their addresses and MACs. Another port's pair that
 names one of them is left out. An address of a port on no host is a virtual one, and free for pairs.
@@ -6,7 +6,7 @@ Rule 2: a machine may have its subnet's gateway address, as its own or as a pair
 subnet then has no gateway in Plait, and DHCP names the machine as the router.
 Rule 3: the gateway of an external network is always the router outside.
 
-Whatever changes the answer of a query here has to call `changed`.
+Code that changes the result of a query here must call `changed`.
 """
 
 import ipaddress
@@ -102,7 +102,7 @@ def owner_of(context: Context, subnet: str, address: str) -> str | None:
 
 
 def changed(context: Context, network: str, values: Collection[str]) -> None:
-    """Have all settled that names these addresses or MACs, because their owner may have changed."""
+    """Queue all objects that name these addresses or MACs, because their owner may have changed."""
     named = pairs(context, Port.network_id == network)
     sync.changed("port", *(each.port for each in named if each.address in values or each.mac in values))
     with db_api.CONTEXT_READER.using(context):

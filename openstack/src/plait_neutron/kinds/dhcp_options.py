@@ -31,7 +31,7 @@ def dhcp_options(extra: Iterable[dict[str, Any]]) -> tuple[DhcpOption, ...]:
     if server := named.pop((4, _SERVER_ADDRESS), None):
         if (4, _TFTP_SERVER) not in named:
             named[4, _TFTP_SERVER] = server
-        elif _is_address(server):  # the header has room for nothing else
+        elif _is_address(server):  # The header's field holds only an address.
             named.setdefault((4, _TFTP_ADDRESSES), server)
     options = [
         _option(version, name, value)

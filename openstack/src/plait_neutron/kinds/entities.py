@@ -1,6 +1,6 @@
 """Plait's entities as specs: each with the ids that Neutron knows, in place of Plait's own.
 
-So both sides are compared by all that Plait has, and a setting that somebody changed there is set right.
+So both sides are compared by all that Plait has, and a setting that was changed there by hand is restored.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -19,26 +19,26 @@ T = TypeVar("T")
 
 
 async def named(plait: Intent, kind: type[Named], ids: Collection[str]) -> list[Named]:
-    """Return those things that exist, by their ids in Neutron."""
+    """Return the objects that exist, by their ids in Neutron."""
     return list((await find_all(plait.store, kind, plait.project, sorted(ids))).values())
 
 
 async def neutron_ids(
     plait: Intent, kind: type[Named], ids: Iterable[str | None]
 ) -> Mapping[str | None, str]:
-    """Return Neutron's ids of things, by their ids in Plait."""
+    """Return Neutron's ids of objects, by their ids in Plait."""
     wanted = {key: id for id in set(ids) if id is not None and (key := record_key(kind, id)) is not None}
     found = await read_all(plait.store, sorted(wanted))
     return {wanted[key]: decode(kind, item.value).name for key, item in found.items()}
 
 
 def spec_of(thing: Named, **fields: Any) -> Named:
-    """Return a thing as `wanted` makes it. `fields` are those that refer to other things."""
+    """Return an object in the form of `wanted`. `fields` are those that refer to other objects."""
     return msgspec.structs.replace(thing, id=thing.name, project=DEFAULT_PROJECT, **fields)
 
 
 def title(row: Row) -> str:
-    """Return a thing's name in Neutron as its title, which people see in Plait."""
+    """Return an object's name in Neutron as its title in Plait."""
     return "".join(each if each.isprintable() else " " for each in row["name"])[:MAX_TITLE]
 
 

@@ -1,4 +1,4 @@
-"""Limits of bandwidth and DSCP marks, which Neutron's QoS policies give to networks, ports and addresses."""
+"""Rate limits and DSCP marks, which Neutron's QoS policies set for networks, ports and floating IPs."""
 
 from collections.abc import Collection, Hashable, Iterable
 from typing import Any, ClassVar
@@ -18,14 +18,14 @@ from plait_neutron.sync.kind import Kind, Row, Spec
 class LimitedKind(Kind[Spec]):
     """A kind that QoS policies apply to. Its rows have the `limits` that follow from their policy.
 
-    `binding` is the table of policies by thing, and `bound` the name of its column with the things.
+    `binding` is the table of policies by object, and `bound` the name of its column with the objects' ids.
     """
 
     binding: ClassVar[Any]
     bound: ClassVar[str]
 
     def policies(self, context: Context, ids: Collection[str] | None = None) -> dict[str, str]:
-        """Return the policy of each thing that has one: of these, or of all."""
+        """Return the policy of each object that has one: of these, or of all."""
         thing = getattr(self.binding, self.bound)
         with db_api.CONTEXT_READER.using(context):
             found = context.session.query(thing, self.binding.policy_id)
@@ -56,7 +56,7 @@ def _limits(context: Context, policies: Collection[str]) -> dict[str | None, Qos
 
 
 def _limits_of(rules: Iterable[Row]) -> Qos | None:
-    """Return what rules ask of Plait. A minimum of bandwidth is Nova's matter."""
+    """Return the limits that QoS rules set. A minimum bandwidth only affects Nova's scheduling."""
     fields: dict[str, int | None] = {}
     for rule in rules:
         if rule["type"] == qos_constants.RULE_TYPE_BANDWIDTH_LIMIT:
@@ -68,7 +68,7 @@ def _limits_of(rules: Iterable[Row]) -> Qos | None:
 
 
 async def set_limits(plait: Intent, kind: Limited, id: str, qos: Qos | None) -> None:
-    """Give a thing these limits in place of all that it had."""
+    """Replace all limits of an object by these."""
     wanted = qos or Qos()
     change = QosChange(ingress=wanted.limit(Way.INGRESS), egress=wanted.limit(Way.EGRESS), dscp=wanted.dscp)
     await plait.limits.set(kind, id, change)

@@ -63,7 +63,7 @@ def groups_of_ports(context: Context, ids: Collection[str] | None = None) -> dic
 
 
 async def make_groups(plait: Intent, wanted: Iterable[str]) -> None:
-    """Make those of these groups that log ports, and are missing."""
+    """Create those of these groups that log ports and are missing."""
     for name in _GROUPS.keys() & set(wanted):
         logged, stateful = _GROUPS[name]
         with suppress(Taken):
@@ -73,7 +73,7 @@ async def make_groups(plait: Intent, wanted: Iterable[str]) -> None:
 
 
 def _added_up(found: Iterable[Row[tuple[str, str]]]) -> dict[str, Logged]:
-    """Return what is logged of each thing, by the events of its logs."""
+    """Return what is logged of each object, by the events of its logs."""
     logged: dict[str, Logged] = {}
     for id, event in found:
         what = _EVENTS.get(event, Logged.ALL)

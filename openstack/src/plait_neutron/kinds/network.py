@@ -25,16 +25,16 @@ TUNNELS = {str(transport): transport for transport in Transport}
 PHYSICAL = (constants.TYPE_FLAT, constants.TYPE_VLAN)
 
 NOT_OUTSIDE = (
-    "routers lead out by every host, so no subnet of an external network can be in one segment alone: leave "
-    "out the segment, or --external"
+    "a subnet of an external network can't be in one segment alone, because routers use the uplink of "
+    "every host: leave out the segment, or --external"
 )
 NOT_ROUTED = (
-    "routers are on every host, so none can be on a subnet in one segment alone: the physical network's own "
-    "routers lead there"
+    "a router can't be attached to a subnet of one segment alone, because routers are on every host: use the "
+    "routers of the physical network"
 )
 
 _CHOSEN_VNI = 1
-"""Stands for the VNI of a network on a physical one: Plait chooses it."""
+"""A placeholder for the VNI of a provider network, which Plait allocates."""
 
 
 class NetworkKind(LimitedKind[Network]):
@@ -55,7 +55,7 @@ class NetworkKind(LimitedKind[Network]):
         return versions
 
     def wanted(self, row: Row) -> Network | None:
-        """None for a network of another type: other drivers may carry it. Raises Invalid."""
+        """Return None for a network of another type, which other drivers may implement. Raises Invalid."""
         segments = row.get("segments") or [row]
         segments = [each for each in segments if each.get("provider:network_type") in (*TUNNELS, *PHYSICAL)]
         if not segments:
@@ -65,7 +65,7 @@ class NetworkKind(LimitedKind[Network]):
         if others and any(each["provider:network_type"] in TUNNELS for each in segments):
             raise Invalid(
                 f"network {row['name']!r} can't join segments in tunnels to others: choose flat or vlan for "
-                "each, or make a network for each"
+                "each, or create a network for each"
             )
         if kind in TUNNELS and row.get("router:external"):
             raise Invalid(
@@ -117,7 +117,7 @@ class NetworkKind(LimitedKind[Network]):
             with parts.one():
                 await plait.networks.set(id, enabled=after.enabled)
         if before.vni != after.vni or bool(before.segments) != bool(after.segments):
-            await self.remove(plait, id)  # to be made anew
+            await self.remove(plait, id)  # `settle` creates it again.
             return
         if settings := changes(before, after, ("transport", "mtu_bytes", "title", "segments")):
             with parts.one():
@@ -128,5 +128,5 @@ class NetworkKind(LimitedKind[Network]):
         parts.raise_refusal()
 
     async def remove(self, plait: Intent, id: str) -> None:
-        """With its ports and subnets, which Neutron does not have any more either."""
+        """Delete the network with its ports and subnets, which Neutron has deleted too."""
         await plait.networks.delete(id, cascade=True)

@@ -1,4 +1,4 @@
-"""Ports that are plugged in somewhere."""
+"""Ports that are bound to a host."""
 
 from collections.abc import AsyncIterator, Collection, Hashable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -53,7 +53,7 @@ _PLACE = ("host", "device", "parent", "vlan")
 
 
 class PluggedPort(Port, frozen=True, kw_only=True, gc=False):
-    """A port, with the machine and its owner as Nova knows them: its metadata API answers for these."""
+    """A port with the ids of its instance and project, which Nova's metadata API needs."""
 
     instance: str | None = None
     tenant: str | None = None
@@ -88,9 +88,9 @@ class PortKind(LimitedKind[PluggedPort]):
         return versions
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
-        """Return ports, each with its `log_group` and with what others have `taken` of its pairs.
+        """Return ports, each with its `log_group` and the pairs that other owners have `taken`.
 
-        A subport has its `parent`, and the `vlan` by which that tells it apart.
+        A subport has its `parent`, and the `vlan` that identifies it on the trunk.
         """
         logged = logs.groups_of_ports(context, ids)
         rows = {row["id"]: {**row, "log_group": logged.get(row["id"])} for row in super().read(context, ids)}
@@ -156,15 +156,15 @@ class PortKind(LimitedKind[PluggedPort]):
         try:
             await plait.ports.create_many(wanted)
         except NotFound:
-            # Machines from before Plait are in its store before their hosts have an agent of it.
+            # During a migration to Plait, ports are in its store before their hosts run an agent.
             for host in {port.host for port in specs.values() if port.host is not None}:
                 with suppress(Taken):
                     await plait.hosts.create(host)
-            raise  # `settle` makes what else is missing, and comes again
+            raise  # `settle` creates the other missing objects, and retries.
 
     async def change(self, plait: Intent, id: str, before: PluggedPort, after: PluggedPort) -> None:
         if before.network != after.network:
-            await self.remove(plait, id)  # to be made anew
+            await self.remove(plait, id)  # `settle` creates it again.
             return
         parts = Parts()
         with parts.one():
@@ -174,7 +174,7 @@ class PortKind(LimitedKind[PluggedPort]):
                 await plait.ports.set(id, **_settings(before, after))
             except (IntentError, Invalid):
                 if before.mac != after.mac:
-                    await self.remove(plait, id)  # It was on no host meanwhile, and is made anew.
+                    await self.remove(plait, id)  # It was unbound meanwhile. `settle` creates it again.
                     return
                 await _set_in_parts(plait, before, after, parts)
         if before.qos != after.qos:
@@ -198,7 +198,7 @@ class PortKind(LimitedKind[PluggedPort]):
                 raise
 
     async def settled(self, plait: Intent, neutron: Neutron, rows: Mapping[str, Row]) -> None:
-        """Give Neutron the status of ports: ACTIVE once their packets flow.
+        """Write the status of ports to Neutron: ACTIVE once their packets flow.
 
         ML2 sets it to DOWN at every binding, while Plait's agent reports a port once.
         """
@@ -228,7 +228,7 @@ def port_of(row: Row) -> PluggedPort:
     asked = map(claims.pair_of, row.get("allowed_address_pairs") or ())
     pairs = (each for each in asked if {each.address, each.mac}.isdisjoint(row.get("taken", ())))
     is_machine = row["device_owner"].startswith(_MACHINES) and is_uuid_like(row["device_id"])
-    # Neutron lets nothing through to a port with port security and without groups.
+    # Neutron lets nothing through to a port with port security and without security groups.
     groups = row["security_groups"] or [CLOSED]
     if row.get("log_group") and len(groups) < MAX_POLICY_GROUPS:
         groups = [*groups, row["log_group"]]
@@ -274,7 +274,7 @@ def _settings(before: Port, after: Port) -> Any:
 
 
 async def _set_in_parts(plait: Intent, before: Port, after: Port, parts: Parts) -> None:
-    """Write all that Plait takes of a change that it has refused as a whole; first the parts that close."""
+    """Write the acceptable parts of a change that Plait refused as a whole, blocking ones first."""
     id, settings = after.name, _settings(before, after)
     if before.enabled and not after.enabled:
         with parts.one():
@@ -322,7 +322,7 @@ async def _released(plait: Intent, id: str, addresses: Collection[str]) -> Async
 
 
 def _plugged(port: Port, metadata: Metadata | None, **fields: Any) -> PluggedPort:
-    """Return a port of Plait in the form of `port_of`. `fields` are those that refer to other things."""
+    """Return a port of Plait in the form of `port_of`. `fields` are those that refer to other objects."""
     stored = spec_of(port, **fields)
     machine = metadata or Metadata()
     return PluggedPort(
@@ -359,7 +359,7 @@ def _is_bound(row: Row) -> bool:
 
 
 def _device(row: Row) -> str | None:
-    """The tap that Nova makes. In the integration bridge it has the port's id, and needs no name."""
+    """Return the name of Nova's tap. In the integration bridge the port's id identifies it instead."""
     bound_as = row[portbindings.VIF_TYPE]
     is_bound = bound_as in (portbindings.VIF_TYPE_TAP, portbindings.VIF_TYPE_OVS)
     vif_type = bound_as if is_bound else cfg.CONF.plait.vif_type
@@ -370,7 +370,7 @@ def _device(row: Row) -> str | None:
 
 
 def _hostname(row: Row) -> str | None:
-    """The name that the endpoint receives: its own, or one like `host-10-0-0-5`."""
+    """Return the host name for DHCP: the port's own, or one like `host-10-0-0-5`."""
     for assigned in row.get("dns_assignment") or ():
         return str(assigned["hostname"])
     for fixed in row["fixed_ips"]:
@@ -384,7 +384,7 @@ def _ordered(addresses: Iterable[FixedAddress]) -> tuple[FixedAddress, ...]:
 
 
 async def _prepare(plait: Intent, ports: Iterable[Port]) -> None:
-    """Make the groups of these ports that no security group stands for."""
+    """Create the groups of these ports that Neutron does not have: the closed one and those for logs."""
     groups = {group for port in ports for group in port.groups}
     if CLOSED in groups:
         await closed_group(plait)

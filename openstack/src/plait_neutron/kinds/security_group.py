@@ -25,14 +25,14 @@ _SETTINGS = ("ingress", "egress", "title", "stateful", "log")
 
 
 class SecurityGroupSpec(msgspec.Struct, frozen=True):
-    """A group that lets nothing through but what a rule allows."""
+    """A security group, which drops all that no rule allows."""
 
     group: Group
     rules: frozenset[Rule]
 
 
 class SecurityGroupKind(Kind[SecurityGroupSpec]):
-    """Security groups. A rule never changes: it is there or not."""
+    """Security groups. Rules are immutable: they are only added and removed."""
 
     name = "security_group"
     model = models.SecurityGroup
@@ -152,7 +152,7 @@ async def _add(plait: Intent, group: str, rule: Rule) -> None:
 
 
 def _possible(rows: Iterable[Row]) -> Iterable[Rule]:
-    """Return the rules that Plait can match. Others are from before it, and allow nothing any more."""
+    """Return the rules that Plait can match. Others date from an earlier driver, and allow nothing."""
     for row in rows:
         with suppress(Invalid):
             yield wanted_rule(row)
@@ -164,7 +164,7 @@ def wanted_rule(row: Row) -> Rule:
     protocol = Protocol.ANY if name in (None, "0") else spelling.protocol(name).protocol
     known, ip_protocol = protocol.recorded
     low, high = row["port_range_min"], row["port_range_max"]
-    is_icmp = protocol is Protocol.ICMP  # its type and code stand in place of the ports
+    is_icmp = protocol is Protocol.ICMP  # Neutron stores its type and code as the port range.
     if low is not None and not is_icmp and not protocol.has_ports:
         raise Invalid(f"ports of {protocol} can't be matched: leave them out, to allow all of it")
     return Rule(

@@ -38,7 +38,7 @@ _NO_SERVERS = ("0.0.0.0", "::")
 
 
 class SubnetKind(Kind[Subnet]):
-    """Subnets. Neutron gives out all their addresses, so Plait chooses none and needs no pools."""
+    """Subnets. Neutron allocates all their addresses, so Plait allocates none and needs no pools."""
 
     name = "subnet"
     model = models_v2.Subnet
@@ -138,7 +138,7 @@ def is_routable(prefix: str) -> bool:
 
 
 def _gateway(row: Row) -> str | None:
-    """Return the gateway, if Plait takes it: Neutron has no objection to any address."""
+    """Return the gateway, if it is valid in Plait. Neutron accepts any address."""
     if row["gateway_ip"] is None or row.get("has_machine_as_gateway"):
         return None
     prefix, gateway = checks.prefix(row["cidr"]), checks.ip(row["gateway_ip"])
@@ -156,7 +156,7 @@ def _is_next_hop(address: str, prefix: checks.IPNetwork) -> bool:
 
 
 def _settings(row: Row, network: Network) -> EndpointSettings:
-    """The settings that endpoints of a subnet receive."""
+    """Return the settings that endpoints of a subnet receive."""
     version, prefix = row["ip_version"], checks.prefix(row["cidr"])
     dns = [each for each in row["dns_nameservers"] if each not in _NO_SERVERS]
     settings = EndpointSettings(

@@ -1,4 +1,4 @@
-"""Floating addresses."""
+"""Floating IPs."""
 
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from typing import NamedTuple
@@ -25,7 +25,7 @@ from plait_neutron.sync.neutron import Neutron
 
 
 class FloatingSpec(NamedTuple):
-    """An address outside with its MAC, and the port's address `inside` that it leads to, if it does."""
+    """A floating IP with its MAC and, if it is associated, with the port and the fixed address `inside`."""
 
     network: str
     address: str
@@ -36,7 +36,7 @@ class FloatingSpec(NamedTuple):
 
 
 class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
-    """Floating addresses. One leads to a port as soon as that is plugged in."""
+    """Floating IPs. Plait associates one with its port as soon as that port is bound."""
 
     name = "floatingip"
     plugin = plugins.L3
@@ -62,7 +62,7 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
         return {id: (each, macs.get(id)) for id, each in super().versions(context).items()}
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
-        """Return floating addresses, each with its MAC and the ports that it may lead to (`leads_to`)."""
+        """Return floating IPs, each with its MAC and the ports that may have its address (`leads_to`)."""
         rows = list(super().read(context, ids))
         macs = _macs(context, ids)
         # One without a MAC is being deleted.
@@ -102,13 +102,13 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
         }
 
     async def create(self, plait: Intent, specs: Mapping[str, FloatingSpec]) -> None:
-        """Reserve addresses. What they lead to is a change, which `settle` finds next."""
+        """Reserve the floating IPs. `settle` associates them in its next round."""
         for id, spec in specs.items():
             await plait.floating.create(spec.network, name=id, address=spec.address, mac=spec.mac)
 
     async def change(self, plait: Intent, id: str, before: FloatingSpec, after: FloatingSpec) -> None:
         if (before.address, before.mac) != (after.address, after.mac):
-            await self.remove(plait, id)  # to be made anew
+            await self.remove(plait, id)  # `settle` creates it again.
             return
         if (before.port, before.inside) != (after.port, after.inside):
             if before.port is not None:
@@ -122,7 +122,7 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
         await plait.floating.delete(id)
 
     async def settled(self, plait: Intent, neutron: Neutron, rows: Mapping[str, Row]) -> None:
-        """Give Neutron the status: ACTIVE while packets have somewhere to go."""
+        """Write the status to Neutron: ACTIVE while the floating IP has a port or a port forwarding."""
         for id, row in rows.items():
             is_active = self.wanted(row).port is not None or bool(row.get("port_forwardings"))
             status = constants.FLOATINGIP_STATUS_ACTIVE if is_active else constants.FLOATINGIP_STATUS_DOWN
@@ -131,7 +131,7 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
 
 
 def _macs(context: Context, ids: Collection[str] | None = None) -> dict[str, str]:
-    """Return the MAC of each floating address, which is that of a port of Neutron's own."""
+    """Return the MAC of each floating IP, which is that of its port on the external network."""
     floating, port = models.FloatingIP, models_v2.Port
     with db_api.CONTEXT_READER.using(context):
         found = context.session.query(floating.id, port.mac_address).join(

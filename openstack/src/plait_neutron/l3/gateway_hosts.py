@@ -1,4 +1,4 @@
-"""The hosts by which a router leads out: each has an uplink to the router's external network."""
+"""The gateway hosts of a router, which do its SNAT. Each has an uplink to the router's external network."""
 
 import asyncio
 from collections.abc import Collection, Iterable
@@ -16,11 +16,11 @@ from plait_neutron.ml2.agents import AGENT_TYPE, uplinks_of
 from plait_neutron.sync.neutron import Neutron
 
 GATEWAY_HOSTS = 3
-"""The most for one router: the first that lives is used."""
+"""The maximum for one router. The first live one is active."""
 
 LOOK_AGAIN_S = 10.0
 FIRST_LOOK_S = 1.0
-"""While there is no host with an uplink, nothing leaves."""
+"""The polling interval while no host has an uplink. It is short, because no router has egress then."""
 
 
 class Uplinks(NamedTuple):
@@ -32,7 +32,7 @@ class Uplinks(NamedTuple):
 
 
 def read_uplinks(context: Context) -> frozenset[Uplinks]:
-    """Return the hosts with uplinks. An administrator takes one out by disabling its agent in Neutron."""
+    """Return the hosts with uplinks. An administrator excludes one by disabling its agent in Neutron."""
     filters = {"agent_type": [AGENT_TYPE], "admin_state_up": [True]}
     agents = directory.get_plugin().get_agents(context, filters=filters)
     return frozenset(
@@ -45,10 +45,9 @@ def read_uplinks(context: Context) -> frozenset[Uplinks]:
 def gateway_hosts(
     router: str, physical: Collection[str], *, zones: Collection[str], among: Iterable[Uplinks]
 ) -> tuple[str, ...]:
-    """Return the gateway hosts of a router that leads to one of these physical networks, within `zones` if it
-    names some.
+    """Return a router's gateway hosts: hosts with an uplink to one of `physical`, within `zones` if any.
 
-    They follow from a hash of both, so hosts share the routers, and a new host takes over only its share.
+    Rendezvous hashing spreads the routers over the hosts, so a new host takes over only its own part of them.
     """
     there = (each for each in among if not each.physical.isdisjoint(physical))
     fit = (each.host for each in there if not zones or each.zone in zones)
@@ -56,7 +55,7 @@ def gateway_hosts(
 
 
 async def follow_uplinks(_: Intent, neutron: Neutron) -> None:
-    """Have all routers settled that lead out whenever other hosts can be their gateway hosts; for ever."""
+    """Queue all routers with an external gateway whenever the hosts with uplinks change. Never returns."""
     known = await neutron.call(read_uplinks)
     while True:
         await asyncio.sleep(LOOK_AGAIN_S if known else FIRST_LOOK_S)

@@ -1,4 +1,4 @@
-"""Kinds of things that lead in to an address, and so depend on the ports that have it."""
+"""Kinds that translate inbound traffic to a fixed address (DNAT), and so depend on the ports that have it."""
 
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from typing import ClassVar, NamedTuple
@@ -13,7 +13,7 @@ from plait_neutron.sync.kind import Kind, Row, Spec
 
 
 class _Target(NamedTuple):
-    """The port that a thing names, with its network and the address."""
+    """The port that an object names, with its network and the address."""
 
     port: str
     network: str
@@ -23,8 +23,8 @@ class _Target(NamedTuple):
 class LeadsIn(Kind[Spec]):
     """`to` is the name of the column with the port, `at` that of the column with its address.
 
-    The address of a port on no host is a virtual one. It belongs to the ports that have it as a pair, and
-    Plait leads to the one that announces it.
+    The address of an unbound port is a virtual IP. It belongs to the ports that have it as an allowed address
+    pair, and Plait forwards to the port that announces it.
     """
 
     to: ClassVar[str]
@@ -48,7 +48,7 @@ class LeadsIn(Kind[Spec]):
         ]
 
     def holder(self, row: Row) -> str | None:
-        """Return the id of the first port that has the thing's address in Plait."""
+        """Return the id of the first port that has the object's fixed address in Plait."""
         for each in row["leads_to"]:
             port = PortKind().wanted(each)
             if port is not None and row[self.at] in (*port.ips, *port.shared_ips):
@@ -56,7 +56,7 @@ class LeadsIn(Kind[Spec]):
         return None
 
     def depending(self, context: Context, kind: str, rows: Mapping[str, Row]) -> Iterable[str]:
-        """Return the things that lead to these ports, or to an address of theirs."""
+        """Return the objects that forward to these ports, or to one of their addresses."""
         values = {value for row in rows.values() for value in claims.values_of(row)}
         networks = {row["network_id"] for row in rows.values()}
         to, at = getattr(self.model, self.to), getattr(self.model, self.at)
@@ -65,7 +65,7 @@ class LeadsIn(Kind[Spec]):
             return [id for (id,) in found.filter(at.in_(values), Port.network_id.in_(networks))]
 
     def _holders(self, context: Context, ids: Collection[str] | None) -> dict[str, list[str]]:
-        """Return the port that each thing names, followed by those with its address as a pair."""
+        """Return the port that each object names, followed by those with its address as a pair."""
         to, at = getattr(self.model, self.to), getattr(self.model, self.at)
         with db_api.CONTEXT_READER.using(context):
             found = context.session.query(self.model.id, to, Port.network_id, at).join(Port, Port.id == to)

@@ -66,7 +66,7 @@ _EXTENSIONS = [
 ]
 
 _ALWAYS = {dvr.DISTRIBUTED: "distributed", l3_ext_ha_mode.HA_INFO: "highly available"}
-"""The properties of each router, by the attributes that stand for them."""
+"""The properties of each router, by their attributes in the API."""
 
 _CHANGES = (events.AFTER_CREATE, events.AFTER_UPDATE, events.AFTER_DELETE)
 
@@ -94,19 +94,19 @@ class PlaitRouterPlugin(
 
     @property
     def supported_extension_aliases(self) -> Sequence[str]:
-        """Neutron asks once all plugins are loaded."""
+        """Return the API extensions. Neutron reads them after it has loaded all plugins."""
         return _EXTENSIONS if directory.get_plugin(plugins.QOS) is None else [*_EXTENSIONS, qos_fip.ALIAS]
 
     @property
     def l3_rpc_notifier(self) -> RPCNotifierHandler:
-        """Notifies nobody: there are no L3 agents."""
+        """Return a notifier that sends nothing, because there are no L3 agents."""
         return RPCNotifierHandler()
 
     def get_plugin_type(self) -> str:
         return str(plugins.L3)
 
     def get_plugin_description(self) -> str:
-        return "Routers and floating addresses on every host, by Plait"
+        return "Distributed routers and floating IPs, implemented by Plait"
 
     def create_router(self, context: Context, router: dict[str, Any]) -> dict[str, Any]:
         sync.refuse_impossible(_refuse_less, router["router"])
@@ -131,7 +131,7 @@ class PlaitRouterPlugin(
         return added, removed
 
     def _make_router_dict(self, *arguments: Any, **options: Any) -> dict[str, Any]:
-        """Return a router as it is, whatever Neutron's database has from before Plait."""
+        """Return a router as distributed and highly available, whatever an earlier driver has stored."""
         made: dict[str, Any] = super()._make_router_dict(*arguments, **options)
         return made | dict.fromkeys(made.keys() & _ALWAYS.keys(), True)
 
@@ -141,15 +141,15 @@ class PlaitRouterPlugin(
         floatingip: dict[str, Any],
         initial_status: str = constants.FLOATINGIP_STATUS_DOWN,
     ) -> dict[str, Any]:
-        """Create it as DOWN: it is ACTIVE once Plait has it."""
+        """Create the floating IP as DOWN. It becomes ACTIVE once Plait has it."""
         created: dict[str, Any] = super().create_floatingip(context, floatingip, initial_status)
         return created
 
     def update_router_gw_ports(self, context: Context, network: Any, subnet: Row) -> None:
-        """Give routers an address of a new subnet outside."""
+        """Give routers' gateway ports an address of a new external subnet."""
         self._update_router_gateway_ports(context, network, subnet)
 
-    # A router is on every host, and its gateway hosts are in the zones that it was made for.
+    # A router is on every host, and its gateway hosts are in the availability zones of its hints.
 
     def validate_availability_zones(self, context: Context, resource: str, zones: Collection[str]) -> None:
         refuse_unknown(context, resource, zones)
@@ -201,7 +201,7 @@ class PlaitRouterPlugin(
 
 
 def _refuse_less(request: Row) -> None:
-    """Raises Invalid if a router is not to be what each router is."""
+    """Raise Invalid if the request asks for a router that is not distributed or not highly available."""
     for attribute, words in _ALWAYS.items():
         if request.get(attribute) is False:
             raise Invalid(f"each router is {words}: leave out '{attribute}'")

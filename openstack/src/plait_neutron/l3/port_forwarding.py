@@ -1,4 +1,4 @@
-"""Port forwardings: port numbers of a floating address that lead to a port.
+"""Port forwardings: DNAT from TCP or UDP ports of a floating IP to a fixed address.
 
 Each number is a published port of Plait. It has the forwarding's id as its name, and of a range `ID.NUMBER`.
 """
@@ -31,7 +31,7 @@ _PROTOCOLS = {"tcp": Protocol.TCP, "udp": Protocol.UDP}
 
 
 class PortForwardingSpec(NamedTuple):
-    """Port numbers of the floating address, each with the number that it leads to at the port's address."""
+    """A port forwarding. `numbers` has each external port number with its internal one."""
 
     floating: str
     protocol: Protocol
@@ -41,7 +41,7 @@ class PortForwardingSpec(NamedTuple):
 
 
 class PortForwardingKind(LeadsIn[PortForwardingSpec]):
-    """Port forwardings to ports that are plugged in."""
+    """Port forwardings to bound ports."""
 
     name = "port_forwarding"
     model = models.PortForwarding
@@ -89,7 +89,7 @@ class PortForwardingKind(LeadsIn[PortForwardingSpec]):
         return PortForwardingSpec(
             floating=row["floatingip_id"],
             protocol=_PROTOCOLS[row["protocol"]],
-            # A range leads to one as long, or to a single number.
+            # A range maps to a range of the same length, or to a single port number.
             numbers=tuple((number, min(first + step, last)) for step, number in enumerate(outside)),
             port=port,
             inside=row[self.at],
@@ -98,7 +98,7 @@ class PortForwardingKind(LeadsIn[PortForwardingSpec]):
     def left_out(self, row: Row) -> Iterable[str]:
         if not row["has_gateway_hosts"]:
             yield (
-                f"it is left out, because no host translates for router {row['router']}: enable the router's "
+                f"it is left out, because no host does SNAT for router {row['router']}: enable the router's "
                 "SNAT, and the agent of a host with an uplink"
             )
 
@@ -139,7 +139,7 @@ class PortForwardingKind(LeadsIn[PortForwardingSpec]):
     async def change(
         self, plait: Intent, id: str, before: PortForwardingSpec, after: PortForwardingSpec
     ) -> None:
-        """Remove it, to be made anew."""
+        """Remove the port forwarding. `settle` creates it again."""
         await self.remove(plait, id)
 
     async def remove(self, plait: Intent, id: str) -> None:

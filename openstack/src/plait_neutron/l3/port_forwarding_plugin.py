@@ -17,7 +17,7 @@ from plait_neutron.l3.port_forwarding import PortForwardingKind, check
 
 @registry.has_registry_receivers
 class PlaitPortForwardingPlugin(PortForwardingPlugin):
-    """Neutron's own serves the API. It would load Neutron's router plugin in place of Plait's."""
+    """Neutron's port forwarding plugin, without its dependency on Neutron's own router plugin."""
 
     required_service_plugins = ()
     _rpc_notifications_required = False

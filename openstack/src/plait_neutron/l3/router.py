@@ -1,4 +1,4 @@
-"""Routers, with their interfaces, routes and way out."""
+"""Routers, with their interfaces, routes and external gateway."""
 
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from dataclasses import replace
@@ -37,10 +37,10 @@ class Interface(NamedTuple):
 
 
 class Gateway(NamedTuple):
-    """The external network that a router leads to.
+    """A router's external gateway.
 
-    `hosts` translate what machines without a floating address send, to `addresses`, and have `mac` there.
-    Without them only floating addresses lead out.
+    `hosts` do SNAT to `addresses` for instances without a floating IP, and use `mac` on the external network.
+    Without such hosts, only instances with a floating IP reach that network.
     """
 
     network: str
@@ -132,14 +132,14 @@ class RouterKind(Kind[RouterSpec]):
         return {state.router.name: _spec(state, subnets, networks) for state in states}
 
     async def create(self, plait: Intent, specs: Mapping[str, RouterSpec]) -> None:
-        """Make routers that lead nowhere yet. The rest is a change, which `settle` finds next."""
+        """Create empty routers. `settle` adds their interfaces, routes and gateway in its next round."""
         for id, spec in specs.items():
             await plait.routers.create(id, title=spec.title)
 
     async def change(self, plait: Intent, id: str, before: RouterSpec, after: RouterSpec) -> None:
-        """Disable and remove first: these close, and other things may take the place of what goes."""
+        """Disable and remove first, because that blocks traffic and frees addresses for other objects."""
         parts = Parts()
-        # Neutron accepts routes in a circle.
+        # Neutron accepts routing loops.
         static = replace(plait.routes, refuses_loops=False)
         interfaces = replace(plait.interfaces, refuses_loops=False)
         if (before.title, before.enabled) != (after.title, after.enabled):
@@ -149,7 +149,7 @@ class RouterKind(Kind[RouterSpec]):
             with parts.one():
                 await plait.gateways.unset(id)
         left = before.interfaces - after.interfaces
-        # A route keeps the interface that leads to its next hop.
+        # An interface can't be removed while a route has its next hop there.
         kept = frozenset() if left else before.routes & after.routes
         for route in before.routes - kept:
             with parts.one():
@@ -181,7 +181,7 @@ class RouterKind(Kind[RouterSpec]):
         await plait.routers.delete(id, cascade=True)
 
     async def settled(self, plait: Intent, neutron: Neutron, rows: Mapping[str, Row]) -> None:
-        """Tell Neutron that routers' ports are active, which no host reports: they are on every one."""
+        """Set routers' ports to ACTIVE in Neutron. No host reports them, because they are on every host."""
         for row in rows.values():
             for port in row["ports"]:
                 if port["status"] != constants.PORT_STATUS_ACTIVE:
@@ -189,7 +189,7 @@ class RouterKind(Kind[RouterSpec]):
 
 
 def _gateway(row: Row) -> Gateway | None:
-    """Return a router's way out. Its address is in use only where hosts translate to it."""
+    """Return a router's external gateway. Its address is in use only if gateway hosts do SNAT to it."""
     if (out := row["external_gateway_info"]) is None:
         return None
     if not row["gateway_hosts"]:

@@ -11,7 +11,7 @@ from plait_neutron.sync.kind import Row
 
 
 class Links(NamedTuple):
-    """The prefixes that a router is on and leads to, its `own` addresses, and those of other `routers`."""
+    """A router's internal and external prefixes, its `own` addresses, and those of other `routers`."""
 
     inside: tuple[IPNetwork, ...]
     outside: tuple[IPNetwork, ...]
@@ -69,7 +69,7 @@ def _check_sharing(others: list[str], hop: str, links: Links) -> None:
     """Raises Invalid if a next hop can't be added to those of a route."""
     if _is_alone(hop, links):
         raise Invalid(
-            f"{hop} is outside or another router, so it can't share the load with {others[0]}: "
+            f"next hop {hop} is external or another router, so it can't share the load with {others[0]}: "
             "keep one of the two"
         )
     if len(others) == MAX_NEXT_HOPS:

@@ -1,4 +1,4 @@
-"""Living hosts as agents in Neutron, where binding, users and other services look for them."""
+"""Live hosts as Neutron agents, which port binding, users and other services look up."""
 
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -25,13 +25,13 @@ DEFAULT_ZONE = "nova"
 """As of Neutron's own agents."""
 
 _HEARTBEAT_S = 30.0
-"""Neutron takes an agent for dead after 75 s by default (`agent_down_time`)."""
+"""Neutron considers an agent dead after 75 s by default (`agent_down_time`)."""
 
 
 async def report_hosts(plait: Intent, neutron: Neutron) -> None:
-    """Keep the agents of living hosts alive in Neutron, for ever.
+    """Send Neutron heartbeats for the agents of live hosts. Never returns.
 
-    While Plait's store is away, hosts count as they did before.
+    While Plait's store is unavailable, hosts keep their last state.
     """
     has_changed = asyncio.Event()
 
@@ -78,9 +78,9 @@ def uplinks_of(agent: Mapping[str, Any]) -> Collection[str]:
 
 
 def map_segments(context: Context, uplinks: Mapping[str, Collection[str]]) -> None:
-    """Tell Neutron which segments hosts reach by their uplinks: ports there get addresses of their subnets.
+    """Write to Neutron which segments each host reaches, so that its ports get addresses of their subnets.
 
-    It finds out by itself for new segments and new hosts, but not after a host's uplinks have changed.
+    Neutron does this itself for new segments and new hosts, but not after a host's uplinks have changed.
     """
     for host, physical in uplinks.items():
         reached = segments.get_segments_with_phys_nets(context, physical)

@@ -69,7 +69,7 @@ class PlaitMechanismDriver(api.MechanismDriver):
         sync.refuse_impossible(NetworkKind().wanted, context.current)
 
     def update_network_precommit(self, context: api.NetworkContext) -> None:
-        """Also called before a segment comes or goes."""
+        """Also called before a segment is added or removed."""
         self.create_network_precommit(context)
         sync.refuse_impossible(external.check_network, context)
 
@@ -130,7 +130,7 @@ class PlaitMechanismDriver(api.MechanismDriver):
     update_port_postcommit = delete_port_postcommit = create_port_postcommit
 
     def bind_port(self, context: api.PortContext) -> None:
-        """Bind a port to a host with a living agent; without a binding Nova tries another host."""
+        """Bind a port to a host with a live agent; without a binding Nova tries another host."""
         if context.current[portbindings.VNIC_TYPE] != portbindings.VNIC_NORMAL:
             return
         agents = context.host_agents(AGENT_TYPE)
@@ -149,7 +149,7 @@ class PlaitMechanismDriver(api.MechanismDriver):
         """
         return agent["agent_type"] == AGENT_TYPE and segment[api.PHYSICAL_NETWORK] in uplinks_of(agent)
 
-    # Groups and their rules
+    # Security groups and their rules
 
     def _group_changed(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:
         sync.changed("security_group", payload.resource_id)

@@ -46,8 +46,8 @@ def check_subnet(context: api.SubnetContext) -> None:
     for each in core.get_subnets(admin, {"id": list(inside)}) if inside else ():
         if span(each["cidr"]).overlaps(span(subnet["cidr"])):
             raise Invalid(
-                f"router {inside[each['id']]} leads to this network, and is on {each['cidr']}, which "
-                f"{subnet['cidr']} overlaps: choose another prefix"
+                f"router {inside[each['id']]} has its gateway on this network, and is on {each['cidr']}, "
+                f"which {subnet['cidr']} overlaps: choose another prefix"
             )
 
 

@@ -12,9 +12,9 @@ from plait_neutron.sync.neutron import Neutron
 
 
 async def follow_port_statuses(plait: Intent, neutron: Neutron) -> None:
-    """Have each port settled whose status changes, which gives it to Neutron; for ever.
+    """Queue each port whose status changes, so that `settle` writes the status to Neutron. Never returns.
 
-    Statuses from before are the audit's matter.
+    The audit handles earlier changes.
     """
     async with aclosing(follow(plait.store, keys.STATUSES)) as events:
         async for event in events:

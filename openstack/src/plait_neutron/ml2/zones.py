@@ -48,6 +48,6 @@ def _listed(context: Context, filters: Mapping[str, Collection[str]] | None = No
 
 
 def _of_network(network: Any) -> list[str]:
-    """Return the zones that a network was made for. It is on all hosts that need it."""
+    """Return a network's availability zone hints. The network itself is on all hosts that need it."""
     zones: list[str] = convert_az_string_to_list(network["availability_zone_hints"])
     return zones

@@ -25,7 +25,7 @@ class PlaitLoggingDriver(base.DriverBase):
         if log_obj.target_id:
             port = directory.get_plugin().get_port(context.elevated(), log_obj.target_id)
             if len(port["security_groups"]) >= MAX_POLICY_GROUPS:
-                reason = f"a port in {MAX_POLICY_GROUPS} groups has no log of its own: log one of them"
+                reason = f"a port in {MAX_POLICY_GROUPS} security groups can't be logged: log one of them"
                 raise sync.Impossible(reason=reason)
 
     def create_log(self, context: Context, log_obj: Any) -> None:

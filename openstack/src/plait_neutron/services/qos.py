@@ -1,4 +1,4 @@
-"""QoS policies: limits of bandwidth, and DSCP marks."""
+"""QoS policies: rate limits and DSCP marks."""
 
 from typing import Any
 
@@ -17,14 +17,14 @@ _DIRECTION = {"type:values": constants.VALID_DIRECTIONS}
 _RULES = {
     qos.RULE_TYPE_BANDWIDTH_LIMIT: {qos.MAX_KBPS: _RATE, qos.MAX_BURST: _BURST, qos.DIRECTION: _DIRECTION},
     qos.RULE_TYPE_DSCP_MARKING: {qos.DSCP_MARK: {"type:values": constants.VALID_DSCP_MARKS}},
-    # Placement keeps it: Nova puts no machine on a host that has less.
+    # Placement enforces it: Nova schedules no instance on a host with less bandwidth.
     qos.RULE_TYPE_MINIMUM_BANDWIDTH: {qos.MIN_KBPS: _BURST, qos.DIRECTION: _DIRECTION},
 }
-"""Neutron refuses all others, such as limits of packets."""
+"""Neutron refuses all others, such as packet rate limits."""
 
 
 class PlaitQosDriver(base.DriverBase):
-    """Reports networks, ports and floating addresses whose policy changed. Their kinds have the rest."""
+    """Reports networks, ports and floating IPs whose policy changed. Their kinds have the rest."""
 
     def __init__(self) -> None:
         super().__init__(

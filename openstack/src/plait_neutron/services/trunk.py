@@ -20,7 +20,7 @@ class TooManySubports(exceptions.Conflict):
 
 
 class PlaitTrunkDriver(base.DriverBase):
-    """Reports subports that came or went. The kind of ports has the rest."""
+    """Reports subports that were added or removed. The kind of ports has the rest."""
 
     def __init__(self) -> None:
         interfaces = (portbindings.VIF_TYPE_TAP, portbindings.VIF_TYPE_OVS)

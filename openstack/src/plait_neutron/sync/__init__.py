@@ -1,14 +1,14 @@
 """The engine that keeps Plait equal to Neutron's database, and what plugins and drivers call of it.
 
-kind.py      a kind of thing that both have: subclass it to add one
-settler.py   makes some things equal
+kind.py      a kind of object that both have: subclass it to add one
+settler.py   reconciles some objects
 audit.py     finds all that differ
 parts.py     a change in several writes
 problems.py  disagreements, for `plait status`
-queue.py     things to settle, and when to try again
+queue.py     objects to settle, and when to try again
 worker.py    the thread that does all this in each process
-vnis.py      those that Neutron does not give out
-election.py  one process of all servers does what has to be done once
+vnis.py      the VNIs that Neutron does not allocate
+election.py  the leader election among the processes of all servers
 
 Every function here may be called from any thread, and returns at once.
 """
@@ -37,7 +37,7 @@ __all__ = [
 T = TypeVar("T")
 
 worker = Worker()
-"""The one of this process."""
+"""The worker of this process."""
 
 
 class Impossible(exceptions.BadRequest):
@@ -47,7 +47,7 @@ class Impossible(exceptions.BadRequest):
 
 
 def register(kind: Kind[Any]) -> None:
-    """Follow a kind of thing from now on. Register it after those that it needs."""
+    """Follow a kind of object from now on. Register it after those that it needs."""
     worker.kinds[kind.name] = kind
 
 
@@ -57,7 +57,7 @@ def register_duty(duty: Duty) -> None:
 
 
 def changed(kind: str, *ids: str) -> None:
-    """Say that things may have changed, after Neutron has committed it."""
+    """Queue objects that may have changed. Call it after Neutron's commit."""
     worker.changed(Ref(kind, id) for id in ids)
 
 

@@ -14,27 +14,27 @@ _ROUNDS = 4
 
 
 class Audit:
-    """Reads the versions of Neutron's things and all of Plait's; of Neutron's, only those that are new.
+    """Reads the versions of Neutron's objects and all of Plait's; of Neutron's, only those that are new.
 
-    It remembers a number for each thing instead of its spec, so 50,000 ports take a few megabytes.
+    It remembers a number for each object instead of its spec, so 50,000 ports take a few megabytes.
     """
 
     def __init__(self, settler: Settler) -> None:
         self._settler = settler
         self._known: dict[Ref, tuple[Hashable, int]] = {}
-        """Version of each thing -> hash of the spec that Plait should have."""
+        """Version of each object -> hash of the spec that Plait should have."""
         self.left_out: dict[Ref, Note] = {}
-        """The things of which a part is left out, as of the last `differing`."""
+        """The objects of which a part is left out, as of the last `differing`."""
 
     async def differing(self) -> list[Ref]:
-        """Return what has to be settled. Things that change meanwhile may be among them."""
+        """Return what has to be settled. Objects that change meanwhile may be among them."""
         found: list[Ref] = []
         for kind in self._settler.kinds:
             found.extend(await self._of_kind(kind))
         return found
 
     async def settle(self, differing: Sequence[Ref]) -> Failures:
-        """Settle things in rounds, because one may wait for another. Return those that stay different."""
+        """Settle objects in rounds, because one may wait for another. Return those that stay different."""
         failures: Failures = {}
         for _ in range(_ROUNDS):
             failures = await self._settler.settle(differing)
@@ -47,7 +47,7 @@ class Audit:
         have = {
             Ref(kind.name, id): hash(spec)
             for id, spec in (await kind.found(self._settler.plait, None)).items()
-            if is_uuid_like(id)  # anything else was made by people, and is theirs
+            if is_uuid_like(id)  # Other objects were created by hand, and stay.
         }
         nothing = hash(None)
         unreported = await kind.unreported(self._settler.plait, self._settler.neutron)

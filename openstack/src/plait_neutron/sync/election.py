@@ -1,4 +1,4 @@
-"""One process of all servers does what has to be done once; another takes over when it ends."""
+"""Leader election: one process of all servers runs the audits and duties; another takes over when it ends."""
 
 import asyncio
 import logging
@@ -13,11 +13,11 @@ from plait.store.follow import Changes, Full, Unavailable, follow
 log = logging.getLogger(__name__)
 
 TTL_S = 5.0
-"""How long the work rests after its process was killed."""
+"""How long there is no leader after the leader was killed."""
 
 
 class Election:
-    """Takes part in the election for `work`. Knows all the time whether the store can be reached."""
+    """Takes part in the election for `work`. Also tracks whether the store is reachable."""
 
     def __init__(self, store: Store, work: str) -> None:
         self._store = store
@@ -54,7 +54,7 @@ class Election:
                 await asyncio.sleep(retry.next_delay_s())
 
     async def _until_vacant(self) -> None:
-        """Wait until nobody is elected. Ends also when the store is closed."""
+        """Wait until there is no leader. Ends also when the store is closed."""
         async with aclosing(follow(self._store, self._key)) as events:
             async for event in events:
                 self.is_store_away = isinstance(event, Unavailable)

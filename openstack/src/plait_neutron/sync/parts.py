@@ -8,7 +8,7 @@ from plait.model.checks import Invalid
 
 
 class Parts:
-    """Collects refusals, so that a refused part never holds back one that closes something."""
+    """Collects refusals, so that a refused part never delays one that blocks traffic."""
 
     def __init__(self) -> None:
         self._refusals: list[IntentError | Invalid] = []

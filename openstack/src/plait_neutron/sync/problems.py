@@ -1,6 +1,6 @@
 """Disagreements between Neutron and Plait, as records that `plait status` shows.
 
-Each thing has a record of its own, so that any process can replace or delete it. A record is under the lease
+Each object has a record of its own, so that any process can replace or delete it. A record is under the lease
 of the process that wrote it. If that process ends, the next audit writes the record again.
 """
 
@@ -21,7 +21,7 @@ _WRITTEN_TOGETHER = 50
 
 
 class Note(NamedTuple):
-    """The problem of a thing. `is_warning`: only a part is left out, and the rest is in force."""
+    """The problem of an object. `is_warning`: only a part is left out, and the rest is in force."""
 
     text: str
     is_warning: bool = False

@@ -1,4 +1,4 @@
-"""Things to settle: due, under way, or to be tried again. No clock, no threads."""
+"""Objects to settle: due, under way, or to be tried again. No clock, no threads."""
 
 from collections.abc import Collection, Iterable
 
@@ -6,14 +6,14 @@ from plait_neutron.sync.kind import Ref
 
 FIRST_RETRY_S = 0.05
 LAST_RETRY_S = 300.0
-"""By then an audit has looked as well."""
+"""By then an audit has run as well."""
 
 PATIENCE = 6
-"""Failures after which a thing is reported. Most wait for another thing, which comes within a second."""
+"""Failures after which an object is reported. Most wait for another object, which comes within a second."""
 
 
 class Queue:
-    """Each thing is taken by one caller at a time; if it changes meanwhile, it is due again afterwards.
+    """Each object is taken by one caller at a time; if it changes meanwhile, it is due again afterwards.
 
     Time enters as `now`, in seconds of any clock.
     """
@@ -24,7 +24,7 @@ class Queue:
         self._failures: dict[Ref, int] = {}
 
     def add(self, refs: Iterable[Ref], now: float) -> None:
-        """These may have changed."""
+        """Queue objects that may have changed."""
         self._due.update(dict.fromkeys(refs, now))
 
     def take(self, now: float) -> list[Ref]:
@@ -50,11 +50,11 @@ class Queue:
         return reported
 
     def is_lasting(self, ref: Ref) -> bool:
-        """Whether a thing has failed too often to be waiting for another one."""
+        """Whether an object has failed too often to be waiting for another one."""
         return self._failures.get(ref, 0) >= PATIENCE
 
     def postpone(self, taken: Iterable[Ref], until: float) -> None:
-        """None of these could be tried."""
+        """Queue again objects that could not be tried."""
         for ref in taken:
             self._under_way.discard(ref)
             self._due[ref] = until

@@ -13,7 +13,7 @@ from plait_neutron.sync.settler import Difference, Settler
 
 
 async def differences(settler: Settler, refs: Iterable[Ref]) -> AsyncIterator[str]:
-    """Yield a line for each of the things that differs now. Raises as `Settler.settle`."""
+    """Yield a line for each of the objects that differs now. Raises as `Settler.settle`."""
     ids: dict[str, list[str]] = {}
     for ref in refs:
         ids.setdefault(ref.kind, []).append(ref.id)
@@ -28,7 +28,7 @@ async def differences(settler: Settler, refs: Iterable[Ref]) -> AsyncIterator[st
 
 
 def reason(error: BaseException) -> str:
-    """Return one line: of a group the first error, and the type of one that nobody foresaw."""
+    """Return one line: of a group the first error, and the type of an unexpected one."""
     if isinstance(error, BaseExceptionGroup):
         return reason(error.exceptions[0])
     line = str(error).partition("\n")[0]

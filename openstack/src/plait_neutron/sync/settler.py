@@ -1,7 +1,7 @@
-"""Making Plait's things equal to Neutron's.
+"""Making Plait's objects equal to Neutron's.
 
 `settle` compares both sides and writes what differs, until nothing does. It keeps no state and takes no lock;
-several may run at once, also for the same thing and in other processes.
+several may run at once, also for the same object and in other processes.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from plait_neutron.sync.neutron import Neutron
 from plait_neutron.sync.problems import Note, Problems
 
 READ_TOGETHER = 500
-"""Things that one request asks Neutron's database for."""
+"""Objects that one request asks Neutron's database for."""
 
 _WRITES_AT_ONCE = 16
 
@@ -30,7 +30,7 @@ class Unsettled(IntentError):
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """The state of a thing in Plait, and the one that Neutron wants; None: nothing."""
+    """The state of an object in Plait, and the one that Neutron wants; None: nothing."""
 
     have: Any
     want: Any
@@ -38,7 +38,7 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """Some things of one kind as both sides have them now. `rows` are Neutron's."""
+    """Some objects of one kind as both sides have them now. `rows` are Neutron's."""
 
     rows: Mapping[str, Row]
     differences: Mapping[str, Difference]
@@ -47,7 +47,7 @@ class Comparison:
 
     @property
     def equal(self) -> dict[str, Row]:
-        """Return the rows of things that need no write."""
+        """Return the rows of objects that need no write."""
         return {
             id: row
             for id, row in self.rows.items()
@@ -59,7 +59,7 @@ class Comparison:
 class Settler:
     """Both sides, and the kinds: each after those that it needs.
 
-    `changed` receives the things that depend on settled ones. `problems` receives what is left out.
+    `changed` receives the objects that depend on settled ones. `problems` receives what is left out.
     """
 
     plait: Intent
@@ -69,7 +69,7 @@ class Settler:
     problems: Problems | None = None
 
     async def settle(self, refs: Iterable[Ref]) -> Failures:
-        """Make these things equal. Return those that are not, with the reason: try them again.
+        """Make these objects equal. Return those that are not, with the reason: try them again.
 
         Raises StoreError, and the errors of Neutron's database: then try all again.
         """
@@ -95,7 +95,7 @@ class Settler:
         for id in ids:
             try:
                 want = kind.wanted(rows[id]) if id in rows else None
-            except Exception as error:  # also a fault in `wanted`: it holds back this thing alone
+            except Exception as error:  # also a fault in `wanted`: it holds back this object alone
                 impossible[id] = error
                 continue
             if have.get(id) != want:
@@ -119,7 +119,7 @@ class Settler:
         return failures
 
     async def _report(self, kind: Kind[Any], ids: Collection[str], now: Comparison) -> None:
-        """Update the notes of the things that are equal, and have those settled that depend on them."""
+        """Update the notes of the objects that are equal, and have those settled that depend on them."""
         equal = now.equal
         if self.problems is not None:
             agreed = (id for id in ids if id not in now.differences and id not in now.impossible)
@@ -155,7 +155,7 @@ class Settler:
             if len(ids) == 1:
                 failures[Ref(kind.name, ids[0])] = refused
                 return
-            async with asyncio.TaskGroup() as group:  # the fault may be one thing's alone
+            async with asyncio.TaskGroup() as group:  # the fault may be one object's alone
                 for id in ids:
                     group.create_task(attempt([id], write))
 
@@ -182,9 +182,9 @@ class Settler:
     async def _attempt(
         self, kind: Kind[Any], rows: Sequence[Row], write: Callable[[], Awaitable[None]]
     ) -> Exception | None:
-        """Write; if something is missing, settle what the things need and write again.
+        """Write; if something is missing, settle what the objects need and write again.
 
-        Return why it failed, whatever that is: one thing's fault must not hold back the others.
+        Return why it failed, whatever that is: one object's fault must not hold back the others.
         """
         try:
             await write()
@@ -209,7 +209,7 @@ class Settler:
 
 
 def note_of(kind: Kind[Any], row: Row) -> Note | None:
-    """Return the first part that is left out of a thing, with the number of others."""
+    """Return the first part that is left out of an object, with the number of others."""
     parts = sorted(kind.left_out(row))
     if not parts:
         return None

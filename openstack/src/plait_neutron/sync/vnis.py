@@ -1,4 +1,4 @@
-"""VNIs for what Neutron gives none: routers, and networks on physical ones."""
+"""VNIs of routers and provider networks, for which Neutron allocates none."""
 
 from collections.abc import Iterable
 
@@ -10,7 +10,7 @@ from plait.model.numbers import Space, vnis
 
 
 def configured() -> Space:
-    """Return those that ML2's types of networks leave. Raises ConfigFileValueError if they take all."""
+    """Return VNIs outside of ML2's ranges. Raises ConfigFileValueError if there are none."""
     driver_type.register_ml2_drivers_vxlan_opts()
     driver_type.register_ml2_drivers_geneve_opts()
     driver_type.register_ml2_drivers_gre_opts()

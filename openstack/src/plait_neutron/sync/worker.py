@@ -39,7 +39,7 @@ _SERVER = "server"
 
 
 class Worker:
-    """Settles what `changed` is told while it runs; at other times it forgets it.
+    """Settles the objects that are passed to `changed`. While it does not run, it ignores them.
 
     `duties` are what one process does for all servers, besides audits.
     """
@@ -65,7 +65,7 @@ class Worker:
             threading.Thread(target=self._run_thread, args=(self._loop,), name="plait", daemon=True).start()
 
     def changed(self, refs: Iterable[Ref]) -> None:
-        """These may have changed. Call it from any thread."""
+        """Queue objects that may have changed. Call it from any thread."""
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._add, list(refs))
 
@@ -184,7 +184,7 @@ class Worker:
             await asyncio.sleep(cfg.CONF.plait.audit_interval)
 
     async def _repeat(self, duty: Duty, settler: Settler) -> None:
-        """Do a duty, which never ends, again after each error."""
+        """Run a duty, which never ends, and restart it after each error."""
         retry = Retry()
         while True:
             try:
