@@ -1,6 +1,6 @@
 """Random requests that compete for a few addresses: Plait carries out all that Neutron accepts.
 
-PLAIT_LONG_NEUTRON=COUNT runs so many longer histories.
+PLAIT_NEUTRON_HISTORIES=COUNT runs that many longer histories.
 """
 
 import os
@@ -21,7 +21,7 @@ from plait_neutron import sync
 from tests.l3.followed import Followed
 from tests.unit.neutron_case import Cloud
 
-LONG = int(os.environ.get("PLAIT_LONG_NEUTRON", "0"))
+LONG = int(os.environ.get("PLAIT_NEUTRON_HISTORIES", "0"))
 MACS = [f"fa:16:3e:00:00:0{number}" for number in range(3)]
 
 
