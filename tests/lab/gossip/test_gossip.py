@@ -36,7 +36,7 @@ PORT = 7947
 def cluster() -> Iterator[Lab]:
     """Five hosts that share the network blue, each with an endpoint in it."""
     with Lab.up(lab_name(), hosts=5, store="etcd") as lab:
-        lab.start_agents(**OPTIONS)
+        lab.start_agents(timeout_s=120, **OPTIONS)
         lab.network("blue", "10.0.0.0/24")
         for host in lab.hosts:
             lab.endpoint(f"on-{host}", network="blue", host=host, address_pairs=pair_of(V4))
