@@ -3,6 +3,7 @@
 import cProfile
 import json
 from collections.abc import Callable, Sequence
+from random import Random
 
 import pytest
 from tests.unit.manifest.stores import project
@@ -13,6 +14,7 @@ from plait.manifest import applying
 from plait.manifest.applying import Application
 from plait.manifest.kinds.entities import Entities, decoded
 from plait.manifest.plan import commits
+from plait.manifest.plan.bounds import Bounds
 from plait.manifest.plan.copy import Commit
 from plait.manifest.plan.desired import Prune
 from plait.manifest.plan.disturbance import disturbance
@@ -53,6 +55,96 @@ def groups(objects: int, *, is_edited: bool) -> Document:
     }
 
 
+def tenants(count: int, edit: str, *, is_edited: bool) -> Document:
+    """One routed network in which no two ports are alike. The edit changes one thing of each."""
+    done = edit if is_edited else ""
+    file: Document = {
+        "networks": {
+            "web": {"subnets": ["10.0.0.0/16"]},
+            "out": {"physical": "lan", "subnets": ["192.0.2.0/24"]},
+        },
+        "routers": {"edge": {"interfaces": ["web"], "gateway": "out"}},
+        "addresses": {"bad": [f"172.{16 + (done == 'prefixes')}.0.{n}" for n in range(count)]},
+        "groups": {
+            "old": {"rules": [{"protocol": "tcp", "port": 22}]},
+            "new": {"rules": [{"protocol": "tcp"}]},
+        },
+        **{section: {} for section in ("ports", "services")},
+        **{section: [] for section in ("published", "connections")},
+    }
+    for n in range(count):
+        port, group = f"p{n}" + "x" * (done == "names"), f"g{n}" + "x" * (done == "own group")
+        rules = [
+            {"name": "in", "protocol": "tcp", "port": 1000 + n + (done == "both directions")},
+            {"name": "out", "direction": "egress", "action": "deny", "protocol": "udp"}
+            | {"port": 25 + (done == "both directions")},
+            {"protocol": "udp", "cidr": f"198.51.{100 + (done == 'sources')}.0/24"},
+            {"protocol": "gre", "addresses": "bad"},
+        ]
+        file["groups"][group] = {"rules": rules}
+        file["ports"][port] = {
+            "network": "web",
+            "title": "new" if done == "titles" else "old",
+            "groups": [group, "new" if done == "shared group" else "old"],
+            "addresses": [f"10.0.{1 + (done == 'addresses')}.{1 + n}"],
+        }
+        if edit == "backends":
+            file["services"][f"s{n}"] = {
+                "network": "web",
+                "ports": [80],
+                "backends": [f"p{n - bool(done and n)}"],
+            }
+        if edit == "published":
+            file["published"].append(
+                {"number": f"{1000 + n}:{80 + is_edited}", "port": port, "network": "out"}
+            )
+        if edit == "connections":
+            file["connections"].append({"connect": [group, f"g{(n + 1 + is_edited) % count}"]})
+    return file
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        *("both directions", "shared group", "published"),
+        *(
+            pytest.param(each, marks=pytest.mark.slow)
+            for each in (
+                "titles",
+                "names",
+                "addresses",
+                "sources",
+                "prefixes",
+                "own group",
+                "connections",
+                "backends",
+            )
+        ),
+    ],
+)
+async def test_the_number_of_compared_records_grows_at_most_with_the_edit(
+    edit: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Comparing the whole network for each commit would take four times the records for twice the ports."""
+    compared, traffic = [], Scopes.traffic
+
+    def counted(self: Scopes, records: dict) -> Traffic:
+        compared[-1] += len(records)
+        return traffic(self, records)
+
+    for count in (10, 20):
+        monkeypatch.undo()
+        intent = await project(tenants(count, edit, is_edited=False))
+        # Replacing a published port takes more than six writes.
+        monkeypatch.setattr(commits, "MAX_COMMIT_OPS", 12 if edit == "published" else 6)
+        monkeypatch.setattr(Scopes, "traffic", counted)
+        compared.append(0)
+        statements = reading.read([("net.json", json.dumps(tenants(count, edit, is_edited=True)))], "default")
+        plan = await Application(intent, statements, Prune.PROJECT).plan()
+        assert (len(plan.commits) > count // 5, plan.report["disturbance"]) == (True, None)
+    assert compared[1] <= 2.3 * compared[0]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("shape", "objects"), [(islands, 300), (crowd, 80), (groups, 75)])
 async def test_editing_twice_the_objects_costs_twice_the_calls(
@@ -72,36 +164,116 @@ async def test_editing_twice_the_objects_costs_twice_the_calls(
     assert calls[1] <= 2.3 * calls[0]
 
 
-async def test_a_scope_has_a_disturbance_exactly_if_the_whole_project_has(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    verdicts = []
+async def judged(old: Document, new: Document, *, stride: int, orders: int) -> list[tuple[bool, bool]]:
+    """Compare scopes and bounds with the whole project; return for each step: is harmless, is proven so."""
+    verdicts, tried = [], []
 
     async def compare(made: Sequence[Commit], stops: dict, now: Entities, **more: int) -> commits.Schedule:
         final = Traffic(now.after(write for each in made for write in each.writes))
-        ends = [0, *sorted(end for end, lifted in stops.items() if lifted is None)[::4]]
+        ends = [0, *sorted(end for end, lifted in stops.items() if lifted is None)[::stride]]
         parts = [
             [one for each in made[a:b] for one in each.writes]
             for a, b in zip(ends, [*ends[1:], None], strict=True)
         ]
         scopes = Scopes(now, [decoded(each.writes) for each in made])
+        bounds = Bounds(scopes)
         for writes in parts:
             then = now.after(writes)
             whole = disturbance(Traffic(now), Traffic(then), final)
             assert (disturbance(*scopes.moments(decoded(writes))) is None) == (whole is None), whole
-            assert whole is None or not scopes.is_harmless(decoded(writes)), whole
-            verdicts.append(whole is None)
+            verdicts.append((whole is None, bounds.is_harmless(decoded(writes))))
+            assert verdicts[-1] != (False, True), whole
             scopes.advance(decoded(writes))
             now = then
-        return commits.Schedule([], None)
+        tried.append(made)
+        return commits.Schedule([], "try the next order" if len(tried) < orders else None)
 
+    intent = await project(old)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(applying, "schedule", compare)
+        statements = reading.read([("net.json", json.dumps(new))], intent.project)
+        await Application(intent, statements, Prune.PROJECT).plan()
+    return verdicts
+
+
+async def test_a_scope_has_a_disturbance_exactly_if_the_whole_project_has() -> None:
+    verdicts = []
     for seed in SEEDS:
-        intent, later = await project(world(seed)), world(seed, variant=1, change=0.5)
-        with monkeypatch.context() as patch:
-            patch.setattr(applying, "schedule", compare)
-            statements = reading.read([("net.json", json.dumps(later))], intent.project)
-            await Application(intent, statements, Prune.PROJECT).plan()
-    assert set(verdicts) == {True, False}
+        verdicts += await judged(world(seed), world(seed, variant=1, change=0.5), stride=4, orders=1)
+    assert {is_harmless for is_harmless, _ in verdicts} == {True, False}
+
+
+def policy(seed: int, *, variant: int) -> Document:
+    """A file whose variants differ in a few rules, members, prefixes and published ports."""
+
+    def one(about: str, *choices: object):
+        other = Random(f"{seed} {variant} {about}")
+        return (other if other.random() < 0.15 else Random(f"{seed} {about}")).choice(choices)
+
+    def rule(name: str) -> Document:
+        sides = (
+            {},
+            {"group": "a"},
+            {"group": "b"},
+            {"addresses": "set"},
+            {"cidr": "10.0.0.0/30"},
+            {"family": 6},
+        )
+        return {
+            **one(f"name {name}", {}, {"name": name}),
+            **one(f"side {name}", *sides),
+            "protocol": "tcp",
+            "port": one(f"port {name}", 22, 80, "22-80"),
+            "direction": one(f"direction {name}", "ingress", "egress"),
+            "action": one(f"action {name}", "allow", "allow", "deny"),
+            "priority": ord(name[-1]),
+        }
+
+    ports = [n for n in range(2, 6) if n < 4 or one(f"has {n}", True, True, False)]
+    prefixes = ("10.0.0.2", "10.0.0.0/30", "10.0.0.4/31", "198.51.100.0/24")
+    return {
+        "networks": {
+            "web": {"subnets": ["10.0.0.0/24"]},
+            "out": {"physical": "lan", "subnets": ["192.0.2.0/24"]},
+        },
+        "routers": {"edge": {"interfaces": ["web"], "gateway": "out"}},
+        "addresses": {"set": [each for each in prefixes if one(each, True, False)]},
+        "groups": {
+            name: {
+                "isolated": one(f"isolated {name}", True, False),
+                "egress": one(f"egress {name}", "allow", "deny"),
+                "rules": [rule(f"{name}{index}") for index in range(2)],
+            }
+            for name in "abc"
+        },
+        "ports": {
+            f"p{n}": {
+                "network": "web",
+                "addresses": [f"10.0.0.{n}"],
+                "groups": [each for each in "abc" if one(f"{n} in {each}", True, False)],
+            }
+            for n in ports
+        },
+        "services": {
+            "s": {
+                "network": "web",
+                "ports": [80],
+                "addresses": ["10.0.0.99"],
+                "backends": [one("backend", "p2", "p3")],
+            }
+        },
+        "published": [
+            {"number": 80, "service": "s", "network": "out"},
+            {"number": one("number", 22, 23), "port": one("published", "p2", "p3"), "network": "out"},
+        ],
+    }
+
+
+async def test_bounds_prove_no_commit_harmless_that_disturbs_a_connection() -> None:
+    verdicts = []
+    for seed in SEEDS:
+        verdicts += await judged(policy(seed, variant=0), policy(seed, variant=1), stride=1, orders=3)
+    assert {(True, True), (False, False)} <= set(verdicts)
 
 
 async def test_a_rule_that_is_replaced_for_another_side_cuts_no_port_of_both(

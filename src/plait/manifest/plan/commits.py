@@ -14,6 +14,7 @@ from typing import NamedTuple
 from plait.intent.commit.faults import kind_at
 from plait.manifest.kinds.entities import Entities, decoded
 from plait.manifest.kinds.objects import Key
+from plait.manifest.plan.bounds import Bounds
 from plait.manifest.plan.copy import Commit
 from plait.manifest.plan.disturbance import disturbance
 from plait.manifest.plan.scope import Scopes, Writes
@@ -117,7 +118,7 @@ class _Judge:
         found = None
         for end in ends if start < self._growing_from else ():
             writes = {key: each for some in self._writes[start:end] for key, each in some.items()}
-            found = None if self._scopes.is_harmless(writes) else disturbance(*self._scopes.moments(writes))
+            found = None if self._bounds.is_harmless(writes) else disturbance(*self._scopes.moments(writes))
             if found is None:
                 self._scopes.advance(writes)
                 return end, None
@@ -134,6 +135,10 @@ class _Judge:
     @cached_property
     def _scopes(self) -> Scopes:
         return Scopes(self._entities, self._writes)
+
+    @cached_property
+    def _bounds(self) -> Bounds:
+        return Bounds(self._scopes)
 
 
 def _only_adds_endpoints(commit: Commit) -> bool:

@@ -8,7 +8,7 @@ packets is a number with one bit for each range that the rules distinguish.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv6Address
-from itertools import combinations, product
+from itertools import product
 
 from plait.manifest.plan.traffic import ALL_PACKETS, BITS, Clause, Door, End, Packets, Traffic
 from plait.model.policy import Protocol
@@ -16,8 +16,6 @@ from plait.model.policy import Protocol
 _History = tuple[End | None, ...]
 """An address before, between and after; None while it does not exist."""
 _INSIDE = (Door(""),)
-_MAX_LABELS = 6
-"""Labels of which `is_between` tries all combinations."""
 
 
 def disturbance(before: Traffic, between: Traffic, after: Traffic) -> str | None:
@@ -33,19 +31,6 @@ def disturbance(before: Traffic, between: Traffic, after: Traffic) -> str | None
             if found := packets.disturbed(source, target):
                 return f"{names[source][0]} -> {names[target][-1]} {found}"
     return None
-
-
-def is_between(before: frozenset[Clause], between: frozenset[Clause], after: frozenset[Clause]) -> bool:
-    """Whether a filter is known to disturb no connection, whatever the other side is."""
-    if between in (before, after):
-        return True
-    labels = {each.other for each in before | between | after} - {""}
-    if len(labels) > _MAX_LABELS:
-        return False
-    target = tuple(End(frozenset(), "any", ingress=each) for each in (before, between, after))
-    packets = _PacketSets(target)
-    sources = (frozenset(some) for count in range(len(labels) + 1) for some in combinations(labels, count))
-    return not any(packets.disturbed((End(each, "any"),) * 3, target) for each in sources)
 
 
 def _histories(moments: Sequence[Traffic], version: int) -> dict[_History, list[str]]:

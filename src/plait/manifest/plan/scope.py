@@ -5,20 +5,17 @@ Comparing the whole project for each commit would make the cost of a change grow
 Rule 1: an island is a set of networks that routers join, at any moment of the change, with all their objects.
 No connection leads from one island to another, so only the islands that the writes concern are compared.
 Rule 2: ports that are alike now and in the end have the same connections, so two of them stand for all.
-Rule 3: if only rules of one direction are left to change, each connection has one filter that changes. Then
-it is enough to compare the filters that the writes concern, for every other side that there could be.
 """
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.plan.disturbance import is_between
 from plait.manifest.plan.traffic import BITS, Traffic
 from plait.model.entities import Entity, Network, Port
 from plait.model.external import FloatingAddress, Publication
-from plait.model.policy import AddressEntry, Direction, Group, Rule
+from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, Service
 from plait.model.topology import Span, span
@@ -41,51 +38,36 @@ class Scopes:
 
     def __init__(self, entities: Entities, commits: Sequence[Writes]) -> None:
         self._project = entities.project
-        self._now: dict[str, Entity | None] = dict(entities.records())
-        self._final = self._now | {key: each for writes in commits for key, each in writes.items()}
-        versions = [(key, each) for some in (self._now, *commits) for key, each in some.items() if each]
+        self.now: dict[str, Entity | None] = dict(entities.records())
+        self.final = self.now | {key: each for writes in commits for key, each in writes.items()}
+        self.changed = {key for writes in commits for key in writes}
+        self.versions = [(key, each) for some in (self.now, *commits) for key, each in some.items() if each]
+        """Every state that a record has during the change."""
         self._concerned: defaultdict[str, set[_Island]] = defaultdict(set)
         """Key of a record, or id of a group or address group -> the islands that read it."""
-        self._sets: defaultdict[str, set[str]] = defaultdict(set)
+        self.sets: defaultdict[str, set[str]] = defaultdict(set)
         """Id of a group or address group -> the keys of its record, and of its rules or prefixes."""
-        self._set_of: dict[str, str] = {}
+        self.set_of: dict[str, str] = {}
         self._address_groups: defaultdict[str, set[str]] = defaultdict(set)
-        self._ports: defaultdict[str, set[str]] = defaultdict(set)
+        self.port_keys: defaultdict[str, set[str]] = defaultdict(set)
         """Name of a port -> its keys. A port that is replaced has two."""
         self._port_of: dict[str, tuple[str, _Island]] = {}
         self._groups: defaultdict[str, set[str]] = defaultdict(set)
         """Name of a port -> the groups that it is in at any moment."""
-        self._combinations: defaultdict[str, set[tuple[str, ...]]] = defaultdict(set)
-        """Id of a group -> the groups of each of its ports."""
-        self._directions = {key: each.direction for key, each in versions if isinstance(each, Rule)}
-        self._index(versions)
-        self._unfinished = self._count_unfinished(self._final)
-        self._prefixes = {span(each) for each in _prefixes(each for _, each in versions)}
+        self._index(self.versions)
+        self._prefixes = {span(each) for each in _prefixes(each for _, each in self.versions)}
         self._lengths = {(each.version, each.bits) for each in self._prefixes}
-        self._exposed = _exposed([each for _, each in versions])
+        self.exposed = _exposed([each for _, each in self.versions])
         for name, island in dict.fromkeys(self._port_of.values()):
             island.alike.setdefault(self._likeness(name), {})[name] = None
 
-    def is_harmless(self, writes: Writes) -> bool:
-        """Whether rule 3 shows that the next writes disturb nothing."""
-        written = [key for key in writes if self._is_read(key)]
-        if not written:
-            return True
-        direction, *others = {*(self._directions.get(key) for key in written), *self._unfinished}
-        if direction is None or others:
-            return False
-        for groups in {each for key in written for each in self._combinations[self._set_of[key]]}:
-            if not all(self._now.get(keys.group(id)) for id in groups):
-                continue  # No port has these groups any more.
-            moments = self._moments((key for id in groups for key in self._sets[id]), writes)
-            for version in BITS:
-                if not is_between(*(each.filter(groups, direction, version) for each in moments)):
-                    return False
-        return True
+    def changed_prefixes(self) -> set[str]:
+        """Return the prefixes of the rules and address groups' entries that the change writes."""
+        return set(_prefixes(each for key, each in self.versions if key in self.changed))
 
     def moments(self, writes: Writes) -> tuple[Traffic, Traffic, Traffic]:
         """Return the traffic of the scope of the next writes: before them, after them, and in the end."""
-        islands = {each for key in writes for each in self._concerned.get(self._set_of.get(key, key), ())}
+        islands = {each for key in writes for each in self._concerned.get(self.set_of.get(key, key), ())}
         written = {self._port_of[key][0] for key in writes if key in self._port_of}
         ports = written.union(
             *(
@@ -99,19 +81,19 @@ class Scopes:
         scope = sorted(
             set[str]().union(
                 *(each.keys for each in islands),
-                *(self._ports[name] for name in ports),
-                *(self._sets[id] for id in groups),
+                *(self.port_keys[name] for name in ports),
+                *(self.sets[id] for id in groups),
             )
         )
         return self._moments(scope, writes)
 
     def _moments(self, scope: Iterable[str], writes: Writes) -> tuple[Traffic, Traffic, Traffic]:
-        now = {key: self._now.get(key) for key in scope}
+        now = {key: self.now.get(key) for key in scope}
         then = {key: writes.get(key, each) for key, each in now.items()}
         return (
-            self._traffic(now),
-            self._traffic(then),
-            self._traffic({key: self._final[key] for key in now}),
+            self.traffic(now),
+            self.traffic(then),
+            self.traffic({key: self.final[key] for key in now}),
         )
 
     def advance(self, writes: Writes) -> None:
@@ -122,29 +104,20 @@ class Scopes:
             del island.alike[likeness][name]
             if not island.alike[likeness]:
                 del island.alike[likeness]
-        self._unfinished -= self._count_unfinished(writes)
-        self._now.update(writes)
-        self._unfinished += self._count_unfinished(writes)
+        self.now.update(writes)
         for name, island in ports:
             island.alike.setdefault(self._likeness(name), {})[name] = None
 
-    def _is_read(self, key: str) -> bool:
-        return key in self._set_of or key in self._concerned
-
-    def _count_unfinished(self, among: Iterable[str]) -> Counter[Direction | None]:
-        """Count the records that are not final yet: rules by their direction, and all others as None."""
-        unfinished = (key for key in among if self._is_read(key) and self._now.get(key) != self._final[key])
-        return Counter(self._directions.get(key) for key in unfinished)
-
-    def _traffic(self, records: Writes) -> Traffic:
+    def traffic(self, records: Writes) -> Traffic:
+        """Return the traffic of a project that has only these records."""
         return Traffic(Entities.of(self._project, {key: each for key, each in records.items() if each}))
 
     def _index(self, versions: Sequence[tuple[str, Entity]]) -> None:
         islands = _islands(list(_links(each)) for _, each in versions)
         for key, each in versions:
             if isinstance(each, Group | Rule | AddressEntry):
-                self._set_of[key] = each.id if isinstance(each, Group) else each.group
-                self._sets[self._set_of[key]].add(key)
+                self.set_of[key] = each.id if isinstance(each, Group) else each.group
+                self.sets[self.set_of[key]].add(key)
                 if isinstance(each, Rule) and each.address_group is not None:
                     self._address_groups[each.group].add(each.address_group)
             elif (link := next(_links(each), None)) is not None:
@@ -157,11 +130,10 @@ class Scopes:
         self._concerned[key].add(island)
         if isinstance(record, Port):
             self._port_of[key] = record.name, island
-            self._ports[record.name].add(key)
+            self.port_keys[record.name].add(key)
             self._groups[record.name].update(record.groups)
             for id in record.groups:
                 self._concerned[id].add(island)
-                self._combinations[id].add(record.groups)
             return
         island.keys.add(key)
         # Only the name of an external network is read, so it joins no islands.
@@ -175,23 +147,44 @@ class Scopes:
         return tuple(
             (
                 at_end,
-                port.id if port.id in self._exposed else "",
+                port.id if port.id in self.exposed else "",
                 (port.network, port.enabled, port.groups),
-                tuple((each.subnet, self._covering(each.address)) for each in port.addresses),
+                tuple((each.subnet, self.covering(each.address)) for each in port.addresses),
             )
-            for at_end, records in enumerate((self._now, self._final))
-            for key in self._ports[name]
+            for at_end, records in enumerate((self.now, self.final))
+            for key in self.port_keys[name]
             if isinstance(port := records.get(key), Port)
         )
 
-    def _covering(self, address: str) -> frozenset[Span]:
+    def covering(self, address: str) -> frozenset[Span]:
+        """Return the prefixes of rules and address groups that contain an address."""
         version, number, _ = span(address)
         rests = (BITS[version] - bits for of_version, bits in self._lengths if of_version == version)
         around = (Span(version, number >> rest << rest, BITS[version] - rest) for rest in rests)
         return frozenset(each for each in around if each in self._prefixes)
 
 
-def _links(record: Entity) -> Iterator[Hashable]:
+def front_islands(versions: Sequence[tuple[str, Entity]]) -> Iterator[tuple[set[str], set[str]]]:
+    """Yield the keys of the services, backends, floating IPs and published ports that depend on each other.
+
+    Each set comes with the keys of the networks whose names it needs.
+    """
+    fronts = [
+        (key, each, [link for link in _links(each) if link[0] not in (Port.kind, Network.kind)])
+        for key, each in versions
+        if isinstance(each, Service | Backend | FloatingAddress | Publication)
+    ]
+    islands = _islands(links for _, _, links in fronts)
+    found: defaultdict[_Island, tuple[set[str], set[str]]] = defaultdict(lambda: (set(), set()))
+    for key, each, links in fronts:
+        own, networks = found[islands[links[0]]]
+        own.add(key)
+        if isinstance(each, Publication):
+            networks.add(keys.network(each.network))
+    yield from found.values()
+
+
+def _links(record: Entity) -> Iterator[tuple[Hashable, ...]]:
     """Yield the things that a record puts on one island. Names count, because they survive a replacement."""
     match record:
         case Network() | Router():

@@ -1,7 +1,7 @@
 """The facts that decide on a project's connections at one moment: the ways and filters of each address."""
 
 from collections import defaultdict
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from functools import cached_property
 from typing import NamedTuple
 
@@ -86,7 +86,7 @@ class Traffic:
         """The services, floating addresses and published ports that lead to some endpoint."""
         services = (each for each in self.entities.own(Service) if each.id in self._backends)
         served = {f"service {each.name} at {address}" for each in services for address in each.ips}
-        return frozenset(served | {door.name for doors in self._doors.values() for door in doors})
+        return frozenset(served | {door.name for doors in self.doors.values() for door in doors})
 
     @cached_property
     def prefixes(self) -> Mapping[Span, set[str]]:
@@ -119,7 +119,7 @@ class Traffic:
         if fixed.subnet not in self._subnets:
             self._subnets[fixed.subnet] = self._ways(port.network, fixed.subnet)
         reaches, ways_in, ways_out = self._subnets[fixed.subnet]
-        doors = self._doors.get((port.id, fixed.address))
+        doors = self.doors.get((port.id, fixed.address))
         return End(
             self.labels(version, address).union(port.groups),
             port.network,
@@ -134,19 +134,9 @@ class Traffic:
     def filter(self, groups: tuple[str, ...], direction: Direction, version: int) -> frozenset[Clause]:
         """Return the clauses of a port in these groups."""
         if (groups, direction, version) not in self._filters:
-            allows = all(default_of(self._groups[id], direction) is Action.ALLOW for id in groups)
             rules = (rule for id in groups for rule in self._rules.get(id, ()))
-            clauses = (
-                Clause(
-                    rule.rank,
-                    rule.action is Action.ALLOW,
-                    matched(rule, version),
-                    rule.cidr or rule.remote_set or "",
-                )
-                for rule in rules
-                if rule.direction is direction and version in rule.families
-            )
-            self._filters[groups, direction, version] = frozenset((Clause(-1, allows, ALL_PACKETS), *clauses))
+            found = clauses([self._groups[id] for id in groups], rules, direction, version)
+            self._filters[groups, direction, version] = found
         return self._filters[groups, direction, version]
 
     @cached_property
@@ -180,7 +170,7 @@ class Traffic:
         return found
 
     @cached_property
-    def _doors(self) -> Mapping[tuple[str | None, str], list[Door]]:
+    def doors(self) -> Mapping[tuple[str | None, str], list[Door]]:
         """The floating addresses and published ports, by the port and the address that they lead to."""
         found = defaultdict(list)
         for floating in self.entities.own(FloatingAddress):
@@ -208,6 +198,21 @@ class Traffic:
             for end in ends:
                 found[end].append(door)
         return found
+
+
+def clauses(
+    groups: Iterable[Group], rules: Iterable[Rule], direction: Direction, version: int
+) -> frozenset[Clause]:
+    """Return the filter of a port in these security groups, which have these rules."""
+    allows = all(default_of(each, direction) is Action.ALLOW for each in groups)
+    of_rules = (
+        Clause(
+            rule.rank, rule.action is Action.ALLOW, matched(rule, version), rule.cidr or rule.remote_set or ""
+        )
+        for rule in rules
+        if rule.direction is direction and version in rule.families
+    )
+    return frozenset((Clause(-1, allows, ALL_PACKETS), *of_rules))
 
 
 def matched(rule: Rule, version: int) -> Packets:
