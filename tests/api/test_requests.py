@@ -61,9 +61,28 @@ def test_input_that_would_be_dropped_is_refused(served, member, request_line, bo
     assert served.records() == before
 
 
+def test_a_rule_without_a_body_is_refused(member):
+    response = member("POST", "groups/grp/rules")
+    assert (response.status_code, "name a protocol" in response.json()["detail"]) == (422, True)
+
+
 def test_a_condition_that_is_not_checked_is_refused(member):
     assert member("PUT", "connections/web/db-1", {}, headers={"If-None-Match": "*"}).status_code == 412
     assert member("POST", "/commands", {"args": ["status"]}, headers={"If-Match": '"1"'}).status_code == 412
+
+
+def as_file(path: str, fields: dict) -> dict:
+    """Return a file with the fields of a request. A file names an object's owner by its place."""
+
+    def without(*names: str) -> dict:
+        return {name: value for name, value in fields.items() if name not in names}
+
+    if path == "subnets":
+        return {"networks": {fields["network"]: {"subnets": [without("network")]}}}
+    if path.endswith("/rules"):
+        return {"groups": {fields["group"]: {"rules": [without("group")]}}}
+    # `external` repeats `physical`.
+    return {path.replace("address-groups", "addresses"): {fields["name"]: without("name", "external")}}
 
 
 @pytest.mark.parametrize(
@@ -87,7 +106,7 @@ def test_a_condition_that_is_not_checked_is_refused(member):
         ("groups/grp/rules", {"name": "again", "protocol": "icmpv6", "icmp_type": 1, "addresses": "office"}),
     ],
 )
-def test_an_answer_that_is_sent_back_creates_the_same_object(member, path, fields):
+def test_an_answer_that_is_sent_back_in_a_request_or_file_is_the_same_object(member, path, fields):
     def settings(answer):
         computed = (
             "id",
@@ -107,6 +126,7 @@ def test_an_answer_that_is_sent_back_creates_the_same_object(member, path, field
     taken = {name: first[name] for name in Operation(resource).field_names if name in first}
     assert "rules" not in path or taken == first
     assert settings(member.ok("POST", path, taken)) == first
+    assert member.ok("POST", "diff", {"files": [as_file(path, taken)]})["changes"] == []
     member.ok("DELETE", f"{path}/again", {"force": True} if path == "networks" else None)
 
 
@@ -155,9 +175,16 @@ def test_schemas_have_unique_titles_without_python_modules(member):
     assert [name for name, schema in schemas.items() if schema["title"] != name] == []
 
 
+def test_the_answer_of_a_deletion_names_the_network(member):
+    for path, more in (("ports", {}), ("subnets", {"prefix": "10.8.0.0/24"}), ("services", {"ports": [80]})):
+        member.ok("POST", path, {"name": "brief", "network": "net", **more})
+        assert member.ok("DELETE", f"{path}/brief")[0]["network"] == "net"
+
+
 def test_a_member_finds_the_external_networks(member):
     [network] = member.ok("GET", "networks", {"external": True})["items"]
     assert (network["name"], network["physical"], network["subnets"]) == (OUTSIDE, "wan", ["203.0.113.0/24"])
+    assert member.ok("GET", f"networks/{network['id']}") == network
     rows = member.ok("GET", "/topology")["rows"]
     assert [(row["kind"], row["name"]) for row in rows if row["project"] == "provider"] == [
         ("network", "outside")

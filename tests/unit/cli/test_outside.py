@@ -281,3 +281,6 @@ def test_the_external_networks_of_other_projects_are_listed_and_shown(plait) -> 
     assert plait.ok("network", "list", "--external", "-q").out == "ext\ninfra/office\n"
     assert plait.ok("network", "show", "infra/office", "-o", "json").json["subnets"] == ["192.0.2.0/24"]
     assert plait("network", "show", "infra/private").code == 1
+    plait.ok("router", "create", "r")
+    for line in ("floating create --network office", "router set-gateway r office"):
+        assert "infra/office" in plait(*line.split()).err

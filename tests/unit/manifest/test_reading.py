@@ -44,6 +44,18 @@ async def test_fields_may_have_the_names_of_the_api() -> None:
     assert "lease" in found["networks"]["web"]["subnets"][0]
 
 
+async def test_a_health_check_and_members_may_have_the_form_of_answers() -> None:
+    file = """
+        networks: {web: {subnets: [10.0.0.0/24]}}
+        ports: {a: {network: web}, b: {network: web}}
+        services: {s: {network: web, ports: [80], %s}}
+        functions: {f: {members: [%s]}}
+    """
+    intent = await project(file % ("health: 'http:/up', health-port: 81, interval: 3, rise: 4", "'a:b'"))
+    health = "health: {check: http, path: /up, port: 81, interval_s: 3.0, rise: 4}"
+    assert not (await apply(intent, file % (health, "{ingress: a, egress: b}"), prune=True))["changes"]
+
+
 @pytest.mark.parametrize(
     "file",
     [
@@ -86,6 +98,12 @@ async def test_another_spelling_is_no_difference(file: str) -> None:
             "networks:\n  web:\n    external: true",
             "3: networks.web.external: there is no such field: write 'phys",
         ),
+        ("services: {s: {health: {path: /up}}}", "1: services.s.health: 'check' needs one value"),
+        (
+            "services: {s: {health: {check: tcp, rise: 1}, rise: 2}}",
+            "1: services.s.health: 'rise' is given twice",
+        ),
+        ("functions: {f: {members: [{ingress: a}]}}", "1: functions.f.members[0]: 'egress' needs one value"),
         ("networks:\n  web:\n    mut: 1", "3: networks.web.mut: there is no such field: did you mean 'mtu'?"),
         ("networks:\n  web:\n    mtu: big", "3: networks.web.mtu: 'big' is no whole number"),
         ("networks:\n  web:\n    vni: 9\n    mtu: 9", "4: networks.web.mtu: MTU 9 is out of range"),

@@ -11,6 +11,7 @@ from plait.manifest.kinds import PARTS
 from plait.manifest.kinds.fields import REQUIRED, Field, fields_of
 from plait.manifest.kinds.objects import Key, NamedObject, Object
 from plait.manifest.kinds.values import TRUTHS
+from plait.manifest.text import answers
 from plait.manifest.text.nodes import Misstated, Node, Parser, Place
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
@@ -20,14 +21,6 @@ IGNORED = re.compile(r"^(x-|\$schema$)")
 """Top-level keys that Plait skips: room for anchors, as in Compose, and the schema of a JSON file."""
 MAX_CHARACTERS = 4096
 """Limit of any value except user data."""
-_NAMES_IN_ANSWERS = {
-    "remote-group": "group",
-    "address-group": "addresses",
-    "lease-s": "lease",
-    "probe-s": "probe",
-    "draining": "drain",
-}
-"""Fields that `-o json` and the API name differently. Files take both names."""
 _WAYS_OUT = {
     "project": "choose the project by --project",
     "members": "name the group in the 'groups' of each port",
@@ -132,7 +125,9 @@ class _Reader:
             nodes, given = {kind.shorthand: node}, {kind.shorthand: place}
         else:
             joined = [name for name, field in fields_of(kind).items() if field.is_joined]
-            nodes = _known(_mapping(node, place), [*fields_of(kind), *parts], place, joined)
+            nodes = _known(
+                answers.as_in_files(_mapping(node, place), place), [*fields_of(kind), *parts], place, joined
+            )
             given = {name: place.below(name, each) for name, each in nodes.items()}
         thing = kind(**identity, **self._values(kind, nodes, given, place))
         self.statements.append(Statement(thing, place, given))
@@ -241,8 +236,8 @@ def _known(
         name = next((each for each in (plain, f"{plain}s", f"{plain}es") if each in known), None)
         if name is None and plain.removesuffix("s") in joined:
             name = plain.removesuffix("s")
-        if name is None and _NAMES_IN_ANSWERS.get(plain) in known:
-            name = _NAMES_IN_ANSWERS[plain]
+        if name is None and answers.NAMES.get(plain) in known:
+            name = answers.NAMES[plain]
         if name is None and node.is_blank and plain[:1].isdigit():
             raise place.below(written, node).error("a comma ends a value here: write a list like [80, 443]")
         if name is None:
