@@ -3,8 +3,11 @@
 A command declares them by `list_options`, and hands its `Listing` a function that reads the rows.
 """
 
+import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial, wraps
+from itertools import groupby
+from operator import attrgetter, itemgetter
 from types import GenericAlias
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -20,6 +23,7 @@ if TYPE_CHECKING:
     from plait.cli.selection import Selection
     from plait.cli.watching import Changes
     from plait.intent import Intent
+    from plait.intent.paging import Batches, Entry, Walk
     from plait.store.api import Reader
 
 Rows = Sequence[Row]
@@ -69,15 +73,17 @@ class ListOf(NamedTuple):
     """Turns a row into the one for tables."""
 
 
-class ByName(NamedTuple):
-    """How a list reads a page of its rows without reading the others."""
+class Pages(NamedTuple):
+    """How a list reads one page of its rows without reading the others."""
 
-    kind: Any
-    """The entity, whose names its project claims."""
+    walk: "Callable[[Walk], Batches]"
+    """Chooses the index."""
     rows: "Callable[[Intent, Sequence[Any]], Awaitable[Rows]]"
-    """Returns the rows for some of them, without those that the list's own options exclude."""
-    network: str | None = None
-    """Only ports or subnets of this network."""
+    """Returns one row for each of some objects of the intent's project."""
+    keeps: Callable[[Any], bool] = lambda thing: True
+    """Whether an object passes those options of the list that have no index."""
+    order: Callable[[Any], Any] = itemgetter("name")
+    """The key by which the rows of one page are sorted."""
 
 
 class Listing:
@@ -98,7 +104,7 @@ class Listing:
         """Whether the rows change without a change of the store."""
         self.document: Callable[[Rows], Any] = list
         """Builds the JSON or YAML document from the rows."""
-        self.by_name: ByName | None = None
+        self.pages: Pages | None = None
 
     def read(self, rows: "Callable[[Reader, str | None], Awaitable[Rows]]") -> None:
         """Print the `rows` of a project, or of all (None). Starts faster than `run`."""
@@ -119,7 +125,7 @@ class Listing:
             intents = [Intent(intent.store, project=each) for each in await projects(intent.store)]
             return [row for each in intents for row in await rows(each)]
 
-        work = of_all if self.all_projects else self._page if self._is_paged else rows
+        work = self._page if self._is_paged else of_all if self.all_projects else rows
         if self._watch:
             self._follow(work)
         else:
@@ -141,31 +147,42 @@ class Listing:
 
     @property
     def _is_paged(self) -> bool:
-        return self.session.page is not None and self.by_name is not None and not self.all_projects
+        return self.session.page is not None and self.pages is not None
 
     async def _page(self, intent: "Intent") -> Rows:
-        """Return at least the rows of the session's page. Filters that reject rows make it read on."""
-        from plait.intent.lookup.paging import things_after
+        """Return the rows of the session's page. If filters reject rows, read on until the page is full."""
+        from plait.intent.paging import Walk
+
+        page, pages = self.session.page, self.pages
+        assert page is not None
+        assert pages is not None
+        if not re.fullmatch(r"[\w.:/-]*", page.after, re.ASCII):
+            raise click.UsageError("field 'after' is not the 'next' of a page of this list: begin without it")
+        # One more row shows whether a next page exists.
+        walk = Walk(intent.store, None if self.all_projects else intent.project, page.after, page.size + 1)
+        found: dict[str, Row] = {}
+        async for batch in pages.walk(walk):
+            found |= await self._selected(intent, pages, [each for each in batch if pages.keeps(each.thing)])
+            if len(found) > page.size:
+                break
+        positions = list(found)[: page.size]
+        page.is_cut, page.next = True, positions[-1] if len(found) > page.size else None
+        return sorted((found[each] for each in positions), key=pages.order)
+
+    async def _selected(self, intent: "Intent", pages: Pages, entries: "Sequence[Entry]") -> dict[str, Row]:
+        """Return the rows of those entries that pass the filters, by position."""
+        from plait.intent import Intent
         from plait.store.api import MAX_COMMIT_OPS
 
-        page, by_name = self.session.page, self.by_name
-        assert page is not None
-        assert by_name is not None
-        within = "" if by_name.network is None else (await intent.networks.get(by_name.network)).id
-        rows: list[Row] = []
-        after: str | None = page.after
-        count = page.size
-        while after is not None and len(rows) < page.size:
-            things, after = await things_after(
-                intent.store, by_name.kind, intent.project, after=after, count=count, within=within
-            )
-            # For more objects at once, rows would read whole prefixes instead of single keys. Without any
-            # object, the call still refuses an option that names none.
-            for first in range(0, len(things) or 1, MAX_COMMIT_OPS):
-                some = await by_name.rows(intent, things[first : first + MAX_COMMIT_OPS])
-                rows += some if self._selection is None else self._selection.of(some)
-            count *= 2
-        return rows
+        found: dict[str, Row] = {}
+        # For more objects at once, `rows` would read whole prefixes instead of single keys.
+        for first in range(0, len(entries), MAX_COMMIT_OPS):
+            for project, run in groupby(entries[first : first + MAX_COMMIT_OPS], attrgetter("project")):
+                some = list(run)
+                of_project = Intent(intent.store, project=project or intent.project)
+                rows = await pages.rows(of_project, [each.thing for each in some])
+                found |= {each.position: row for each, row in zip(some, rows, strict=True)}
+        return {at: row for at, row in found.items() if self._selection is None or self._selection.of([row])}
 
     async def _checked(self, rows: Awaitable[Rows]) -> Rows:
         """The session treats an empty list, but not an empty tuple, as a typo in the project's name."""

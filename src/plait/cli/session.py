@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 from click.core import ParameterSource
@@ -40,11 +40,17 @@ R = TypeVar("R")
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 
-class Page(NamedTuple):
-    """The first `size` rows whose names follow `after`."""
+class Page:
+    """A request for the first `size` rows that follow the position `after`.
 
-    after: str
-    size: int
+    A list that reads only these rows sets `is_cut`, and `next` if more rows follow.
+    """
+
+    def __init__(self, after: str, size: int) -> None:
+        self.after = after
+        self.size = size
+        self.is_cut = False
+        self.next: str | None = None
 
 
 class Session:

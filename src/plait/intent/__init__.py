@@ -3,6 +3,7 @@
 intent.py  all operations as one object; frontends call it
 
 connectivity.py  the objects of a connectivity test
+paging.py        one page of a list, read from an index
 
 networks/  networks, subnets, limits of bandwidth
 services/  one address for many endpoints

@@ -3,15 +3,18 @@
 import json
 import random
 from collections import Counter
+from functools import cache
 
+import click
 import pytest
+from tests.unit.manifest.stores import apply
 
 from plait.api.rest import pages
 from plait.api.running.loan import Loan
 from plait.cli.main import cli
 from plait.cli.session import Session
-from plait.intent import Intent, PortSpec
-from plait.intent.lookup.paging import things_after
+from plait.intent import Intent, NotFound
+from plait.intent.paging import Walk
 from plait.model.policy import Group
 from plait.store.memory import MemoryStore
 
@@ -45,17 +48,42 @@ class InMemory(Session):
         return self.run(lambda intent: work(intent.store))
 
 
-def with_ports(count: int) -> InMemory:
+def manifest(count: int) -> dict:
+    """`count` objects of each kind that is paged."""
+    numbers = range(count)
+    return {
+        "networks": {"even": {"subnets": ["10.0.0.0/16"]}, "odd": {"subnets": ["10.1.0.0/16"]}},
+        "groups": {"third": {}}
+        | {f"g-{n}": {"rules": [{"protocol": "tcp", "port": [80, 81][: n % 2 + 1]}]} for n in numbers},
+        "ports": {
+            f"p-{n}{side}": {
+                "network": ("even", "odd")[n % 2],
+                "groups": [] if n % 3 else ["third"],
+                "host": f"h-{n % 4}",
+            }
+            for n in numbers
+            for side in "ab"
+        },
+        "services": {f"s-{n}": {"network": ("even", "odd")[n % 2], "ports": [80]} for n in numbers},
+        "connections": [{"connect": [f"g-{n}", f"g-{(n + 1) % count}"]} for n in numbers]
+        + [{"disconnect": ["p-0a", "g-1"]}, {"connect": ["g-0", "g-0"]}],
+        "functions": {f"f-{n}": {} for n in numbers},
+        "chains": {
+            f"c-{n}": {"from": f"g-{n}", "to": "third", "through": f"f-{n}", "position": n} for n in numbers
+        },
+        "mirrors": {f"m-{n}": {"ports": [f"p-{n}a"], "to": f"p-{n}b"} for n in numbers},
+    }
+
+
+@cache
+def filled(count: int) -> InMemory:
+    """Two projects whose names sort differently as names and as keys."""
+
     async def fill(intent: Intent) -> None:
-        for name in ("even", "odd"):
-            await intent.networks.create(name)
-        await intent.groups.create("third")
-        await intent.ports.create_many(
-            [
-                PortSpec(name=f"p-{n}", network=("even", "odd")[n % 2], groups=() if n % 3 else ("third",))
-                for n in range(count)
-            ]
-        )
+        for n in range(count):
+            await intent.hosts.create(f"h-{n}")
+        await apply(intent, manifest(count))
+        await apply(Intent(intent.store, project="default-2"), manifest(4))
 
     session = InMemory()
     session.run(fill)
@@ -66,29 +94,69 @@ def listed(session: InMemory, capsys, line: str, **paging):
     session.page = pages.needed(**paging)
     session.store.counts.clear()
     cli.main([*line.split(), "-o", "json"], standalone_mode=False, obj=session)
-    return pages.page(json.loads(capsys.readouterr().out), **paging)
+    return pages.answer(json.loads(capsys.readouterr().out), session.page)
 
 
-def test_a_page_reads_about_its_rows_however_long_the_list_is(capsys) -> None:
-    session, after, costs, names = with_ports(1200), "", [], []
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(f"{kind} list" for kind in ("port", "rule", "host", "chain", "function", "mirror", "service")),
+        *(f"port list {option}" for option in ("--host h-1", "--network odd", "--group third", "-A")),
+        "service list --network odd",
+        "rule list -A",
+        "connections",
+    ],
+)
+def test_a_page_reads_about_its_rows_however_long_the_list_is(capsys, line) -> None:
+    """The second page, because it has to find its start."""
+    costs = []
+    for session in (filled(12), filled(72)):
+        listed(session, capsys, line, limit=2, after=listed(session, capsys, line, limit=2)["next"])
+        costs.append(session.store.counts["keys"])
+    listed(filled(72), capsys, line)
+    assert costs[1] < 2 * costs[0] + 20
+    assert costs[1] < filled(72).store.counts["keys"] / 2
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(f"{kind} list" for kind in ("rule", "host", "chain", "function", "mirror")),
+        *(f"{kind} list -A" for kind in ("port", "rule", "network", "subnet", "group", "service", "chain")),
+        *(f"port list {option}" for option in ("--host h-1", "--network odd", "--group third")),
+        *(f"port list {option}" for option in ("--filter name=*7a", "--state up", "-A --group third")),
+        "port list --host h-1 --network odd --group third",
+        "port list -A --host h-2",
+        "service list --network odd",
+        "subnet list -A --network odd",
+        "rule list g-1",
+        "connections",
+        "connections -A",
+    ],
+)
+def test_the_pages_of_a_list_have_each_of_its_rows_once(capsys, line) -> None:
+    session, after, rows = filled(12), "", []
     while after is not None:
-        page = listed(session, capsys, "port list", limit=20, after=after)
-        costs.append(session.store.counts.copy())
-        names += [each["name"] for each in page["items"]]
-        after = page["next"]
-    assert names == sorted(f"p-{n}" for n in range(1200))
-    assert max(each["keys"] for each in costs) < 10 * 20
-    assert sum(each["requests"] for each in costs) < 1200 * 4
-
-
-@pytest.mark.parametrize("options", ["--network odd", "--group third", "--filter name=*7", "--state up"])
-def test_the_pages_of_a_filtered_list_have_its_rows(capsys, options) -> None:
-    session, after, rows = with_ports(60), "", []
-    while after is not None:
-        page = listed(session, capsys, f"port list {options}", limit=4, after=after)
+        page = listed(session, capsys, line, limit=3, after=after)
+        assert session.page.is_cut
         rows, after = rows + page["items"], page["next"]
-        assert after is None or len(page["items"]) == 4
-    assert rows == listed(session, capsys, f"port list {options}")["items"]
+        assert after is None or len(page["items"]) == 3
+    assert sorted(rows, key=str) == sorted(listed(session, capsys, line)["items"], key=str)
+
+
+def test_one_page_of_rules_has_the_order_of_evaluation(capsys) -> None:
+    assert listed(filled(12), capsys, "rule list", limit=999) == listed(filled(12), capsys, "rule list")
+
+
+@pytest.mark.parametrize("option", ["--host", "--network", "--group"])
+def test_a_page_refuses_a_filter_that_names_no_object(capsys, option) -> None:
+    with pytest.raises(NotFound, match="'nope'"):
+        listed(filled(12), capsys, f"port list {option} nope", limit=1)
+
+
+def test_a_page_refuses_a_start_that_is_no_position(capsys) -> None:
+    with pytest.raises(click.UsageError, match="begin without it"):
+        listed(filled(12), capsys, "port list", after="default,p-1a,1234")
 
 
 async def test_the_names_after_any_name_are_those_of_the_sorted_list() -> None:
@@ -102,5 +170,5 @@ async def test_the_names_after_any_name_are_those_of_the_sorted_list() -> None:
         await intent.groups.create(each, isolated=True)
     for after in ("", *(name() for _ in range(100))):
         count = rng.randint(1, 9)
-        found, _ = await things_after(intent.store, Group, "default", after=after, count=count)
-        assert [each.name for each in found] == [each for each in names if each > after][:count]
+        found = await anext(Walk(intent.store, "default", after, count).by_name(Group), [])
+        assert [each.thing.name for each in found] == [each for each in names if each > after][:count]

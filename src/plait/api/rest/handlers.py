@@ -42,7 +42,8 @@ async def resource(runner: Runner, operation: Operation, exchange: Exchange) -> 
             f"the fields {streams_by[0]!r} and {min(paging)!r} exclude each other", "send only one"
         )
     subject = _subject(operation, exchange)
-    frames = runner.run(Order(call, exchange.caller, exchange.address, subject, pages.needed(**paging)))
+    page = pages.needed(**paging)
+    frames = runner.run(Order(call, exchange.caller, exchange.address, subject, page))
     if streams_by:
         first = await anext(frames)
         if isinstance(first, Ending) and first.problem is not None:
@@ -56,7 +57,7 @@ async def resource(runner: Runner, operation: Operation, exchange: Exchange) -> 
     answer = msgspec.json.decode(
         b"".join(each.data for each in printed if isinstance(each, Output) and not each.is_error)
     )
-    response = json_response(pages.page(answer, **paging) if operation.is_list else answer, operation.status)
+    response = json_response(pages.answer(answer, page) if operation.is_list else answer, operation.status)
     if ending.revision is not None:
         response.headers["ETag"] = f'"{ending.revision}"'
     return response

@@ -1,8 +1,9 @@
-"""Lists in pages. A page begins behind a row's name, so changes meanwhile skip and repeat no other row.
+"""Lists in pages. A page begins after a position, so concurrent changes skip and repeat no other row.
 
-A list that declares `ByName` reads only the rows of the page. Other lists are read whole, and cut here.
+A list that declares `Pages` reads only the rows of the page. Other lists are read whole, and cut here.
 """
 
+import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -12,38 +13,32 @@ import msgspec
 from plait.api.problems import Malformed
 from plait.api.rest import fields
 from plait.cli.session import Page
-from plait.model.checks import is_name
 
 FIELDS = fields.of_query(
     [
-        click.Option(["--limit"], type=click.IntRange(1), help="Rows of one page [default: all]."),
-        click.Option(["--after"], help="The `next` of the page before."),
+        click.Option(
+            ["--limit"], type=click.IntRange(1), help="Maximum number of rows in the page [default: all]."
+        ),
+        click.Option(["--after"], help="The `next` of the previous page."),
     ]
 )
 _IDENTITY = ("project", "name", "id")
-_MOST_READ_BY_NAME = 10_000
-"""A larger page reads the whole list, which takes fewer requests."""
 
 
 def needed(*, limit: Any = None, after: str = "") -> Page | None:
-    """Return the rows that the command must read for a page; None stands for all. Raises Malformed."""
+    """Return the page that a request asks for; None stands for the whole list. Raises Malformed."""
     if limit is not None and (type(limit) is not int or limit < 1):
-        raise Malformed(f"field 'limit' can't be {limit!r}", "give a number from 1 on")
-    if limit is None or limit > _MOST_READ_BY_NAME:
-        return None
-    parts = after.split(",")
-    name = parts[1] if len(parts) == len(_IDENTITY) else ""
-    if after and not is_name(name):
-        return None
-    # One more row shows whether a next page exists.
-    return Page(name, limit + 1)
+        raise Malformed(f"field 'limit' can't be {limit!r}", "give a number of 1 or more")
+    return Page(after, limit or sys.maxsize) if limit or after else None
 
 
-def page(rows: Sequence[Any], *, limit: int | None = None, after: str = "") -> dict[str, Any]:
-    """Return the `limit` rows that follow `after` by name, in the order of `rows`."""
+def answer(rows: Sequence[Any], page: Page | None) -> dict[str, Any]:
+    """Return the answer to a request for a list, with the page's rows in the order of `rows`."""
+    if page is None or page.is_cut:
+        return {"items": rows, "next": page and page.next}
     identities = [_identity(row) for row in rows]
-    later = sorted(each for each in identities if each > after)
-    chosen = set(later[:limit])
+    later = sorted(each for each in identities if each > page.after)
+    chosen = set(later[: page.size])
     return {
         "items": [row for row, identity in zip(rows, identities, strict=True) if identity in chosen],
         "next": max(chosen) if later and later[-1] not in chosen else None,

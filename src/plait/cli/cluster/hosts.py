@@ -1,5 +1,6 @@
 """`plait host`."""
 
+from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 
 import click
@@ -7,7 +8,7 @@ import click
 from plait.cli.cluster import controller, mesh_keys
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.rendering.host_rows import HostRow, host_row
 from plait.cli.rendering.output import Columns
 from plait.cli.session import Session, shared_options
@@ -80,6 +81,10 @@ def list_(listed: Listing) -> None:
     async def work(store: Reader, _: str | None) -> list[HostRow]:
         return [host_row(each) for each in await host_states(store)]
 
+    async def of_page(_: Intent, states: Sequence[HostState]) -> list[HostRow]:
+        return [host_row(each) for each in states]
+
+    listed.pages = Pages(lambda walk: walk.hosts(), of_page)
     listed.read(work)
 
 

@@ -9,7 +9,7 @@ from msgspec import UNSET
 from plait.cli import batch
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import title_option
 from plait.cli.rendering.output import Columns
 from plait.cli.session import Session, shared_options
@@ -77,7 +77,7 @@ def list_(listed: Listing) -> None:
     async def of_page(intent: Intent, groups: Sequence[AddressGroup]) -> list[AddressGroupRow]:
         return [_short(each) for each in groups]
 
-    listed.by_name = ByName(AddressGroup, of_page)
+    listed.pages = Pages(lambda walk: walk.by_name(AddressGroup), of_page)
     listed.read(work)
 
 

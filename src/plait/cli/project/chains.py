@@ -6,7 +6,7 @@ import click
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import replaces_lists
 from plait.cli.project import functions
 from plait.cli.project.service_options import Command
@@ -15,7 +15,10 @@ from plait.cli.rendering.output import Columns
 from plait.cli.session import Session, shared_options
 from plait.intent import Intent
 from plait.intent.chains.chains import Course
-from plait.model.chains import Chain, port_range
+from plait.intent.lookup import listing
+from plait.intent.policy.labels import labels
+from plait.model.chains import Chain, Function, port_range
+from plait.store import keys
 
 LIST = ListOf(
     ChainRow,
@@ -94,6 +97,7 @@ def list_(listed: Listing) -> None:
     async def work(intent: Intent) -> list[ChainRow]:
         return await _rows(intent, await intent.chains.list())
 
+    listed.pages = Pages(lambda walk: walk.by_name(Chain), _rows)
     listed.run(work)
 
 
@@ -168,8 +172,9 @@ def _course(options: dict[str, tuple[str, ...]]) -> Course:
 
 
 async def _rows(intent: Intent, chains: Sequence[Chain]) -> list[ChainRow]:
-    passed = await functions.rows_of(intent, await intent.functions.list())
-    names = {each.id: each.name for each in await intent.groups.list()}
+    wanted = sorted({keys.function(id) for each in chains for id in each.functions})
+    passed = await functions.rows_of(intent, await listing.records(intent.store, Function, wanted))
+    names = await labels(intent.store, (id for each in chains for id in (*each.sources, *each.targets)))
     names |= {each["id"]: each["name"] for each in passed}
     states = {each["id"]: each["state"] for each in passed}
     return [chain_row(each, states, names) for each in chains]

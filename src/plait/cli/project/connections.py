@@ -1,12 +1,14 @@
 """`plait connect`, `plait disconnect`, `plait connections`: policies without writing rules."""
 
+from collections.abc import Sequence
+from operator import itemgetter
 from typing import TypedDict
 
 import click
 
 from plait.cli.complete import Completer, names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.rendering.output import Columns
 from plait.cli.session import Session, shared_options
 from plait.intent import Intent
@@ -95,9 +97,13 @@ def disconnect(session: Session, one: str, other: str, forget: bool) -> None:
 def connections(listed: Listing) -> None:
     """List which security groups and ports were connected or disconnected."""
 
-    async def work(intent: Intent) -> list[ConnectionRow]:
-        return [_row(intent, each) for each in await intent.connections.list()]
+    async def rows(intent: Intent, pairs: Sequence[Connection]) -> list[ConnectionRow]:
+        return [_row(intent, each) for each in pairs]
 
+    async def work(intent: Intent) -> list[ConnectionRow]:
+        return await rows(intent, await intent.connections.list())
+
+    listed.pages = Pages(lambda walk: walk.connections(), rows, order=itemgetter("one", "other"))
     listed.run(work)
 
 

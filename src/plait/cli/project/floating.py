@@ -4,7 +4,7 @@ import click
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.rendering.output import Columns
 from plait.cli.rendering.outside_rows import FloatingRow, floating_rows
 from plait.cli.session import Session, shared_options
@@ -115,7 +115,7 @@ def list_(listed: Listing) -> None:
     async def work(intent: Intent) -> list[FloatingRow]:
         return await floating_rows(intent, await intent.floating.list())
 
-    listed.by_name = ByName(FloatingAddress, floating_rows)
+    listed.pages = Pages(lambda walk: walk.by_name(FloatingAddress), floating_rows)
     listed.run(work)
 
 

@@ -7,7 +7,7 @@ import click
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import SECONDS, OneOf, replaces_lists
 from plait.cli.project.service_options import Command
 from plait.cli.rendering.chain_rows import STATES, FunctionRow, function_row
@@ -18,8 +18,10 @@ from plait.cli.session import Session, shared_options
 from plait.intent import Intent
 from plait.intent.chains.functions import Settings
 from plait.intent.chains.member_state import read_states
+from plait.intent.lookup import listing
 from plait.model import chains
-from plait.model.chains import Function, Mode, OnFailure
+from plait.model.chains import Chain, Function, Mode, OnFailure
+from plait.store import keys
 
 
 def _in_short(row: FunctionRow) -> Row:
@@ -114,6 +116,7 @@ def list_(listed: Listing) -> None:
     async def work(intent: Intent) -> list[FunctionRow]:
         return await rows_of(intent, await intent.functions.list())
 
+    listed.pages = Pages(lambda walk: walk.by_name(Function), rows_of)
     listed.run(work)
 
 
@@ -207,7 +210,8 @@ def delete(session: Session, functions: tuple[str, ...]) -> None:
 async def rows_of(intent: Intent, functions: Sequence[Function]) -> list[FunctionRow]:
     """Return functions with the states of their members."""
     states = await read_states(intent.store, functions)
-    names = {each.id: each.name for each in await intent.chains.list()}
+    wanted = sorted({keys.chain(each.chain) for each in functions if each.chain is not None})
+    names = {each.id: each.name for each in await listing.records(intent.store, Chain, wanted)}
     return [function_row(each, states[each.id], names) for each in functions]
 
 

@@ -9,7 +9,7 @@ from msgspec import UNSET
 from plait.cli import batch
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import OneOf, title_option
 from plait.cli.project.counters import counted, counters_option, with_counters
 from plait.cli.rendering.container_ports import warn_of_lost_groups
@@ -114,9 +114,9 @@ def list_(listed: Listing) -> None:
         return [group_row(each) for each in await listing.groups(store, project)]
 
     async def of_page(intent: Intent, groups: Sequence[Group]) -> list[GroupRow]:
-        return [group_row(each) for each in groups if not each.is_personal]
+        return [group_row(each) for each in groups]
 
-    listed.by_name = ByName(Group, of_page)
+    listed.pages = Pages(lambda walk: walk.by_name(Group), of_page)
     listed.read(work)
 
 

@@ -7,13 +7,13 @@ import click
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import replaces_lists
 from plait.cli.rendering.mirror_rows import MirrorRow, mirror_rows
 from plait.cli.rendering.output import Columns
 from plait.cli.session import Session, shared_options
 from plait.intent import Intent
-from plait.model.mirrors import Copied
+from plait.model.mirrors import Copied, Mirror
 
 C = TypeVar("C", bound=Callable[..., Any])
 
@@ -122,6 +122,7 @@ def list_(listed: Listing) -> None:
     async def work(intent: Intent) -> list[MirrorRow]:
         return await mirror_rows(intent, await intent.mirrors.list())
 
+    listed.pages = Pages(lambda walk: walk.by_name(Mirror), mirror_rows)
     listed.run(work)
 
 

@@ -7,7 +7,7 @@ from msgspec import UNSET
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import OneOf, replaces_lists, title_option
 from plait.cli.rendering.output import Columns
 from plait.cli.rendering.rows import NetworkRow, network_row
@@ -171,7 +171,9 @@ def list_(listed: Listing, external: bool) -> None:
     if external:
         listed.read(public)
         return
-    listed.by_name = ByName(Network, lambda intent, networks: _rows(intent.store, networks, intent.project))
+    listed.pages = Pages(
+        lambda walk: walk.by_name(Network), lambda intent, networks: _rows(intent.store, networks, None)
+    )
     listed.read(work)
     if listed.is_plain_table:
         session.printer.section("external networks of other projects", session.read(foreign), _PUBLIC_COLUMNS)

@@ -7,7 +7,7 @@ import click
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import replaces_lists
 from plait.cli.project.counters import counts_text, drops_text, port_counters
 from plait.cli.project.port_addresses import address
@@ -81,14 +81,7 @@ def list_(listed: Listing, network: str | None, host: str | None, group: str | N
         names = {each.id: each.name for each in await listing.networks(store, project)}
         return await port_rows(store, ports, names)
 
-    async def of_page(intent: Intent, ports: Sequence[Port]) -> list[PortRow]:
-        if group is not None:
-            wanted = (await intent.groups.get(group)).id
-            ports = [each for each in ports if wanted in each.groups]
-        return await _rows(intent, ports)
-
-    if host is None:
-        listed.by_name = ByName(Port, of_page, network)
+    listed.pages = Pages(lambda walk: walk.ports(network=network, host=host, group=group), _rows)
     listed.read(work)
 
 

@@ -7,7 +7,7 @@ import click
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.rendering.output import Columns
 from plait.cli.rendering.outside_rows import PublishedRow, published_rows
 from plait.cli.session import Session, shared_options
@@ -181,15 +181,15 @@ def published() -> None:
 def list_(listed: Listing, host: str | None) -> None:
     """List the project's published ports."""
 
-    async def work(intent: Intent) -> list[PublishedRow]:
-        found = await intent.published.list()
-        if host is not None:
-            await intent.hosts.get(host)
-            found = [each for each in found if each.floating is None and each.host in (None, host)]
-        return await published_rows(intent, found)
+    def is_shown(publication: Publication) -> bool:
+        return host is None or (publication.floating is None and publication.host in (None, host))
 
-    if host is None:
-        listed.by_name = ByName(Publication, published_rows)
+    async def work(intent: Intent) -> list[PublishedRow]:
+        return await published_rows(intent, list(filter(is_shown, await intent.published.list())))
+
+    if host is not None:
+        listed.session.run(lambda intent: intent.hosts.get(host))
+    listed.pages = Pages(lambda walk: walk.by_name(Publication), published_rows, is_shown)
     listed.run(work)
 
 

@@ -7,7 +7,7 @@ from msgspec import UNSET
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import replaces_lists, title_option
 from plait.cli.project.router_gateway import set_gateway, unset_gateway
 from plait.cli.project.router_ways import interface, peer, route
@@ -96,7 +96,7 @@ def list_(listed: Listing) -> None:
     async def work(intent: Intent) -> list[ListedRouter]:
         return await rows(intent, await intent.routers.list())
 
-    listed.by_name = ByName(Router, rows)
+    listed.pages = Pages(lambda walk: walk.by_name(Router), rows)
     listed.run(work)
 
 

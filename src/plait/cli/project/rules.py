@@ -1,5 +1,6 @@
 """`plait rule`: the traffic that ports of a security group may receive and send."""
 
+from collections.abc import Sequence
 from functools import partial
 
 import click
@@ -7,7 +8,7 @@ from click.core import ParameterSource
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import PORT_LIST, CommaList, OneOf, ProtocolName
 from plait.cli.project.counters import counted, counters_option, with_counters
 from plait.cli.rendering.output import remark
@@ -18,7 +19,7 @@ from plait.intent.policy.barriers import wait_in_force
 from plait.intent.policy.labels import effect_text, labels
 from plait.intent.policy.rules import RuleSettings
 from plait.model import spelling
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.policy import Action, Direction, Protocol, Rule
 
 LIST = ListOf(RuleRow, RULE_COLUMNS, filters={"address": ("cidr",)}, key=("group", "id"))
 _WIDE_RULES = ("direction", "is_allowed")
@@ -212,14 +213,21 @@ def list_(listed: Listing, group: str | None, counters: bool) -> None:
     if group is not None and listed.all_projects:
         raise click.UsageError(f"GROUP belongs to one project: write --filter group={group} instead")
 
+    async def rows(intent: Intent, rules: Sequence[Rule]) -> list[RuleRow]:
+        found = await rule_rows(intent, rules)
+        return await counted(listed.session, found) if counters else found
+
     async def work(intent: Intent) -> list[RuleRow]:
         groups = [each.id for each in await intent.groups.list()] if group is None else [group]
-        rules = [rule for each in groups for rule in await intent.rules.list(each)]
-        rows = await rule_rows(intent, rules)
-        return await counted(listed.session, rows) if counters else rows
+        return await rows(intent, [rule for each in groups for rule in await intent.rules.list(each)])
 
     if group is None:
         listed.columns = listed.columns._replace(always=("group", *listed.columns.always))
     if counters:
         listed.columns, listed.is_polled = with_counters(listed.columns), True
+    listed.pages = Pages(lambda walk: walk.rules(group), rows, order=_order_of_evaluation)
     listed.run(work)
+
+
+def _order_of_evaluation(row: RuleRow) -> tuple[str, str, int, str, str]:
+    return row["group"], row["direction"], -row["priority"], row["action"], row["name"]

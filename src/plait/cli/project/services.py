@@ -8,7 +8,7 @@ from msgspec import UNSET
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import OneOf, replaces_lists
 from plait.cli.project.service_options import health as health_change
 from plait.cli.project.service_options import health_options
@@ -126,8 +126,7 @@ def list_(listed: Listing, network: str | None) -> None:
         found = await listing.services(store, project, network=network)
         return [service_row(each, networks) for each in found]
 
-    if network is None:
-        listed.by_name = ByName(Service, _rows)
+    listed.pages = Pages(lambda walk: walk.of_network(Service, network), _rows)
     listed.read(work)
 
 

@@ -8,7 +8,7 @@ from msgspec import UNSET
 
 from plait.cli.complete import names_of
 from plait.cli.declare import answers, examples
-from plait.cli.lists import ByName, Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import replaces_lists, title_option
 from plait.cli.project.subnet_options import endpoint_settings, no_setting_options, setting_options
 from plait.cli.rendering.output import Columns
@@ -123,8 +123,7 @@ def list_(listed: Listing, network: str | None) -> None:
         found = await listing.subnets(store, project, network=network)
         return [subnet_row(each, names) for each in found]
 
-    if network is None:
-        listed.by_name = ByName(Subnet, _rows)
+    listed.pages = Pages(lambda walk: walk.of_network(Subnet, network), _rows)
     listed.read(work)
 
 

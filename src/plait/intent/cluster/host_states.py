@@ -1,6 +1,6 @@
 """Hosts as their agents describe them, read apart from writing."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -68,21 +68,34 @@ async def host_states(store: Reader) -> list[HostState]:
 async def read_host(store: Reader, name: str) -> tuple[HostState, Revision]:
     """Return a host and its inventory record's revision (`ABSENT` if it is only alive). Raises NotFound."""
     checks.name(name, "host")
+    if found := await read_hosts(store, [name]):
+        return found[0]
+    raise NotFound(
+        f"host {name!r} is not known",
+        "'plait host list' shows those that are",
+        Sought(name, [keys.INVENTORY]),
+    )
+
+
+async def read_hosts(store: Reader, names: Sequence[str]) -> list[tuple[HostState, Revision]]:
+    """As `read_host`, for several hosts. Unknown hosts are left out."""
+    states = [each for name in names if (each := await _read(store, name)) is not None]
+    # Another host has noted its withdrawal, or its agent is stopped: only all records have the verdict.
+    if any(each.live is not None and each.host.silent_since is not None for each, _ in states):
+        losses = await _losses(store)
+        return [(replace(each, lost_by=losses.lost_by(each.host.name)), at) for each, at in states]
+    return states
+
+
+async def _read(store: Reader, name: str) -> tuple[HostState, Revision] | None:
     wanted = (keys.inventory(name), keys.host(name), keys.health(name))
     read = await store.get((*wanted, keys.agentless(name), keys.claim(name)))
     found = read.items
     inventory, live, health = (found[key].value if key in found else None for key in wanted)
     if inventory is None and live is None:
-        raise NotFound(
-            f"host {name!r} is not known",
-            "'plait host list' shows those that are",
-            Sought(name, [keys.INVENTORY]),
-        )
+        return None
     exits = (await store.snapshot(keys.exit_prefix(name))).items.values()
     state = _state(name, inventory, live, health, [item.value for item in exits], pool_in(read))
-    if state.live is not None and state.host.silent_since is not None:
-        # Another host has noted its withdrawal, or its agent is stopped: only all records have the verdict.
-        state = replace(state, lost_by=(await _losses(store)).lost_by(name))
     return state, ABSENT if inventory is None else found[keys.inventory(name)].revision
 
 

@@ -5,12 +5,12 @@ The project None stands for all; a name then stands for the things of that name 
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from plait.intent.errors import NotFound
 from plait.model import checks
 from plait.model.codec import decode
-from plait.model.entities import Network, Port, Subnet
+from plait.model.entities import Entity, Network, Port, Subnet
 from plait.model.policy import Group
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Item, Reader
@@ -18,6 +18,8 @@ from plait.store.api import MAX_COMMIT_OPS, Item, Reader
 if TYPE_CHECKING:
     from plait.intent.lookup.names import Named
     from plait.model.services import Service
+
+E = TypeVar("E", bound=Entity)
 
 _OWNED = (
     *("network", "router", "group", "address-group", "port", "service", "floating", "publication"),
@@ -39,12 +41,12 @@ async def network_names(store: Reader, within: "Iterable[Port | Subnet | Service
 
 async def external_networks(store: Reader) -> list[Network]:
     """Return the external networks of all projects, which every project may use; by project and name."""
-    ids = {key.rpartition("/")[2] for key in (await store.snapshot(keys.EXTERNAL)).items}
-    found = await records(store, Network, [keys.network(id) for id in ids])
+    external = {key.rpartition("/")[2] for key in (await store.snapshot(keys.EXTERNAL)).items}
+    found = await records(store, Network, [keys.network(id) for id in external])
     return sorted(found, key=lambda each: (each.project, each.name))
 
 
-async def records(store: Reader, kind: "type[Named]", wanted: Sequence[str]) -> "list[Named]":
+async def records(store: Reader, kind: type[E], wanted: Sequence[str]) -> list[E]:
     """Return the things at those of the keys that exist, in the order of the keys."""
     found: dict[str, Item] = {}
     for first in range(0, len(wanted), MAX_COMMIT_OPS):
@@ -64,7 +66,7 @@ async def prefixes_of(store: Reader, networks: Sequence[Network]) -> dict[str, l
 
 async def subnets(store: Reader, project: str | None, *, network: str | None = None) -> list[Subnet]:
     """Return the subnets of a project or of one network, by network and prefix. Raises NotFound."""
-    within = await _ids(store, Network, project, network)
+    within = await ids(store, Network, project, network)
     found = await _below(store, map(keys.subnet_prefix, within) if within else [keys.NETWORKS])
     of_all = [decode(Subnet, item.value) for key, item in found.items() if keys.is_subnet(key)]
     return sorted(
@@ -82,17 +84,15 @@ async def ports(
     group: str | None = None,
 ) -> list[Port]:
     """Return the ports of a project, or those of a network, host and group; by name. Raises NotFound."""
-    within = await _ids(store, Network, project, network)
-    among = await _ids(store, Group, project, group)
+    within = await ids(store, Network, project, network)
+    among = await ids(store, Group, project, group)
     if host is not None:
         prefixes = [keys.bound_prefix(checks.name(host, "host"))]
     else:
         prefixes = [keys.port_prefix(each) for each in within] or [keys.PORTS]
     found = [decode(Port, item.value) for item in (await _below(store, prefixes)).values()]
     if host is not None and not found:
-        from plait.intent.lookup.known_hosts import host_keys, known_host
-
-        await known_host(store, host, (await store.get(host_keys(host))).items)
+        await refuse_unknown_host(store, host)
     if within:
         found = [port for port in found if port.network in within]
     if among:
@@ -104,7 +104,7 @@ async def services(store: Reader, project: str | None, *, network: str | None = 
     """Return the services of a project or of one network, by name. Raises NotFound."""
     from plait.model.services import Service
 
-    within = await _ids(store, Network, project, network)
+    within = await ids(store, Network, project, network)
     found = await things(store, Service, keys.SERVICES, project)
     return [each for each in found if not within or each.network in within]
 
@@ -138,6 +138,13 @@ async def refuse_unknown_project(store: Reader, project: str) -> None:
         raise NotFound(f"there is nothing in project {project!r}", "check its name ('plait project list')")
 
 
+async def refuse_unknown_host(store: Reader, host: str) -> None:
+    """Raise NotFound if the cluster has no such host."""
+    from plait.intent.lookup.known_hosts import host_keys, known_host
+
+    await known_host(store, host, (await store.get(host_keys(host))).items)
+
+
 async def _below(store: Reader, prefixes: Iterable[str]) -> dict[str, Item]:
     found: dict[str, Item] = {}
     for prefix in prefixes:
@@ -145,14 +152,14 @@ async def _below(store: Reader, prefixes: Iterable[str]) -> dict[str, Item]:
     return found
 
 
-async def _ids(store: Reader, kind: "type[Named]", project: str | None, ref: str | None) -> set[str]:
+async def ids(store: Reader, kind: "type[Named]", project: str | None, ref: str | None) -> set[str]:
     """Return the ids of the networks or groups that `ref` stands for; none without it. Raises NotFound."""
     if ref is None:
         return set()
     if project is None:
         found = await things(store, kind, keys.NETWORKS if kind is Network else keys.GROUPS, None)
-        if ids := {each.id for each in found if ref in (each.name, each.id)}:
-            return ids
+        if named := {each.id for each in found if ref in (each.name, each.id)}:
+            return named
         raise NotFound(
             f"no project has a {kind.kind} {ref!r}", f"'plait {kind.kind} list -A' shows those that exist"
         )

@@ -43,6 +43,11 @@ class Connection(msgspec.Struct, frozen=True, order=True):
     other: str
     policy: Pair
 
+    @classmethod
+    def between(cls, one: str, other: str, policy: Pair) -> "Connection":
+        """Return the connection with its names in alphabetical order."""
+        return cls(min(one, other), max(one, other), policy)
+
 
 class _End(msgspec.Struct, frozen=True):
     """One side of a pair. `port` is set if it is a port; then its own group need not exist yet.
@@ -110,10 +115,7 @@ class Connections:
                 one, other = sorted((rule.group, rule.remote_group))
                 pairs.add((one, other, policy))
         called = await labels(self.store, {id for one, other, _ in pairs for id in (one, other)})
-        return sorted(
-            Connection(min(called[one], called[other]), max(called[one], called[other]), policy)
-            for one, other, policy in pairs
-        )
+        return sorted(Connection.between(called[one], called[other], policy) for one, other, policy in pairs)
 
     async def _set(
         self, one: str, other: str, policy: Pair | None, egress: Container[str] | None = None
@@ -215,6 +217,15 @@ def pair_policy(rule: Rule) -> Pair | None:
     for policy in Pair:
         if rule.id == _rule_id(rule.group, policy, rule.direction, rule.remote_group):
             return policy
+    return None
+
+
+def pair_at(reference: str) -> tuple[str, str, Pair] | None:
+    """Return the group ids and the policy of a pair for exactly one of its keys below `keys.REFERENCES`."""
+    other, one, rule = reference.split("/")
+    for policy in Pair:
+        if one <= other and rule == _rule_id(one, policy, Direction.INGRESS, other):
+            return one, other, policy
     return None
 
 
