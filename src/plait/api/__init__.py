@@ -1,4 +1,4 @@
-"""`plait api`: the commands as REST resources, events, and the page. A process of its own.
+"""`plait api`: the commands as REST resources, events, and the web UI. It is a process of its own.
 
 The commands are the one description. A request becomes a command line, the command's JSON becomes the
 response, and OpenAPI is generated from its options and the type of its answer. So both always agree.
@@ -13,5 +13,5 @@ live/        topology and events, from one watch for all clients
 access/      tokens, rates, rights, the audit log
 resources.py the method and path of each command
 problems.py  errors as problem details
-page/        the page's static files
+page/        the static files of the web UI
 """

@@ -1,4 +1,4 @@
-"""All routes of the server: the commands' resources, those of its own, and the page."""
+"""All routes of the server: the commands' resources, those of its own, and the web UI."""
 
 import asyncio
 from collections import defaultdict
@@ -131,7 +131,7 @@ async def _sign_out(exchange: Exchange) -> Response:
 
 
 def _page() -> list[Route]:
-    """Return a route for each file of the page. They are read now, because an upgrade replaces them."""
+    """Return a route for each file of the web UI. They are read now, because an upgrade replaces them."""
 
     def served(file: Path) -> Callable[[Request], Awaitable[Response]]:
         content = file.read_bytes()

@@ -54,16 +54,16 @@ def host_and_port(text: str) -> tuple[str, int]:
     type=_PATH,
     default="/run/plait-api/api.sock",
     show_default=True,
-    help="Socket that needs no token.",
+    help="Unix socket on which requests need no token.",
 )
 @click.option(
     "--listen",
     type=Written("address", host_and_port),
     metavar="HOST[:PORT]",
-    help=f"Open a port, too, with TLS and tokens [default port: {DEFAULT_PORT}].",
+    help=f"Also listen on a TCP port, with TLS and tokens [default port: {DEFAULT_PORT}].",
 )
-@click.option("--tls-cert", type=_PATH, help="Certificate of the port, PEM [default: a self-signed one].")
-@click.option("--tls-key", type=_PATH, help="Its key [default: in the same file].")
+@click.option("--tls-cert", type=_PATH, help="TLS certificate in PEM format [default: a self-signed one].")
+@click.option("--tls-key", type=_PATH, help="Private key [default: in the certificate's file].")
 @click.option(
     "--no-tls",
     is_flag=True,
@@ -75,16 +75,16 @@ def host_and_port(text: str) -> tuple[str, int]:
     type=_PATH,
     default="/var/lib/plait-api",
     show_default=True,
-    help="Folder of the server's files.",
+    help="Folder for the self-signed certificate and the audit log.",
 )
-@click.option("--audit-log", type=_PATH, help="Log of all changes [default: audit.log in that folder].")
+@click.option("--audit-log", type=_PATH, help="Audit log [default: audit.log in --state-dir].")
 @click.option(
     "--rate",
     type=click.IntRange(1),
     default=50,
     show_default=True,
     metavar="N",
-    help="Requests a second for each token.",
+    help="Rate limit for each token, in requests per second.",
 )
 @click.pass_context
 def api(
@@ -107,7 +107,7 @@ def api(
     from plait.api.server import Listener, serve
 
     if listen is None and (tls_cert or tls_key or no_tls):
-        raise click.UsageError("TLS is for a port: add --listen")
+        raise click.UsageError("the TLS options need a TCP port: add --listen")
     if no_tls and (tls_cert or tls_key):
         raise click.UsageError("--no-tls excludes --tls-cert and --tls-key")
     if listen is not None and no_tls and not is_loopback(listen[0]):
@@ -138,7 +138,7 @@ def _with_tls(
 
 
 class TokenRow(TypedDict):
-    """A token. `scope` is its project; null stands for all projects and the cluster."""
+    """A token. `scope` is its project; null means all projects and the cluster."""
 
     name: str
     role: str
@@ -147,14 +147,14 @@ class TokenRow(TypedDict):
 
 
 class NewToken(TokenRow):
-    """A token with its text, which is shown only this once."""
+    """A new token with its secret, which is shown only once."""
 
     token: str
 
 
 @api.group()
 def token() -> None:
-    """Tokens, which every request to the API's port needs."""
+    """Manage API tokens. Every request to the API's TCP port needs one."""
 
 
 @token.command(
@@ -169,16 +169,19 @@ def token() -> None:
     "--role",
     type=OneOf(Role),
     required=True,
-    help="An admin may do everything, a member changes the project, a reader sees it.",
+    help="An admin may do everything, a member may change one project, and a reader may read it.",
 )
 @click.option("-A", "--all-projects", is_flag=True, help="Let a reader see all projects, and the hosts.")
 @click.option(
-    "--lasts", "lasts_s", type=SECONDS, help="Its lifetime, like 12h or 90d [default: until deleted]."
+    "--lasts",
+    "lasts_s",
+    type=SECONDS,
+    help="Lifetime of the token, like 12h or 90d [default: until deleted].",
 )
 @answers(NewToken)
 @click.pass_obj
 def create(session: Session, name: str, *, role: str, all_projects: bool, lasts_s: float | None) -> None:
-    """Make a token, and print it. The store keeps only its hash."""
+    """Create a token, and print it. The store keeps only its hash."""
     if all_projects and role == Role.MEMBER:
         raise click.UsageError("a member has one project: leave --all-projects out, or choose --role admin")
     if role == Role.ADMIN and session.project != DEFAULT_PROJECT and not all_projects:

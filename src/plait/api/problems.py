@@ -1,4 +1,4 @@
-"""Errors as problem details (RFC 9457), with the way out that each of Plait's errors has."""
+"""Errors as problem details (RFC 9457), with the remedy that each of Plait's errors has."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -122,6 +122,6 @@ def _problem(kind: str, status: int, problem: str, way_out: str | None) -> Probl
 
 
 def _split(message: str) -> tuple[str, str | None]:
-    """Return the problem and the way out of a message, which the last colon separates."""
+    """Return the problem and the remedy of a message, which the last colon separates."""
     problem, colon, way_out = message.rpartition(": ")
     return (problem, way_out) if colon else (message, None)

@@ -26,7 +26,7 @@ class Resource:
     is_secret: bool = False
     """Only admins may use it."""
     explains_way: bool = False
-    """The answer shows the rules on a packet's way, so it is refused if the way enters another project."""
+    """The answer shows the rules on a packet's path, so it is refused if the path enters another project."""
 
     @property
     def is_safe(self) -> bool:

@@ -1,20 +1,20 @@
-"""The intent API of all frontends: it checks a request, claims what it needs and writes it in one commit.
+"""The intent API of all frontends: it checks a request, claims names and addresses, and commits once.
 
 intent.py  all operations as one object; frontends call it
 
 connectivity.py  the objects of a connectivity test
 paging.py        one page of a list, read from an index
 
-networks/  networks, subnets, limits of bandwidth
-services/  one address for many endpoints
+networks/  networks, subnets, rate limits
+services/  load balancers
 chains/    service chains, and the functions that their packets pass
-mirrors.py copies of packets
-policy/    groups, rules, connected pairs
+mirrors.py port mirroring
+policy/    security groups, rules, connected pairs
 routing/   routers, with all that decides where they send packets
 cluster/   hosts, and the rest that belongs to no project
-external/  floating addresses, published ports, addresses of hosts
-ports/     ports: asked for, made, removed, up
-lookup/    what the store has
+external/  floating IPs, published ports, hosts' SNAT addresses
+ports/     ports: their requests, creation, deletion and state
+lookup/    reading objects from the store
 commit/    how a change is planned and committed
 
 Imports go down this list only; `make lint` holds that.

@@ -17,7 +17,7 @@ from plait.store.api import Compare, Store
 
 @dataclass(frozen=True, slots=True)
 class Catalogue(Generic[Named]):
-    """Things of one kind: each below `prefix`, its record at `key(id)`, all its records from `records`."""
+    """Objects of one kind: each below `prefix`, its record at `key(id)`, all its records from `records`."""
 
     kind: type[Named]
     prefix: str
@@ -37,10 +37,10 @@ class Catalogue(Generic[Named]):
         *,
         check: Callable[[Named], Awaitable[Sequence[Compare] | None]] | None = None,
     ) -> Named:
-        """Give a thing other fields; UNSET leaves one as it is. Raises NotFound, Taken, Invalid, Stale.
+        """Change the fields of an object; UNSET leaves one as it is. Raises NotFound, Taken, Invalid, Stale.
 
-        `check` may refuse what would come of it, by records that can't change without the thing's own, or
-        that the compares which it returns hold.
+        `check` may refuse the result. It may rely on records that can't change without the object's own
+        record, and on those that its returned compares guard.
         """
         changes = {field: value for field, value in wanted.items() if value is not UNSET}
 

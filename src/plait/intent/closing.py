@@ -15,7 +15,7 @@ from plait.model.policy import CLOSED, MAX_PRIORITY, PERSONAL, Action, Direction
 
 
 async def close(intent: Intent, port: Port, *, restored: Collection[str] = ()) -> None:
-    """Let nothing come to a port or from it, even if it has no port security or no room for another group.
+    """Block all traffic of a port, even if it has no port security or can't join another group.
 
     A full port leaves one group, if possible one of `restored` (ids), which the caller adds when it opens the
     port again. Raises NotFound (the port), StoreError.

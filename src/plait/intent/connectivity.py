@@ -48,14 +48,14 @@ _PAUSE_S = 0.1
 
 
 class Entrance(NamedTuple):
-    """An address outside, and its TCP port, that leads to a test's server."""
+    """An external address and TCP port that are forwarded to a test's server."""
 
     address: str
     port: int
 
 
 class Ways(NamedTuple):
-    """A test's ways out and in: the router's `gateway` on the network `external`, the addresses of the
+    """A test's egress and ingress: the router's `gateway` on the network `external`, the addresses of the
     `routers` there, and each host's `entrances`."""
 
     gateway: RouterGateway
@@ -105,14 +105,14 @@ async def publish(intent: Intent, network: str, host: str, number: int) -> None:
 
 
 async def add_floating(intent: Intent, network: str, number: int) -> None:
-    """Give one host's server a floating address of each family that the network has. Raises IntentError."""
+    """Give one host's server a floating IP of each family that the network has. Raises IntentError."""
     subnets = (await load_external(intent.store, intent.project, network)).subnets
     for version in sorted({each.version for each in subnets}):
         await intent.floating.create(network, port=SERVER.name(number), version=version)
 
 
 async def read_ways(intent: Intent, request: Request) -> Ways | None:
-    """Return the ways that the test has; None if its router leads nowhere. Raises IntentError."""
+    """Return the test's egress and ingress; None if its router has no gateway. Raises IntentError."""
     gateway = (await intent.routers.get(ROUTER)).gateway
     if gateway is None:
         return None

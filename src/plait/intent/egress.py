@@ -120,7 +120,7 @@ async def refuse_unconnectable(store: Store, network: Network, uplink: Network |
         if router.gateway is not None and (uplink is None or router.gateway.network != uplink.id):
             raise IntentError(
                 f"network {network.name!r} has egress already, by router {router.name!r}",
-                f"'plait router unset-gateway {router.name}' comes first",
+                f"run 'plait router unset-gateway {router.name}' first",
             )
         if router.name != own_router(network):
             raise IntentError(

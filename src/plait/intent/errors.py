@@ -1,4 +1,4 @@
-"""Errors of a request. Every message names the value; the way out follows the colon."""
+"""Errors of a request. Every message names the value, and the remedy follows the colon."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -35,7 +35,7 @@ class Sought(NamedTuple):
 
 
 class NotFound(IntentError):
-    """The project has no such thing."""
+    """The project has no such object."""
 
     def __init__(self, problem: str, way_out: str, sought: Sought | None = None) -> None:
         super().__init__(problem, way_out)
@@ -43,15 +43,15 @@ class NotFound(IntentError):
 
 
 class Ambiguous(IntentError):
-    """Several things have the title that was given for a name."""
+    """Several objects have the title that was given for a name."""
 
 
 class Taken(IntentError):
-    """Somebody else has the name, address, MAC, VNI or device."""
+    """Another object has the name, address, MAC, VNI or device."""
 
 
 class InUse(IntentError):
-    """Others depend on the thing that was to go."""
+    """Other objects depend on the object that was to be deleted."""
 
 
 class Full(IntentError):
@@ -71,4 +71,4 @@ class NotConfirmed(IntentError):
 
 
 class Clash(IntentError):
-    """Routers would reach overlapping subnets, or send packets round in a circle."""
+    """Routers would reach overlapping subnets, or their routes would form a loop."""

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 class Intent:
     """The networks, ports, routers, groups, services and so on of one project; the hosts of the cluster.
 
-    Every method raises `IntentError` (refused as things stand), `Invalid` (a value that can't be) or
+    Every method raises `IntentError` (refused in the current state), `Invalid` (a value that can't be) or
     `StoreError`; then nothing was written. After `StoreUnavailable` alone it is unknown whether it was: look
     before trying again.
     """

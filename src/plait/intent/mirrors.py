@@ -97,7 +97,7 @@ class Mirrors:
         collector: str | UnsetType | None = UNSET,
         enabled: bool | UnsetType = UNSET,
     ) -> Mirror:
-        """Change what is given. A port `to` replaces a collector, and a collector a port.
+        """Change the given fields. A port `to` replaces a collector, and a collector a port.
 
         Raises NotFound, Taken, Full, Invalid.
         """
@@ -149,7 +149,7 @@ class Mirrors:
         return found
 
     async def _room(self, new: _Found) -> Sequence[Compare]:
-        """Return compares that hold while these exist, and have room for one more mirror. Raises Full."""
+        """Return compares that hold while these exist, and can take one more mirror. Raises Full."""
         uses = await uses_of_all(self.store, [each.id for each in new]) if new else {}
         compares: list[Compare] = []
         for each, (thing, revision) in new.items():

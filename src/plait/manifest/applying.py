@@ -42,7 +42,7 @@ class Unapproved(IntentError):
     """The change in `report` is destructive beyond what the user has approved."""
 
     def __init__(self, report: Report) -> None:
-        super().__init__("the change deletes objects or takes addresses away", "approve it")
+        super().__init__("the change deletes objects or removes addresses", "approve it")
         self.report = report
 
 
@@ -65,7 +65,7 @@ class Plan(NamedTuple):
             count = "several" if self.pause else len(self.commits)
             raise Disturbing(
                 f"the change needs {count} commits, and between two of them {found}",
-                "apply it in smaller parts, or accept that moment with --force",
+                "apply it in smaller parts, or accept the brief disruption with --force",
             )
 
     def refuse_unapproved(self, approved: Container[Key]) -> None:
@@ -112,7 +112,9 @@ class Application:
             if plan.pause is None:
                 return first
             first["unconfirmed"] = sorted({*first["unconfirmed"], *await self._wait(plan.pause)})
-        raise Stale(f"others changed the same objects during {ATTEMPTS} attempts", "apply the files again")
+        raise Stale(
+            f"other clients changed the same objects during {ATTEMPTS} attempts", "apply the files again"
+        )
 
     async def _commit(self, plan: Plan, earlier: int, count: Callable[[int, int], None]) -> int:
         planned = earlier + len(plan.commits) + (plan.pause is not None)

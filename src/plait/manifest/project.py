@@ -65,7 +65,7 @@ class Project:
         return found.union(self._provided(stated)) & self.objects.keys()
 
     def _provided(self, stated: Collection[Key]) -> Iterator[Key]:
-        """Yield what the networks of engines consist of (`frontends/engines/provisioning.py`)."""
+        """Yield the objects that the networks of engines consist of (`frontends/engines/provisioning.py`)."""
         networks, groups = self.entities.names(Network), self.entities.names(Group)
         in_use, led_out = {each.network for each in self.attached.values()}, set()
         for docker in self.entities.all(DockerNetwork):
@@ -79,7 +79,7 @@ class Project:
             yield from (Key(GroupObject.kind, groups[id]) for id in docker.groups if id in groups)
         for key, each in self.objects.items():
             if isinstance(each, InterfaceObject) and each.network in in_use:
-                # A file that describes a network decides on its routers, unless an engine leads it out.
+                # A file that describes a network decides on its routers, unless an engine gives it egress.
                 is_engines = each.network in led_out or _ENGINE_ROUTER.fullmatch(each.owner)
                 if is_engines or Key(NetworkObject.kind, each.network) not in stated:
                     yield from (key, Key(GatewayObject.kind, "", each.owner))

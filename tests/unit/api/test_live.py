@@ -133,7 +133,7 @@ async def test_streams_end_with_the_watch(served):
 
 @pytest.mark.parametrize("text", ["", "-1", "x", "%D9%A3", "9" * 5000], ids=len)
 async def test_a_malformed_revision_is_refused(served, text):
-    with pytest.raises(Invalid, match="is no number"):
+    with pytest.raises(Invalid, match="is not a number"):
         await served.stream(after=text)
 
 

@@ -4,6 +4,7 @@ import json
 import random
 from collections import Counter
 from functools import cache
+from unittest.mock import patch
 
 import click
 import pytest
@@ -68,9 +69,7 @@ def manifest(count: int) -> dict:
         "connections": [{"connect": [f"g-{n}", f"g-{(n + 1) % count}"]} for n in numbers]
         + [{"disconnect": ["p-0a", "g-1"]}, {"connect": ["g-0", "g-0"]}],
         "functions": {f"f-{n}": {} for n in numbers},
-        "chains": {
-            f"c-{n}": {"from": f"g-{n}", "to": "third", "through": f"f-{n}", "position": n} for n in numbers
-        },
+        "chains": {f"c-{n}": {"from": f"g-{n}", "to": f"g-{n}", "through": f"f-{n}"} for n in numbers},
         "mirrors": {f"m-{n}": {"ports": [f"p-{n}a"], "to": f"p-{n}b"} for n in numbers},
     }
 
@@ -85,8 +84,10 @@ def filled(count: int) -> InMemory:
         await apply(intent, manifest(count))
         await apply(Intent(intent.store, project="default-2"), manifest(4))
 
-    session = InMemory()
-    session.run(fill)
+    session, rng = InMemory(), random.Random(count)
+    # The cost of a walk by id depends a little on the ids.
+    with patch("secrets.token_hex", lambda size: rng.randbytes(size).hex()):
+        session.run(fill)
     return session
 
 

@@ -148,7 +148,7 @@ def test_groups_and_functions_are_free_again_when_they_leave_a_chain(world) -> N
         ("function create fw", "there is a function 'fw'"),
         ("function create f --probe 1ms", "out of range"),
         ("function create f --controller unix:/run/x", "is no address"),
-        ("function create f --controller tcp:192.0.2.1 --mode router", "no router"),
+        ("function create f --controller tcp:192.0.2.1 --mode router", "not a router"),
         ("function delete fw", "is in chain 'inspect'"),
         ("chain create c --from web --to db --through fw", "is in chain 'inspect'"),
         ("chain create c --from web --to db --through fw --position 10", "taken by chain 'inspect'"),
@@ -169,7 +169,7 @@ def test_a_group_at_the_end_of_a_chain_stays(world, refused) -> None:
 
 def test_no_chain_is_made_while_an_agent_would_ignore_it(world, refused) -> None:
     alive(world, "h2")
-    refused(*shlex.split("chain create c --from db --to web --through fw"), says="(h2) can't lead packets")
+    refused(*shlex.split("chain create c --from db --to web --through fw"), says="(h2) can't steer packets")
 
 
 def test_a_file_that_makes_a_port_anew_keeps_it_in_its_function(world, tmp_path: Path) -> None:

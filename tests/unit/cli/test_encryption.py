@@ -51,7 +51,7 @@ def test_wrong_requests_write_nothing(plait: Cli, refused: Callable[..., None]) 
     join(plait, 1)
     refused("host", "rotate-key", code=2, says="either name hosts, or choose --all")
     refused("host", "rotate-key", "h1", "--all", code=2, says="either name hosts")
-    refused("host", "rotate-key", "h1", "h7", says="host 'h7' has no key")
+    refused("host", "rotate-key", "h1", "h7", says="host 'h7' has no WireGuard key")
 
 
 def test_an_older_agent_is_passed_over_by_force_only(plait: Cli, refused: Callable[..., None]) -> None:

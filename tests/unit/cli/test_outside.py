@@ -165,7 +165,7 @@ def test_limits_are_set_shown_and_taken_away(plait) -> None:
     ("command", "says"),
     [
         ("network create x --external a/b", "physical network 'a/b' is not a name"),
-        ("service create s --network ext --port 80", "network 'ext' is outside, where no service can be"),
+        ("service create s --network ext --port 80", "network 'ext' is external, so it can't have a service"),
         (
             "subnet create 10.9.0.0/24 --network web --pool 10.9.0.1",
             "write it like 203.0.113.10-203.0.113.99",
@@ -175,16 +175,16 @@ def test_limits_are_set_shown_and_taken_away(plait) -> None:
         ("router set-gateway nope ext", "there is no router 'nope'"),
         (
             "network delete ext --force",
-            "network 'ext' is the way out of 1 router (edge): 'plait router unset-",
+            "network 'ext' is the gateway network of 1 router (edge): run 'plait router unset-",
         ),
         ("floating create --network web", "network 'web' is not external: name one that is"),
         ("floating create --network ext --address 203.0.113.1", "is the gateway of 203.0.113.0/24"),
         ("floating create --network ext --v6", "network 'ext' has no IPv6 subnet"),
         ("floating create --network ext --port nope", "there is no port 'nope'"),
-        ("floating assign 203.0.113.99 a", "there is no floating address '203.0.113.99'"),
+        ("floating assign 203.0.113.99 a", "there is no floating IP '203.0.113.99'"),
         (
             "floating release nope",
-            "there is no floating address 'nope' in project 'default': 'plait floating",
+            "there is no floating IP 'nope' in project 'default': 'plait floating",
         ),
         ("publish a 80 --network ext --listen localhost", "'localhost' is no address to listen at"),
         ("publish a 80/sctp --network ext", "port '80/sctp' can't be read: write it like 8080:80/tcp"),
@@ -247,8 +247,8 @@ def test_ports_share_a_floating_address_at_gateway_hosts(plait, refused) -> None
     assert plait.ok("audit").out == "nothing is leaked, missing or duplicated\n"
     for command, says in (
         (f"publish b 80 --address {address}", f"80/tcp of network 'ext' is published at {address} already"),
-        ("floating assign f a", f"floating address {address} has 2 published ports (80/tcp, 81/tcp)"),
-        ("floating delete f", f"floating address {address} has 2 published ports (80/tcp, 81/tcp)"),
+        ("floating assign f a", f"floating IP {address} has 2 published ports (80/tcp, 81/tcp)"),
+        ("floating delete f", f"floating IP {address} has 2 published ports (80/tcp, 81/tcp)"),
     ):
         refused(*command.split(), says=says)
     plait.ok("unpublish", *(row["id"] for row in rows))
@@ -262,13 +262,13 @@ def test_a_port_is_refused_that_a_floating_address_can_not_lead_to(plait, refuse
     for command, says in (
         ("publish a 80", "name the external network (--network), or a floating IP there (--address)"),
         (f"publish a 80 --address {address}", "router 'edge' has no gateway hosts, which would have"),
-        (f"publish a 80 --address {address} --host h1", "is at no host of one's choice: leave out --host"),
+        (f"publish a 80 --address {address} --host h1", "is not tied to one host: leave out --host"),
         (f"publish a 80 --address {address} --inside fd00::2", "are of two families: choose IPv4 for both"),
         (f"publish a 80 --address {address} --network web", "network 'web' is not external"),
     ):
         refused(*command.split(), code=2 if command == "publish a 80" else 1, says=says)
     plait.ok("floating", "assign", "f", "b")
-    refused("publish", "a", "80", "--address", "f", says="stands for port 'b'")
+    refused("publish", "a", "80", "--address", "f", says="is assigned to port 'b'")
 
 
 def test_the_external_networks_of_other_projects_are_listed_and_shown(plait) -> None:

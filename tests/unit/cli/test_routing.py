@@ -110,7 +110,7 @@ def test_a_router_is_deleted_with_its_interfaces_by_force(plait) -> None:
         ("router interface add second nope", "there is no subnet 'nope'"),
         ("-p other router interface add theirs db4", "there is no subnet 'db4' in project 'other'"),
         ("router interface remove edge bare", "router 'edge' is not on subnet 'bare'"),
-        ("router interface remove edge db4", "route 10.8.0.0/16 of router 'edge' goes by 10.1.0.9"),
+        ("router interface remove edge db4", "route 10.8.0.0/16 of router 'edge' has the next hop 10.1.0.9"),
         (
             "router route add edge 10.9.0.0/16 --next-hop 10.2.0.9",
             "10.2.0.9 lies in no subnet of router 'edge'",
@@ -175,6 +175,6 @@ def test_routes_that_go_round_are_refused(plait, refused) -> None:
         "10.9.0.0/16",
         "--via",
         "edge",
-        says="packets would go round in a circle: second -> edge -> second",
+        says="the routes would form a loop: second -> edge -> second",
     )
     refused("router", "interface", "add", "second", "wide", says="10.1.0.0/16 of router 'second'")

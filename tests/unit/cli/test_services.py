@@ -87,7 +87,11 @@ def test_backends_are_weighed_drained_and_removed(world) -> None:
     [
         (("service", "create", "x", "--network", "n"), 1, "has no port: give one with --port"),
         (("service", "create", "x", "--network", "n", "--port", "http"), 1, "can't be read"),
-        (("service", "create", "x", "--network", "n", "--port", "80", "--rise", "2"), 1, "no health check"),
+        (
+            ("service", "create", "x", "--network", "n", "--port", "80", "--rise", "2"),
+            1,
+            "needs a health check",
+        ),
         (
             ("service", "create", "x", "--network", "n", "--port", "80", "--health", "none", "--fall", "1"),
             2,
@@ -103,7 +107,7 @@ def test_backends_are_weighed_drained_and_removed(world) -> None:
         ),
         (("backend", "add", "web", "a", "--weight", "17"), 1, "weight 17 is out of range"),
         (("backend", "add", "web", "nothing"), 1, "there is no port 'nothing'"),
-        (("backend", "remove", "web", "a"), 1, "port 'a' is no backend of service 'web'"),
+        (("backend", "remove", "web", "a"), 1, "port 'a' is not a backend of service 'web'"),
     ],
 )
 def test_bad_service_command_is_refused_in_one_line(world, args, code, says) -> None:
@@ -124,10 +128,12 @@ def test_a_published_service_and_what_is_published_of_it_go_by_force_only(world)
     world.ok("backend", "add", "web", "a")
     world.ok("publish", "--service", "web", "8080:80", "--network", "wan", "--name", "p")
     result = world("service", "set", "web", "--port", "81")
-    assert "port 80/tcp of service 'web' is published as 8080: 'plait unpublish p' comes first" in result.err
+    assert "port 80/tcp of service 'web' is published as 8080: run 'plait unpublish p' first" in result.err
     world.replaces("service", "set", "web", "--port", "80")
     result = world("service", "delete", "web")
-    assert "service 'web' is reached by 1 published port (8080/tcp): 'plait unpublish p' comes" in result.err
+    assert (
+        "service 'web' is reached by 1 published port (8080/tcp): run 'plait unpublish p' first" in result.err
+    )
     world.ok("service", "delete", "web", "--force")
     assert world.ok("published", "list", "-o", "json").json == []
     assert world.ok("audit").code == 0

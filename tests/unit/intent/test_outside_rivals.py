@@ -192,7 +192,7 @@ async def test_a_network_stays_that_a_router_was_led_to_when_it_was_almost_gone(
     await intent.networks.create("ext", physical="office")
     await intent.routers.create("edge")
     meanwhile(lambda: intent.gateways.set("edge", "ext"))
-    with pytest.raises(InUse, match="is the way out of 1 router"):
+    with pytest.raises(InUse, match="is the gateway network of 1 router"):
         await intent.networks.delete("ext")
     await intent.gateways.unset("edge")
     await intent.networks.delete("ext")

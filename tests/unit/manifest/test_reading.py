@@ -86,7 +86,7 @@ async def test_another_spelling_is_no_difference(file: str) -> None:
         ("networks:\n  web: {\n", "2: did not find expected"),
         ("networks:\n  web:\n  web:", "3: 'web' is in line 2 already"),
         (WEB + "---\n" + WEB, "3: networks.web: network web is in net.yaml:1 already"),
-        ("networks:\n  web: \x1b[2J", r"2: character '\x1b' is no text"),
+        ("networks:\n  web: \x1b[2J", r"2: character '\x1b' is not text"),
         ('"\\e[2J": 1', r"1: \x1b[2J: there is no such field"),
         ("networks: !include other.yaml", "1: tag '!include' has no meaning"),
         ("networks: &a {web: *a}", "1: alias *a has no anchor"),
@@ -105,7 +105,7 @@ async def test_another_spelling_is_no_difference(file: str) -> None:
         ),
         ("functions: {f: {members: [{ingress: a}]}}", "1: functions.f.members[0]: 'egress' needs one value"),
         ("networks:\n  web:\n    mut: 1", "3: networks.web.mut: there is no such field: did you mean 'mtu'?"),
-        ("networks:\n  web:\n    mtu: big", "3: networks.web.mtu: 'big' is no whole number"),
+        ("networks:\n  web:\n    mtu: big", "3: networks.web.mtu: 'big' is not an integer"),
         ("networks:\n  web:\n    vni: 9\n    mtu: 9", "4: networks.web.mtu: MTU 9 is out of range"),
         (
             "networks:\n  web:\n    subnets:\n    - 10.0.0.1/24",

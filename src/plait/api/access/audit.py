@@ -52,7 +52,7 @@ class AuditLog:
         except OSError as error:
             raise Unavailable(
                 f"audit log {self.path} can't be written ({error.strerror})",
-                "name another file by 'plait api --audit-log'",
+                "choose another file with 'plait api --audit-log'",
             ) from None
 
     @contextmanager
@@ -70,7 +70,7 @@ class AuditLog:
                 with os.fdopen(descriptor, "ab") as file:
                     file.write(line.encode() + b"\n")
             except OSError as error:
-                log.error("audit log can't be written: make room", reason=error.strerror, entry=line)
+                log.error("audit log can't be written: free disk space", reason=error.strerror, entry=line)
 
 
 def _line(entry: Entry, failure: str | None) -> str:

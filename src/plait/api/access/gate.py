@@ -31,7 +31,7 @@ _ADDRESS_SLOTS = 4096
 
 
 class Gate:
-    """See the module's docstring. `rate`: requests a second for each token."""
+    """Authenticates requests, and limits each token to `rate` requests per second."""
 
     def __init__(self, store: Store, rate: int) -> None:
         self._store = store
@@ -76,7 +76,7 @@ class Gate:
     def opened(self, token: Token) -> Iterator[None]:
         """Count a request as open inside the block. Raises TooMany."""
         if self._open[token.name] >= MAX_OPEN_REQUESTS:
-            raise TooMany(f"token {token.name!r} has {MAX_OPEN_REQUESTS} requests open", "end some")
+            raise TooMany(f"token {token.name!r} has {MAX_OPEN_REQUESTS} requests open", "close some")
         self._open[token.name] += 1
         try:
             yield
@@ -102,10 +102,14 @@ class Gate:
             item = None if key is None else (await self._store.get([key])).items.get(key)
         except StoreError:
             # The error names the store's address, which a stranger must not learn.
-            raise Unavailable("the store does not answer", "'plait status' on the server says why") from None
+            raise Unavailable(
+                "the store does not answer", "run 'plait status' on the server to see why"
+            ) from None
         token = _matching(None if item is None else item.value, text)
         if token is None:
-            raise Unauthenticated("the token is unknown", "an admin makes one by 'plait api token create'")
+            raise Unauthenticated(
+                "the token is unknown", "an admin can create one with 'plait api token create'"
+            )
         if token.expires_at is not None and token.expires_at <= time.time():
             raise _expired(token)
         return token
@@ -121,5 +125,5 @@ def _matching(record: bytes | None, text: str) -> Token | None:
 
 def _expired(token: Token) -> Unauthenticated:
     return Unauthenticated(
-        f"token {token.name!r} has expired", "an admin makes a new one by 'plait api token create'"
+        f"token {token.name!r} has expired", "an admin can create a new one with 'plait api token create'"
     )

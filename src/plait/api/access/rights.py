@@ -63,15 +63,15 @@ def _privileges(edit: Edit, external: Collection[str], vnis: Space) -> Iterator[
 
     match thing := edit.thing:
         case Network() if thing.physical is not None or thing.id in external:
-            yield "make, change or delete a network on a physical one"
+            yield "create, change or delete a network on a physical network"
         case Subnet() if thing.network in external:
-            yield "make, change or delete a subnet of a physical network"
+            yield "create, change or delete a subnet of a physical network"
         case Network() | Router() if sets("import_targets", "export_targets"):
             yield "set route targets"
         case Network() | Router() | Mirror() if sets("vni") and thing.vni not in vnis:
             yield f"choose a VNI outside of {vnis.first} to {vnis.last}"
         case Router(gateway=gateway) if sets("gateway") and gateway and (gateway.hosts or not gateway.snat):
-            yield "choose gateway hosts or turn source NAT off"
+            yield "choose gateway hosts or turn SNAT off"
         # A subport is on the host of its parent.
         case Port() if sets("device") or (sets("host") and thing.parent is None):
             yield "put a port on a host or a device"
@@ -79,8 +79,8 @@ def _privileges(edit: Edit, external: Collection[str], vnis: Space) -> Iterator[
             if sets("address_pairs") or (edit.changes("security") and not thing.security):
                 yield "let a port send from other addresses on a physical network"
         case Function() if sets("controller") or (thing.controller is not None and sets("members")):
-            yield "have a host's switch connect to a controller"
+            yield "connect a host's switch to a controller"
         case Mirror() if sets("collector"):
-            yield "send copies to a collector"
+            yield "mirror packets to a collector"
         case Metadata() if sets("instance", "tenant"):
-            yield "name an instance of OpenStack"
+            yield "set an OpenStack instance id"

@@ -24,7 +24,7 @@ from plait.store.follow import Available, Changes, Followed, Full, Unavailable, 
 
 MAX_EVENTS = 10_000
 HEARTBEAT_S = 15.0
-"""Proxies close silent connections, and a client can't tell one from a lost server."""
+"""Proxies close silent connections, and a client can't distinguish one from an unreachable server."""
 
 _HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 
@@ -65,7 +65,7 @@ class Live:
         return Response(body, media_type="application/json", headers=_HEADERS)
 
     async def problems(self, project: str | None) -> Response:
-        """Answer with a `Verdict`. Raises StoreUnavailable while the store is away."""
+        """Answer with a `Verdict`. Raises StoreUnavailable while the store is unavailable."""
         await self._loaded(project)
         try:
             if self._outage is not None:
@@ -74,7 +74,7 @@ class Live:
         except (StoreError, Invalid):
             if project is None:
                 raise
-            raise StoreUnavailable("the store can't be read: tell the cluster's operator") from None
+            raise StoreUnavailable("the store can't be read: contact the cluster's operator") from None
         return Response(msgspec.json.encode(verdict), media_type="application/json", headers=_HEADERS)
 
     async def events(self, request: Request, project: str | None) -> Response:
@@ -84,7 +84,7 @@ class Live:
         """
         after = request.headers.get("last-event-id") or request.query_params.get("after")
         if after is not None and not re.fullmatch(r"[0-9]{1,19}", after):
-            raise Invalid(f"revision {after[:40]!r} is no number: give that of the topology or of an event")
+            raise Invalid(f"revision {after[:40]!r} is not a number: use one from the topology or an event")
         await self._loaded(project)
         position = self._history.end if after is None else self._history.position_after(int(after))
         stream = self._stream(position, project)
@@ -117,7 +117,7 @@ class Live:
         """The reason of an outage has the store's address, which a project may not see."""
         if self._outage is None:
             return StoreState(True, None)
-        plain = "the store does not answer: tell the cluster's operator"
+        plain = "the store does not answer: contact the cluster's operator"
         return StoreState(False, self._outage if project is None else plain)
 
     async def _stream(self, position: int | None, project: str | None) -> AsyncIterator[bytes]:

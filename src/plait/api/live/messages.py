@@ -14,7 +14,7 @@ class StoreState(msgspec.Struct, frozen=True):
 
 
 class Topology(msgspec.Struct, frozen=True):
-    """All objects at one revision; while the store is away, at the last one that the server saw."""
+    """All objects at one revision; while the store is unavailable, at the last one that the server saw."""
 
     revision: int
     store: StoreState

@@ -57,5 +57,5 @@ def _visible(problem: Problem, project: str) -> Problem | None:
         return problem if problem.project == project else None
     if problem.kind not in ("host", "path"):
         return None
-    text = "it is not well: tell the cluster's operator"
+    text = "it is unhealthy: contact the cluster's operator"
     return Problem(kind=problem.kind, name=problem.name, peer=problem.peer, text=text)

@@ -47,7 +47,7 @@ def document(operations: Iterable[Operation]) -> Json:
         "components": {
             "schemas": types.resolve(),
             "responses": {
-                "Problem": {"description": "The problem and the way out (RFC 9457).", "content": problem}
+                "Problem": {"description": "The problem and its remedy (RFC 9457).", "content": problem}
             },
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
@@ -88,7 +88,7 @@ def _operation(operation: Operation, types: _Types) -> Json:
         answer = _object({"items": answer, "next": {"type": ["string", "null"]}}, ["items", "next"])
     content = _json(answer) | (_EVENTS if operation.streams_by else {})
     described = _described(resource.command, summary, content, operation.status)
-    described["description"] = f"As `plait {resource.command}`.\n\n{more}".strip()
+    described["description"] = f"Equivalent to `plait {resource.command}`.\n\n{more}".strip()
     described["parameters"] = list(_parameters(operation))
     if resource.collection is not None:
         tag = {"description": f"The revision of the {operation.placeholders[0]}.", "schema": _TEXT}
@@ -136,12 +136,14 @@ def _own_paths(types: _Types) -> dict[str, Json]:
     return {
         "/session": {
             "get": _described("session show", "Show the token's name, role and project.", caller),
-            "post": _described("session begin", "Keep the token in a cookie, which counts for GET.", caller),
+            "post": _described(
+                "session begin", "Store the token in a cookie, which authenticates GET requests.", caller
+            ),
             "delete": _described("session end", "Remove the cookie.", caller),
         },
         "/topology": {
             "get": _described(
-                "topology", "Show all objects in short, at one revision.", _json(types.schema(Topology))
+                "topology", "Show a summary of all objects, at one revision.", _json(types.schema(Topology))
             )
         },
         "/problems": {

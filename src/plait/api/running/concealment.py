@@ -1,7 +1,7 @@
 """The store as a token of one project sees it.
 
 Commands work within their project, but their checks read further: an address may be taken by another project,
-and a packet's way may lead there. So these objects stay in the store, and lose what identifies them.
+and a packet's path may enter one. So these objects stay in the store, and lose what identifies them.
 
 Rule 1: another project's object is read with its id for a name, and without its title and project.
 Rule 2: these ids are removed from all output and from all errors.
@@ -48,7 +48,7 @@ _BLANK = {"title": "", "hostname": None, "aliases": ()}
 
 
 class Concealing(Loan):
-    """See the module's docstring. `request`: the text of the command line and of its files."""
+    """A store that hides other projects' objects. `request`: the text of the command line and its files."""
 
     def __init__(self, store: Store, project: str, request: str) -> None:
         super().__init__(store)

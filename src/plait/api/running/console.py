@@ -13,7 +13,7 @@ _of_thread = threading.local()
 
 
 class _Switch:
-    """A stream that stands for the thread's own one, if the thread has one."""
+    """A stream that delegates to the thread's own stream, if the thread has one."""
 
     def __init__(self, name: str, usual: TextIO) -> None:
         self._name = name

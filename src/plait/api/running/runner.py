@@ -156,7 +156,9 @@ class _Job:
         line = find_command(cli, order.call.args, session)
         resources = [each for each in RESOURCES if f"{each.command} ".startswith(f"{line.name} ")]
         if not resources or isinstance(line.command, click.Group):
-            raise Forbidden(f"'plait {line.name}' is no command of the API", "run it on the host itself")
+            raise Forbidden(
+                f"'plait {line.name}' is not available through the API", "run it on the host itself"
+            )
         with line.parse() as ctx, ExitStack() as stack:
             given = _options_given(ctx)
             resource = next(
@@ -188,7 +190,7 @@ class _Job:
     def _refuse_foreign_way(self, resource: Resource) -> None:
         if resource.explains_way and any(self._redacted(each) != each for each in self._held):
             self._held.clear()
-            raise Forbidden("the way leads into another project", "ask an admin, who sees both ends")
+            raise Forbidden("the path enters another project", "ask an admin, who can see both ends")
 
     def _print(self, output: Output) -> None:
         if not self._is_stream:

@@ -84,7 +84,7 @@ class ServedSession(Session):
         return asyncio.run(until_cancelled())
 
     def cancel(self) -> None:
-        """End the command as Ctrl-C would: it takes back what is half done."""
+        """End the command as Ctrl-C would: it rolls back its unfinished work."""
         self._is_cancelled = True
         if (task := self._task) is not None:
             with suppress(RuntimeError):  # Its loop has ended.

@@ -24,7 +24,7 @@ from plait.store import keys
 from plait.store.api import Compare, Delete, KeyAt, Put, Store, Write
 
 POSITION_STEP = 10
-"""A new chain leaves room for others before it."""
+"""A new chain leaves free positions before its own."""
 
 
 class Course(TypedDict, total=False):
@@ -48,7 +48,7 @@ class Chains:
 
         Raises NotFound (group, function), Taken (name, position), InUse (function), IntentError, Invalid.
         """
-        await refuse_older_agents(self.store, CHAINS, "lead packets through chains")
+        await refuse_older_agents(self.store, CHAINS, "steer packets through chains")
 
         async def make(failed: Failed) -> Plan[tuple[Chain, Sequence[str]]]:
             await names.refuse_taken(self.store, Chain, self.project, name, failed)
@@ -72,7 +72,7 @@ class Chains:
         return await listing.things(self.store, Chain, keys.CHAINS, self.project)
 
     async def set(self, ref: str, *, name: str | None = None, **course: Unpack[Course]) -> Chain:
-        """Change what is given; each list replaces the whole one. Raises as `create`."""
+        """Change the given fields; a list replaces the whole old list. Raises as `create`."""
 
         async def make(failed: Failed) -> Plan[tuple[Chain, Sequence[str]]]:
             before, revision = await names.resolve(self.store, Chain, self.project, ref)
@@ -91,7 +91,7 @@ class Chains:
         return chain
 
     async def delete(self, ref: str) -> Chain:
-        """Remove a chain; its packets take their usual way again. Raises NotFound."""
+        """Remove a chain; its packets take their usual path again. Raises NotFound."""
 
         async def make(failed: Failed) -> Plan[tuple[Chain, Sequence[str]]]:
             chain, revision = await names.resolve(self.store, Chain, self.project, ref)
@@ -146,7 +146,9 @@ class Chains:
         moved = sorted(functions.symmetric_difference(before.functions if before else ()))
         for function, revision in await names.resolve_all(self.store, Function, self.project, moved):
             if joins := function.id in functions:
-                await refuse_chained(self.store, function, "make another function of another pair of ports")
+                await refuse_chained(
+                    self.store, function, "create another function with another pair of ports"
+                )
             more = function_changed(function, replace(function, chain=chain.id if joins else None), revision)
             compares += more[0]
             writes += more[1]

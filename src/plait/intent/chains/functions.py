@@ -65,7 +65,7 @@ class Functions:
     async def set(
         self, ref: str, *, name: str | None = None, members: Pairs | None = None, **settings: Unpack[Settings]
     ) -> Function:
-        """Change what is given; `members` replace all. Raises as `create`."""
+        """Change the given fields; `members` replace all. Raises as `create`."""
 
         async def make(failed: Failed) -> Plan[Function]:
             before, revision = await names.resolve(self.store, Function, self.project, ref)
@@ -84,7 +84,7 @@ class Functions:
         async def make(failed: Failed) -> Plan[Function]:
             function, revision = await names.resolve(self.store, Function, self.project, ref)
             await refuse_chained(
-                self.store, function, "take it out by 'plait chain set', or delete the chain"
+                self.store, function, "remove it with 'plait chain set', or delete the chain"
             )
             at = KeyAt(keys.function(function.id), revision)
             return Plan(function, (at,), tuple(gone(records.of_function(function))))
@@ -129,8 +129,8 @@ class Functions:
         for network in (decode(Network, item.value) for item in found.values()):
             if network.physical is not None:
                 raise IntentError(
-                    f"network {network.name!r} is outside, where no function can be",
-                    "choose ports in a network inside",
+                    f"network {network.name!r} is external, so it can't have a function",
+                    "choose ports in a network that is not external",
                 )
 
 
@@ -148,11 +148,11 @@ def _check_ports(function: Function, ports: Sequence[Port]) -> None:
             raise Invalid(f"port {port.name!r} is named twice: each member has two ports of its own")
         if function.controller is not None and (port.device is not None or port.parent is not None):
             raise Invalid(
-                f"port {port.name!r} has a device, but an application's ports lead to its bridge: choose "
+                f"port {port.name!r} has a device, but an application's ports attach to its bridge: choose "
                 "ports that have only a host"
             )
     if function.controller is not None and function.mode is Mode.ROUTER:
-        raise Invalid("an application is a bridge, and no router: leave out --mode or --controller")
+        raise Invalid("an application is a bridge, not a router: leave out --mode or --controller")
 
 
 def _check_pair(ingress: Port, egress: Port, first: tuple[Port, Port], *, is_new: bool) -> None:

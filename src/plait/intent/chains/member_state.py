@@ -1,4 +1,4 @@
-"""The state of functions' members: whether their ports are up, and what their probes found."""
+"""The state of functions' members: whether their ports are up, and the results of their probes."""
 
 from collections.abc import Iterable, Mapping
 from typing import Literal
@@ -50,7 +50,7 @@ def condition_of(function: Function, members: Iterable[MemberState]) -> Function
 def states_of(
     function: Function, healths: Iterable[MemberHealth], ports: Mapping[str, Port], unready: Mapping[str, str]
 ) -> list[MemberState]:
-    """Join what was read, by the names of the ingress ports; `unready`: by id, why ports are not up."""
+    """Return the members' states, by ingress port name. `unready`: why ports are not up, by id."""
     dead = {each.port: each.reason for each in healths if each.function == function.id and not each.is_alive}
     states = []
     for member in function.members:

@@ -1,4 +1,4 @@
-"""Hosts that last followed another store than this one, and the way to make them follow it.
+"""Hosts that last followed another store, and making them accept this one.
 
 Such a host keeps its flows until an operator accepts this store for it. Then its agent removes the flows of
 ports that the store does not have.
@@ -23,7 +23,7 @@ async def held_hosts(store: Store) -> list[HeldHost]:
 
 
 async def waiting_hosts(store: Store, named: Collection[str] = ()) -> list[str]:
-    """Return the hosts that do not follow this store, or are away and may not when they are back.
+    """Return the hosts that do not follow this store, or are down and may refuse it when they return.
 
     With `named`, return these. Raises NotFound if one of them does not wait.
     """
@@ -41,7 +41,7 @@ async def waiting_hosts(store: Store, named: Collection[str] = ()) -> list[str]:
 
 
 async def accept(store: Store, hosts: Collection[str]) -> None:
-    """Have `hosts` follow this store, whichever they know; one that is away does it when it is back."""
+    """Have `hosts` follow this store, whichever they know; a host that is down does so when it returns."""
 
     async def make(failed: Failed) -> Plan[None]:
         found = await store.get([keys.STORE_IDENTITY])

@@ -26,14 +26,14 @@ async def docker_networks(store: Store, host: str) -> list[DockerNetwork]:
 
 
 async def docked_networks(store: Store, network: str) -> list[DockerNetwork]:
-    """Return the Docker networks of all hosts that stand for a network (an id)."""
+    """Return the Docker networks of all hosts that map to a network (an id)."""
     docked = (await store.snapshot(keys.docked_prefix(network))).items
     found = await names.read_all(store, [_record(key) for key in docked])
     return [decode(DockerNetwork, item.value) for item in found.values()]
 
 
 async def write_docker(store: Store, docker: DockerNetwork) -> None:
-    """Say what a Docker network stands for. All that stand for one network agree on whether it `is_made`.
+    """Record the network that a Docker network maps to. All records of one network agree on `is_made`.
 
     One without groups gets those that other hosts filter the network's containers by. Raises Stale if the
     network or one of the subnets has gone.

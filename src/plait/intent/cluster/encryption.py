@@ -22,7 +22,7 @@ async def switch_on(store: Store, wanted: Encryption) -> list[HostState]:
         item = (await store.get([keys.SETTINGS])).items.get(keys.SETTINGS)
         if item is None:
             way_out = f'set encryption = "{wanted}" on each host, and restart its agent'
-            raise NotFound("this cluster was not made by 'plait cluster init'", way_out)
+            raise NotFound("this cluster was not created by 'plait cluster init'", way_out)
         settings, states = decode(ClusterSettings, item.value), await host_states(store)
         if settings.encryption in (wanted, Encryption.WIREGUARD):
             return Plan(states, (), ())
@@ -49,4 +49,4 @@ def _refuse_gap(states: list[HostState], wanted: Encryption) -> None:
         raise InUse(problem, "see docs/how-to/encryption.md")
     if wanted is Encryption.WIREGUARD and (plain := [each.host.name for each in states if obstacle(each)]):
         problem = f"{some('host', plain)} may still need unencrypted tunnels"
-        raise InUse(problem, "'plait cluster encrypt' comes first, and shows why")
+        raise InUse(problem, "run 'plait cluster encrypt' first, which shows why")

@@ -24,7 +24,7 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
     """A host with its agent's record, if it is alive, and its addresses outside.
 
     `agentless`: its record in the pool, if it has no agent; `controller`: the one that drives it.
-    `lost_by`: the hosts by whose probes it is lost, although its record exists.
+    `lost_by`: the hosts whose probes find it unreachable, although its record exists.
     """
 
     host: Host
@@ -37,7 +37,7 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def alive(self) -> bool:
-        """Whether other hosts send to it: its agent runs, or ran until a moment ago, and it is not lost."""
+        """Whether other hosts send to it: its agent runs or has just stopped, and it is reachable."""
         return self.live is not None and not self.lost_by
 
     @property
@@ -72,7 +72,7 @@ async def read_host(store: Reader, name: str) -> tuple[HostState, Revision]:
         return found[0]
     raise NotFound(
         f"host {name!r} is not known",
-        "'plait host list' shows those that are",
+        "'plait host list' shows the known hosts",
         Sought(name, [keys.INVENTORY]),
     )
 

@@ -72,9 +72,9 @@ class Hosts:
         return await carry_out(self.store, make, f"host {name!r}")
 
     async def delete(self, name: str) -> Host:
-        """Forget a host that has no agent and no ports, and leads no router out. Raises NotFound, InUse.
+        """Delete a host that has no agent and no ports, and is no gateway host. Raises NotFound, InUse.
 
-        Its addresses on external networks and in the mesh are free again, and other hosts drop what it sends
+        Its addresses on external networks and in the mesh are free again, and other hosts drop its packets
         there. An agent that was stopped leaves its host alive for a while, because traffic goes on, but
         without a health record. A host without an agent may be alive: its controller lets go of it.
         """
@@ -99,7 +99,7 @@ class Hosts:
                 router = min(item.value for item in gateway_of.items.values()).decode()
                 raise InUse(
                     f"host {name!r} is a gateway host of router {router!r}",
-                    f"give that another gateway first ('plait router unset-gateway {router}')",
+                    f"give the router another gateway first ('plait router unset-gateway {router}')",
                 )
             exits = await self.store.snapshot(keys.exit_prefix(name))
             part, part_unchanged = await read_part(self.store, name)
@@ -134,7 +134,7 @@ class Hosts:
         """Take a living host's right to be a member, its connections to the store and its part in the mesh.
 
         Its ports stay, on a host that is dead for all others. Raises NotFound, and InUse if the host has no
-        certificate that could be refused, unless it is unattended.
+        certificate that could be refused, unless its agent is down while its switch still forwards.
         """
         state, _ = await read_host(self.store, name)
         if state.agentless is not None:
@@ -159,7 +159,7 @@ class Hosts:
         raise InUse(f"host {name!r} still reaches the store", "is 'plait-manager' running on the managers?")
 
     async def _remove_reports(self, name: str) -> None:
-        """Remove what the host's agent wrote of endpoints that left while it was dead."""
+        """Remove the host's reports of endpoints that were removed while it was dead."""
         own = keys.announced_prefix(name)
         announced, statuses = await self.store.snapshots([own, keys.status_prefix(name)])
         places = (key.removeprefix(own).split("/", 1) for key in announced.items)

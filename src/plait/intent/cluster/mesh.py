@@ -1,4 +1,4 @@
-"""A host joins the mesh: it claims an address there, and tells the others how to reach it.
+"""A host joins the mesh: it claims an address there, and announces how to reach it.
 
 Rule 1: a host keeps its address as long as the store knows it.
 Rule 2: a host that lost its key with its disk replaces the one in the store, unless an agent of its name
@@ -45,7 +45,7 @@ async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshH
 
 
 async def leave_mesh(store: Store, host: str) -> None:
-    """Remove a host's part in the mesh, if it has one: others drop what it sends there. Raises Stale."""
+    """Remove a host's part in the mesh, if it has one: other hosts then drop its packets. Raises Stale."""
 
     async def make(failed: Failed) -> Plan[None]:
         known, unchanged = await read_part(store, host)
@@ -67,13 +67,13 @@ async def _refuse_rival(store: Reader, host: str) -> None:
     """Only a running agent has a health record."""
     if (await store.get([keys.health(host)])).items:
         raise Taken(
-            f"another agent runs as {host!r}, with another key of the mesh",
+            f"another agent runs as {host!r}, with another WireGuard key",
             "give every agent a name of its own (option host)",
         )
 
 
 async def _free_address(store: Reader, network: IPv4Network) -> str:
-    """The last address is left out: on each host it stands for the way into the mesh."""
+    """The last address is left out: on each host it is the next hop into the mesh."""
     taken = {
         key.removeprefix(keys.MESH_ADDRESSES) for key in (await store.snapshot(keys.MESH_ADDRESSES)).items
     }

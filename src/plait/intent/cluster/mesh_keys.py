@@ -1,6 +1,6 @@
 """Requests that hosts replace their keys of the mesh. Each host's agent does the work.
 
-A request names the key that is to go. So it is done once the host has another key, and nobody removes it.
+A request names the key to replace. So it is fulfilled once the host has another key, and is never deleted.
 """
 
 from collections.abc import Collection
@@ -16,7 +16,7 @@ from plait.store.api import Put, Reader, Store
 
 
 class HostKey(msgspec.Struct, frozen=True, kw_only=True):
-    """A host's record in the mesh. `problem`: what keeps its key from changing, as its agent reports it."""
+    """A host's record in the mesh. `problem`: why its key can't change, as its agent reports."""
 
     record: MeshHost
     is_alive: bool = False
@@ -37,7 +37,7 @@ async def host_keys(store: Reader) -> dict[str, HostKey]:
 async def request_keys(store: Store, hosts: Collection[str] | None, *, force: bool) -> list[str]:
     """Ask these hosts (None: all that can) for new keys, and return their names.
 
-    Raises NotFound, and InUse if older agents are in the way.
+    Raises NotFound, and InUse if older agents prevent it.
     """
     known = await host_keys(store)
     if not known:
@@ -46,7 +46,9 @@ async def request_keys(store: Store, hosts: Collection[str] | None, *, force: bo
     chosen = sorted(known.keys() - older if hosts is None else set(hosts))
     for name in chosen:
         if name not in known:
-            raise NotFound(f"host {name!r} has no key of the mesh", "'plait host keys' shows those that have")
+            raise NotFound(
+                f"host {name!r} has no WireGuard key", "'plait host keys' shows the hosts that have one"
+            )
         if name in older:
             raise InUse(f"the agent of host {name!r} is too old to change its key", "upgrade it")
     if not force and (living := [name for name in older if known[name].is_alive]):

@@ -1,1 +1,1 @@
-"""Writing changes to the store: read, plan, commit; records and claims of each thing; free numbers."""
+"""Writing changes to the store: read, plan, commit; records and claims of each object; free numbers."""

@@ -16,7 +16,7 @@ from plait.store.api import MAX_COMMIT_OPS, Item, Put, Store, Write
 
 _RUN = MAX_COMMIT_OPS
 """How many claims are looked at after a collision, in one read. The cursor is that of the last commit, not of
-the furthest: it may be behind by what the commits claim that a request has under way."""
+the furthest: it may lag by the claims of a request's pending commits."""
 
 
 class SpaceExhausted(Exception):
@@ -77,7 +77,7 @@ class Search:
         self._unavailable.add(number)
 
     def step_over(self, last: int) -> None:
-        """Propose what is above `last` next."""
+        """Propose the numbers above `last` next."""
         self._position = last
 
     def cursor(self) -> Write:
@@ -100,7 +100,7 @@ class Search:
             return number
 
     async def collided(self, number: int) -> None:
-        """Somebody else was faster with `number`: learn what is taken behind it, and step ahead of rivals."""
+        """Another writer took `number`: read which later numbers are taken, and skip ahead of that writer."""
         async with self._lock:
             self._mine.discard(number)
             if number in self._claimed:

@@ -1,6 +1,6 @@
-"""Check that the store holds exactly the records that follow from the things in it.
+"""Check that the store holds exactly the records that follow from the objects in it.
 
-The records of every thing are computed again (`records.py`) and compared with the store's. Use it on a quiet
+The records of every object are computed again (`records.py`) and compared with the store's. Use it on a quiet
 store: during writes, an agent's report may exist for a moment longer than its port.
 """
 
@@ -46,7 +46,7 @@ _FOLLOWING = (
 
 
 def find_faults(stored: Mapping[str, Item]) -> Iterator[str]:
-    """Yield things that can't be read, and records that are missing, wrong, claimed twice or left over."""
+    """Yield objects that can't be read, and records that are missing, wrong, claimed twice or left over."""
     things: list[Entity] = []
     for key, item in stored.items():
         kind = kind_at(key)
@@ -75,7 +75,7 @@ def find_faults(stored: Mapping[str, Item]) -> Iterator[str]:
 
 
 def _rewritten(key: str, value: bytes, owner: type[Entity]) -> bytes:
-    """Return a record of a thing of kind `owner` as this version would write it.
+    """Return a record of an object of kind `owner` as this version would write it.
 
     An earlier version wrote other bytes for the same value, because it lacked fields that now have defaults.
     """
@@ -92,7 +92,7 @@ _COPIED_AS: dict[type[Entity], type[Entity]] = {Function: Step, Mirror: Mirrorin
 
 
 def _orphans(stored: Mapping[str, Item], things: list[Entity]) -> Iterator[str]:
-    """Reports of agents about ports that don't exist, and things that need others that don't exist."""
+    """Reports of agents about ports that don't exist, and objects that refer to missing objects."""
     for thing in things:
         for needed in _needs(thing):
             if needed not in stored:
@@ -106,9 +106,9 @@ def _orphans(stored: Mapping[str, Item], things: list[Entity]) -> Iterator[str]:
         else:
             continue
         if id not in ports:
-            yield f"{key} speaks of a port that does not exist"
+            yield f"{key} refers to a port that does not exist"
         elif ports[id].host != host:
-            yield f"{key} speaks of a port that is on host {ports[id].host}"
+            yield f"{key} refers to a port that is on host {ports[id].host}"
     chained = {(each.id, chain) for each in things if isinstance(each, Group) for chain in each.chains}
     for thing in things:
         if isinstance(thing, Metadata) and (thing.port not in ports or not ports[thing.port].has_metadata):
@@ -122,7 +122,7 @@ def _orphans(stored: Mapping[str, Item], things: list[Entity]) -> Iterator[str]:
         for address in _inside(thing):
             port = ports.get(str(getattr(thing, "port", None)))
             if port is not None and address not in (*port.ips, *port.shared_ips):
-                yield f"{thing.kind} {_id(thing)} leads to {address}, which port {port.id} does not have"
+                yield f"{thing.kind} {_id(thing)} forwards to {address}, which port {port.id} does not have"
 
     published = {_number(thing): thing for thing in things if isinstance(thing, Publication)}
     for thing in published.values():
@@ -136,7 +136,7 @@ def _number(publication: Publication) -> tuple[str, str, int, str | None]:
 
 
 def _inside(thing: Entity) -> tuple[str, ...]:
-    """The addresses of its port that it leads to."""
+    """Return the addresses of its port that it forwards to."""
     match thing:
         case FloatingAddress() if thing.inside is not None:
             return (thing.inside,)
@@ -146,7 +146,7 @@ def _inside(thing: Entity) -> tuple[str, ...]:
 
 
 def _needs(thing: Entity) -> Iterator[str]:
-    """The keys of other things that this one can't be without."""
+    """Return the keys of the objects that this one requires."""
     match thing:
         case Subnet():
             yield keys.network(thing.network)
@@ -236,7 +236,7 @@ _KINDS: tuple[tuple[str, dict[str, type[Entity]]], ...] = (
     (keys.CHAINS, {"info": Chain, "health": MemberHealth}),
     (keys.MIRRORS, {"info": Mirror}),
 )
-"""Prefixes of things that contain others. The part of the key behind the id names the kind."""
+"""Prefixes of objects that contain others. The part of the key behind the id names the kind."""
 _ALONE: tuple[tuple[str, type[Entity]], ...] = (
     (keys.PORTS, Port),
     (keys.INVENTORY, Host),
@@ -251,7 +251,7 @@ _ALONE: tuple[tuple[str, type[Entity]], ...] = (
 
 
 def kind_at(key: str) -> type[Entity] | None:
-    """Return the kind of the thing whose own record has this key; None for copies, claims and reports."""
+    """Return the kind of the object whose own record has this key; None for copies, claims and reports."""
     for prefix, kinds in _KINDS:
         if key.startswith(prefix):
             return kinds.get(_word(key, prefix))

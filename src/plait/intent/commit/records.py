@@ -1,4 +1,4 @@
-"""All records of one thing in the store: its own, its copies below other things, and its claims.
+"""All records of one object in the store: its own, its copies below other objects, and its claims.
 
 Creating writes these records, changing writes the difference, deleting removes them, and the audit compares
 them with the store's. So all four agree on the claims.
@@ -26,13 +26,13 @@ Records = dict[str, bytes]
 ADDRESS_GROUP = "address-group"
 FLOATING = "floating"
 PUBLICATION = "publication"
-"""As names claim them, and as what leads to a port."""
+"""The kinds as they appear in the keys of name claims and of a port's uses."""
 SUBPORT = "subport"
-"""As what leads to a port, by its VLAN tag."""
+"""The kind of a port's use by a subport, whose key ends in the VLAN tag."""
 
 
 def _titled(thing: Network | Subnet | Port | Router | Group | AddressGroup) -> Records:
-    """A thing by its title, if it has one."""
+    """Return the index record of an object's title, if it has one."""
     if not thing.title:
         return {}
     return {keys.titled(thing.kind, thing.project, thing.title, thing.id): thing.name.encode()}
@@ -201,7 +201,7 @@ def _names(service: Service) -> bytes:
 
 
 def of_backend(backend: Backend) -> Records:
-    """The backend, and that the service leads to the port."""
+    """The backend, and the service's use of the port."""
     return {
         keys.backend(backend.service, backend.port): encode(backend),
         keys.used(backend.port, Service.kind, backend.service): backend.service.encode(),
@@ -234,8 +234,8 @@ def of_chain(chain: Chain) -> Records:
 
 
 def of_floating(floating: FloatingAddress) -> Records:
-    """The floating address, its name, MAC and address; with a port also below the port's network, and that it
-    leads to the port; with a router, below its own."""
+    """The floating IP, its name, MAC and address. With a port it has a copy below the port's network and a
+    use of the port; with a router it has a copy below its own network."""
     owner = floating.id.encode()
     value = encode(floating)
     records = {
@@ -253,8 +253,8 @@ def of_floating(floating: FloatingAddress) -> Records:
 
 
 def of_publication(publication: Publication) -> Records:
-    """The published port, again below its external network, its name and number, and that it leads to a port
-    or service, from a floating address if it is that one's."""
+    """The published port, its copy below its external network, its name and number, and its uses of the
+    target port or service and of its floating IP, if it has one."""
     owner = publication.id.encode()
     value = encode(publication)
     target = publication.service if publication.port is None else publication.port
@@ -276,7 +276,7 @@ def of_publication(publication: Publication) -> Records:
 
 
 def of_mirror(mirror: Mirror) -> Records:
-    """The mirror, its name and its VNI; its parts below their networks, and that it uses what it names."""
+    """The mirror, its name and its VNI; its parts below their networks, and its uses of other objects."""
     owner = mirror.id.encode()
     return {
         keys.mirror(mirror.id): encode(mirror),

@@ -65,7 +65,7 @@ async def carry_out(store: Store, make: Callable[[Failed], Awaitable[Plan[R]]], 
             return plan.result
         failed = frozenset(subject(compare) for compare in outcome.failed)
         await asyncio.sleep(retry.next_delay_s())
-    raise Stale(f"{what}: others changed the same things during {ATTEMPTS} attempts", "try again")
+    raise Stale(f"{what}: other clients changed the same objects during {ATTEMPTS} attempts", "try again")
 
 
 async def _commit(store: Store, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
@@ -92,9 +92,9 @@ def born(records: Mapping[str, bytes]) -> tuple[list[Compare], list[Write]]:
 def changed(
     before: Mapping[str, bytes], after: Mapping[str, bytes], *, key: str, revision: Revision
 ) -> tuple[list[Compare], list[Write]]:
-    """Turn the records of a thing into others; `key` is its main record, read at `revision`.
+    """Replace the records of an object; `key` is its main record, read at `revision`.
 
-    New keys must not exist yet. The others belong to the thing, and its main record guards them.
+    New keys must not exist yet. The others belong to the object, and its main record guards them.
     """
     compares: list[Compare] = [KeyAt(key, revision)]
     compares.extend(KeyAt(new, ABSENT) for new in after if new not in before)

@@ -12,7 +12,7 @@ from plait.store.api import Store, Write
 
 
 class VniChoice:
-    """The VNI of one thing that is being made; outlives the attempts at it."""
+    """The VNI of a network or router that is being created; it is kept between attempts."""
 
     def __init__(self, store: Store, vnis: Space, asked_for: int | None) -> None:
         self._store = store

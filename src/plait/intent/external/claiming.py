@@ -28,14 +28,14 @@ VERSIONS = (4, 6)
 
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """The host's exit, None if it has none; `problem`: why an address is missing, and the way out, or ""."""
+    """The host's SNAT addresses, or None. `problem`: why an address is missing, with the remedy, or ""."""
 
     exit: Exit | None
     problem: str = ""
 
 
 async def exits_of_host(store: Store, host: str) -> list[Exit]:
-    """Return all exits of the host."""
+    """Return the host's SNAT addresses on all external networks."""
     found = (await store.snapshot(keys.exit_prefix(host))).items
     return [decode(Exit, item.value) for item in found.values()]
 
@@ -77,11 +77,11 @@ async def claim_exit(
         compares = list(dict.fromkeys((*compares, view.unchanged)))
         return Plan(Claimed(wanted, problem), tuple(compares), (*writes, *cursors))
 
-    return await carry_out(store, make, f"addresses of host {host!r} outside")
+    return await carry_out(store, make, f"external addresses of host {host!r}")
 
 
 async def give_back_exit(store: Store, host: str, network: str) -> None:
-    """The host has no way to the external network (an id) any more. Raises Stale."""
+    """Release the host's SNAT addresses on an external network (an id). Raises Stale."""
 
     async def make(failed: Failed) -> Plan[None]:
         standing, revision = await _read(store, host, network)
@@ -90,7 +90,7 @@ async def give_back_exit(store: Store, host: str, network: str) -> None:
         same = KeyAt(keys.exit(host, network), revision)
         return Plan(None, (same,), tuple(gone(records.of_exit(standing))))
 
-    await carry_out(store, make, f"addresses of host {host!r} outside")
+    await carry_out(store, make, f"external addresses of host {host!r}")
 
 
 async def _read(store: Store, host: str, network: str) -> tuple[Exit | None, Revision]:

@@ -15,7 +15,7 @@ from plait.store import keys
 from plait.store.api import Compare, Revision, Store, Write
 
 _AT_ONCE = 20
-"""Exits that one commit changes."""
+"""The number of hosts whose SNAT addresses one commit changes."""
 
 
 def is_exit(owner: bytes) -> bool:
@@ -24,7 +24,7 @@ def is_exit(owner: bytes) -> bool:
 
 
 async def exits_of(store: Store, network: str) -> list[tuple[Exit, Revision]]:
-    """Return the exits that hosts have on an external network (an id), with their revisions."""
+    """Return the hosts' SNAT addresses on an external network (an id), with their revisions."""
     found = (await store.snapshot(keys.EXITS)).items
     return [
         (decode(Exit, item.value), item.revision)
@@ -43,7 +43,7 @@ class Leaving(msgspec.Struct, frozen=True):
 
 async def leaving(store: Store, subnet: Subnet) -> Leaving:
     """Take the subnet's addresses from as many hosts as fit into one commit besides the subnet. A host that
-    has no other address loses its exit."""
+    has no other address loses its `Exit` record."""
     there = [
         (exit, revision)
         for exit, revision in await exits_of(store, subnet.network)
@@ -68,17 +68,17 @@ async def leave_subnet(store: Store, subnet: Subnet) -> None:
         some = await leaving(store, subnet)
         return Plan(some.are_all, some.compares, some.writes)
 
-    while not await carry_out(store, make, f"exits of subnet {subnet.prefix}"):
+    while not await carry_out(store, make, f"host SNAT addresses of subnet {subnet.prefix}"):
         pass
 
 
 async def leave_network(store: Store, network: str) -> None:
-    """Take from hosts what they have on an external network which is gone."""
+    """Release the hosts' addresses on an external network that was deleted."""
 
     async def make(failed: Failed) -> Plan[bool]:
         there = await exits_of(store, network)
         removed = [key for exit, _ in there[:_AT_ONCE] for key in records.of_exit(exit)]
         return Plan(bool(there[_AT_ONCE:]), (), tuple(gone(removed)))
 
-    while await carry_out(store, make, f"exits of network {network}"):
+    while await carry_out(store, make, f"host SNAT addresses of network {network}"):
         pass

@@ -1,4 +1,4 @@
-"""Floating addresses: addresses of an external network that lead to an endpoint, or are reserved for one."""
+"""Floating IPs: addresses of an external network that are assigned to an endpoint, or reserved for one."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -24,7 +24,7 @@ from plait.store.api import Compare, Item, KeyAt, PrefixUnchanged, Revision, Sto
 
 @dataclass(frozen=True, slots=True)
 class FloatingAddresses:
-    """The floating addresses of one project. `ref`: a name, an id or the address itself."""
+    """The floating IPs of one project. `ref`: a name, an id or the address itself."""
 
     store: Store
     project: str
@@ -42,12 +42,12 @@ class FloatingAddresses:
     ) -> FloatingAddress:
         """Reserve `address`, or a free one, of an external network (name, PROJECT/NAME or id).
 
-        With `port` (name or id) the new floating address leads to that port: to its address `inside`, or else
-        to its first of the same IP version. If `inside` is one of the port's address pairs, packets go to the
-        port that has it. `version` (4 or 6) is that of a chosen address [that of `inside`, or 4]. `mac`: the
-        MAC that others outside see [one of Plait's].
+        With `port` (name or id) the new floating IP is assigned to that port: to its address `inside`, or
+        else to its first of the same IP version. If `inside` is one of the port's address pairs, packets go
+        to the port that has it. `version` (4 or 6) is that of a chosen address [that of `inside`, or 4].
+        `mac`: its MAC on the external network [one of Plait's].
 
-        Raises NotFound, Taken (name, address), Full, IntentError (not external, no way from the port),
+        Raises NotFound, Taken (name, address), Full, IntentError (not external, no route from the port),
         Invalid.
         """
         choice = AddressChoice(self.store, _family(address, inside, version), address)
@@ -60,7 +60,7 @@ class FloatingAddresses:
             if name is not None:
                 await names.refuse_taken(self.store, FloatingAddress, self.project, name, failed)
             view = await load_external(self.store, self.project, network)
-            refuse_host_uplink(view.network, "a floating address", "publish ports by 'plait publish'")
+            refuse_host_uplink(view.network, "a floating IP", "publish ports with 'plait publish'")
             if given is not None and keys.mac(view.network.id, given) in failed:
                 raise Taken(f"MAC {given} is taken in network {view.network.name!r}", "choose another")
             fixed = await choice.address(view, failed)
@@ -80,13 +80,14 @@ class FloatingAddresses:
             compares, writes = born(records.of_floating(made))
             return Plan(made, (view.unchanged, *known, *compares), (*writes, *choice.cursor()))
 
-        return await carry_out(self.store, make, f"floating address {address or name or ''}".strip())
+        return await carry_out(self.store, make, f"floating IP {address or name or ''}".strip())
 
     async def assign(self, ref: str, port: str, *, inside: str | None = None) -> FloatingAddress:
-        """Lead it to a port (name or id): to its address `inside`, or else its first of the same IP version.
+        """Assign it to a port (name or id): to its address `inside`, or else its first of the same IP
+        version.
 
         Raises NotFound, Taken (either of them is assigned already), InUse (ports of it are published),
-        IntentError (no way from the port).
+        IntentError (no route from the port).
         """
         wanted = None if inside is None else str(spelling.address(inside))
 
@@ -95,15 +96,15 @@ class FloatingAddresses:
             if before.port is not None:
                 held = await names.describe_port(self.store, before.port.encode())
                 raise Taken(
-                    f"floating address {before.address} stands for {held} already",
-                    f"'plait floating release {before.name}' comes first",
+                    f"floating IP {before.address} is assigned to {held} already",
+                    f"run 'plait floating release {before.name}' first",
                 )
             network = await self._network(before)
             alone = await self._refuse_published(before)
             after, known = await self._assigned(before, network, port, wanted)
             return _changed(before, after, revision, [alone, *known])
 
-        return await carry_out(self.store, make, f"floating address {ref!r}")
+        return await carry_out(self.store, make, f"floating IP {ref!r}")
 
     async def release(self, ref: str) -> FloatingAddress:
         """Take it from its port, and keep it reserved. Raises NotFound, IntentError if it has no port."""
@@ -111,12 +112,10 @@ class FloatingAddresses:
         async def make(failed: Failed) -> Plan[FloatingAddress]:
             before, revision = await self.find(ref)
             if before.port is None:
-                raise IntentError(
-                    f"floating address {before.address} stands for nobody", "nothing is left to do"
-                )
+                raise IntentError(f"floating IP {before.address} is not assigned", "nothing is left to do")
             return _changed(before, released(before), revision, [])
 
-        return await carry_out(self.store, make, f"floating address {ref!r}")
+        return await carry_out(self.store, make, f"floating IP {ref!r}")
 
     async def get(self, ref: str) -> FloatingAddress:
         """Return one. Raises NotFound, IntentError for an address that exists on several networks."""
@@ -127,7 +126,7 @@ class FloatingAddresses:
         return [floating for floating, _ in await self._all()]
 
     async def delete(self, ref: str) -> FloatingAddress:
-        """Delete a floating address, so that its address is free again. Raises NotFound; InUse if ports of it
+        """Delete a floating IP, which frees its address. Raises NotFound; InUse if ports of it
         are published."""
 
         async def make(failed: Failed) -> Plan[FloatingAddress]:
@@ -135,23 +134,23 @@ class FloatingAddresses:
             compares = (KeyAt(keys.floating(floating.id), revision), await self._refuse_published(floating))
             return Plan(floating, compares, tuple(gone(records.of_floating(floating))))
 
-        return await carry_out(self.store, make, f"floating address {ref!r}")
+        return await carry_out(self.store, make, f"floating IP {ref!r}")
 
     async def _refuse_published(self, floating: FloatingAddress) -> Compare:
-        """Raises InUse if ports of the address are published; else what keeps it so."""
+        """Return compares that hold while no port of the address is published. Raises InUse."""
         uses = await uses_of(self.store, floating.id)
         if uses.publications:
             called = [f"{each.number}/{each.protocol}" for each in uses.publications]
             raise InUse(
-                f"floating address {floating.address} has {some('published port', called)}",
-                f"'plait unpublish {uses.publications[0].name}' comes first",
+                f"floating IP {floating.address} has {some('published port', called)}",
+                f"run 'plait unpublish {uses.publications[0].name}' first",
             )
         return uses.unchanged
 
     async def _assigned(
         self, floating: FloatingAddress, network: Network, ref: str, inside: str | None
     ) -> tuple[FloatingAddress, Sequence[Compare]]:
-        """Return the floating address leading to a port, and the compares that must hold for it."""
+        """Return the floating IP assigned to a port, and the compares that must hold for it."""
         port, revision = await names.resolve(self.store, Port, self.project, ref)
         version = checks.ip(floating.address).version
         more: Sequence[Compare] = ()
@@ -170,7 +169,7 @@ class FloatingAddresses:
     async def _shared(
         self, port: Port, inside: str, floating: FloatingAddress
     ) -> tuple[FixedAddress, Sequence[Compare]]:
-        """Return an address that ports share, and compares that hold while no other one leads to it."""
+        """Return an address that ports share, and compares that hold while it has no other floating IP."""
         of_network = keys.floating_of_network(port.network, "")
         floats = await self.store.snapshot(of_network)
         others = (decode(FloatingAddress, item.value) for item in floats.items.values())
@@ -181,13 +180,11 @@ class FloatingAddresses:
         key = keys.network(floating.network)
         item = (await self.store.get([key])).items.get(key)
         if item is None:
-            raise IntentError(
-                f"the network of floating address {floating.address} is gone", "run 'plait audit'"
-            )
+            raise IntentError(f"the network of floating IP {floating.address} is gone", "run 'plait audit'")
         return decode(Network, item.value)
 
     async def find(self, ref: str) -> tuple[FloatingAddress, Revision]:
-        """Return a floating address and its record's revision. Raises as `get`."""
+        """Return a floating IP and its record's revision. Raises as `get`."""
         try:
             address = str(spelling.address(ref))
         except Invalid:
@@ -195,7 +192,7 @@ class FloatingAddresses:
         found = await self._at(address)
         if len(found) > 1:
             raise IntentError(
-                f"there are {len(found)} floating addresses {address}, on different networks", "use an id"
+                f"there are {len(found)} floating IPs {address}, on different networks", "use an id"
             )
         return found[0] if found else await names.resolve(self.store, FloatingAddress, self.project, ref)
 
@@ -231,8 +228,8 @@ def _refuse_second(
     for twin in others:
         if (twin.inside, twin.network) == (inside, floating.network) and twin.id != floating.id:
             raise Taken(
-                f"address {inside} of port {port.name!r} has floating address {twin.address} already",
-                f"'plait floating release {twin.name}' comes first, or choose another of its addresses",
+                f"address {inside} of port {port.name!r} has floating IP {twin.address} already",
+                f"run 'plait floating release {twin.name}' first, or choose another of its addresses",
             )
 
 

@@ -1,8 +1,8 @@
-"""Floating addresses that several endpoints share, each by port numbers of its own.
+"""Floating IPs that several endpoints share, each by port numbers of its own.
 
-The gateway hosts of the router that leads there have such an address: one place for all of them, which
-another host takes over. The first published port gives it to the router, and it stays there until it is
-assigned to an endpoint or deleted.
+The gateway hosts of the endpoints' router hold such an address: one host at a time, and another one takes
+over if it fails. The first published port gives it to the router, and it stays there until it is assigned to
+an endpoint or deleted.
 """
 
 from collections.abc import Sequence
@@ -27,7 +27,7 @@ from plait.store.api import Compare, Revision, Store, Write
 
 @dataclass(frozen=True, slots=True)
 class Front:
-    """A floating address as the place of published ports."""
+    """A floating IP at which ports are published."""
 
     store: Store
     floating: FloatingAddress
@@ -52,12 +52,12 @@ class Front:
         """Raises IntentError if the address is not there."""
         if network.id != self.floating.network:
             raise IntentError(
-                f"floating address {self.floating.address} is not on network {network.name!r}",
-                "leave out the network: the address says it",
+                f"floating IP {self.floating.address} is not on network {network.name!r}",
+                "leave out the network, because the address determines it",
             )
 
     def refuse_other_family(self, inside: Sequence[FixedAddress]) -> None:
-        """Raises IntentError if it can't lead to one of these."""
+        """Raise IntentError if it can't forward to one of these addresses."""
         for each in inside:
             if checks.ip(each.address).version != self.version:
                 raise IntentError(
@@ -66,18 +66,18 @@ class Front:
                 )
 
     def of_family(self, service: Service, addresses: Sequence[FixedAddress]) -> list[FixedAddress]:
-        """Return those that it can lead to. Raises IntentError if there is none."""
+        """Return the addresses that it can forward to. Raises IntentError if there is none."""
         found = [each for each in addresses if checks.ip(each.address).version == self.version]
         if not found:
             raise IntentError(
-                f"service {service.name!r} has no IPv{self.version} address that leads out",
-                f"choose a floating address of its family instead of {self.floating.address}",
+                f"service {service.name!r} has no IPv{self.version} address with egress",
+                f"choose a floating IP of its family instead of {self.floating.address}",
             )
         return found
 
     async def held_by(self, router: Router) -> tuple[Sequence[Compare], Sequence[Write]]:
         """Give the address to a router. Raises IntentError if it has no gateway hosts, InUse if ports of the
-        address lead there by another router."""
+        address are published through another router."""
         if router.gateway is None or not router.gateway.hosts:
             raise IntentError(
                 f"router {router.name!r} has no gateway hosts, which would have {self.floating.address}",
@@ -86,7 +86,7 @@ class Front:
         uses = await uses_of(self.store, self.floating.id)
         if uses.publications and self.floating.router != router.id:
             raise InUse(
-                f"ports of floating address {self.floating.address} lead in by another router than "
+                f"published ports of floating IP {self.floating.address} use another router than "
                 f"{router.name!r}",
                 "choose another address for this one",
             )
@@ -100,12 +100,12 @@ class Front:
 
 
 async def find_front(store: Store, project: str, ref: str) -> Front:
-    """Return a floating address by itself, its name or id. Raises NotFound; Taken if it leads to a port."""
+    """Return a floating IP by its address, name or id. Raises NotFound; Taken if it is assigned to a port."""
     floating, revision = await FloatingAddresses(store, project).find(ref)
     if floating.port is not None:
         held = await names.describe_port(store, floating.port.encode())
         raise Taken(
-            f"floating address {floating.address} stands for {held}, with all ports",
-            f"'plait floating release {floating.name}' comes first",
+            f"floating IP {floating.address} is assigned to {held}, with all ports",
+            f"run 'plait floating release {floating.name}' first",
         )
     return Front(store, floating, revision)

@@ -38,7 +38,7 @@ class AddressChoice:
         if not candidates:
             raise NotFound(
                 f"network {view.network.name!r} has no IPv{self._version} subnet",
-                f"'plait subnet create PREFIX --network {view.network.name}' makes one",
+                f"'plait subnet create PREFIX --network {view.network.name}' creates one",
             )
         if self._chosen is not None:
             subnet, number = self._chosen
@@ -69,7 +69,7 @@ class AddressChoice:
         )
         raise Full(
             f"no address of network {view.network.name!r} is left, all of {pools} are in use",
-            "delete floating addresses, widen the pool ('plait subnet set SUBNET --pool FIRST-LAST'), or "
+            "delete floating IPs, widen the pool ('plait subnet set SUBNET --pool FIRST-LAST'), or "
             f"'plait subnet create PREFIX --network {view.network.name}'",
         )
 

@@ -1,7 +1,7 @@
-"""Published ports: port numbers of addresses on an external network, and where they lead.
+"""Published ports: DNAT from port numbers of addresses on an external network to ports or services.
 
-A number is claimed at one host, or (`*`) at all of them; or at a floating address, which the gateway hosts of
-the router have that leads there.
+A number is claimed at one host, or (`*`) at all of them; or at a floating IP, which the gateway hosts of the
+target's router hold.
 
 Rule 1: a claim at one host requires that no claim for all hosts exists; a claim for all hosts requires that
 no single host has the number.
@@ -70,7 +70,7 @@ class PortNumber:
 
     @property
     def inside(self) -> int:
-        """The number that it leads to."""
+        """The target's port number."""
         return self.number if self.target is None else self.target
 
     @property
@@ -116,7 +116,7 @@ def _range(first: str, last: str | None) -> range:
 
 
 class PublishingOptions(TypedDict, total=False):
-    """Where port numbers are published, and where they lead: see `PublishedPorts.publish`."""
+    """Where port numbers are published, and their target: see `PublishedPorts.publish`."""
 
     network: str | None
     port: str | None
@@ -136,13 +136,13 @@ class PublishedPorts:
     async def publish(
         self, wanted: PortNumber, *, name: str | None = None, **options: Unpack[PublishingOptions]
     ) -> Publication:
-        """Let a number of the hosts' addresses on an external `network` (name, PROJECT/NAME or id) lead to a
-        `port` or a `service` (name or id): at every host, or at `host` alone. Or a number of the floating
-        address `address` (the address, its name or id): several endpoints share it then.
+        """Forward a port number of the hosts' addresses on an external `network` (name, PROJECT/NAME or id)
+        to a `port` or a `service` (name or id): at every host, or at `host` alone. With `address` (a floating
+        IP, its name or id) forward a number of that address, which several endpoints can share.
 
-        To the port's addresses `inside`, or else to its first of each family that has a way out; to the
+        The target is the port's addresses `inside`, or else its first of each family that has egress; or the
         service's port of the number `target`. Raises NotFound, Taken (the number, the name), IntentError (not
-        external, no way out), Invalid.
+        external, no egress), Invalid.
         """
         return (await self._publish([replace(wanted, name=name)], **options))[0]
 
@@ -178,13 +178,15 @@ class PublishedPorts:
         """In one commit. Raises as `publish`."""
         first = wanted[0]
         if (port is None) == (service is None):
-            raise Invalid(f"port {first.number} leads to either a port or a service: name one of them")
+            raise Invalid(
+                f"port {first.number} needs either a port or a service as its target: name one of them"
+            )
         if service is not None and inside:
-            raise Invalid("a service says itself where it leads: leave out --inside")
+            raise Invalid("a service chooses the addresses of its backends itself: leave out --inside")
         if address is not None and host is not None:
-            raise Invalid(f"floating address {address} is at no host of one's choice: leave out --host")
+            raise Invalid(f"floating IP {address} is not tied to one host: leave out --host")
         if address is None and network is None:
-            raise Invalid("a published port is on an external network: name it, or a floating address there")
+            raise Invalid("a published port is on an external network: name it, or a floating IP there")
         addresses = tuple(str(spelling.address(each)) for each in inside)
 
         async def make(failed: Failed) -> Plan[list[Publication]]:
@@ -239,7 +241,7 @@ class PublishedPorts:
         return await carry_out(self.store, make, f"published port {first.number}/{first.protocol}")
 
     async def unpublish(self, ref: str) -> Publication:
-        """Let it lead nowhere any more. Raises NotFound, IntentError if several are meant."""
+        """Remove a published port. Raises NotFound, and IntentError if several match."""
 
         async def make(failed: Failed) -> Plan[Publication]:
             publication, revision = await self._find(ref)
@@ -249,7 +251,7 @@ class PublishedPorts:
         return await carry_out(self.store, make, f"published port {ref!r}")
 
     async def unpublish_all(self, ids: Sequence[str]) -> None:
-        """Let these lead nowhere any more, in commits of several; it is no fault that one is gone already."""
+        """Remove published ports, several in each commit. Those that are already removed are skipped."""
         for first in range(0, len(ids), _TOGETHER):
             portion = [keys.publication(id) for id in ids[first : first + _TOGETHER]]
 
@@ -272,7 +274,7 @@ class PublishedPorts:
         """All of the project, by number."""
         return [publication for publication, _ in await self._all()]
 
-    # -- where it leads
+    # -- the target
 
     async def _to_port(
         self, ref: str, external: Network, inside: Sequence[str], at: Front | None
@@ -329,7 +331,7 @@ class PublishedPorts:
         compares = KeyAt(keys.service(service.id), revision), *ways
         return _Target(compares=compares, service=service.id, router=way.router(out[0]))
 
-    # -- who has the number
+    # -- claims of the number
 
     async def _placed(
         self, network: Network, wanted: Sequence[PortNumber], host: str | None
@@ -365,7 +367,7 @@ class PublishedPorts:
     async def _free(
         self, network: Network, wanted: Sequence[PortNumber], host: str | None, at: Front | None
     ) -> Sequence[Compare]:
-        """Raises Taken if a number is, at this host or at all; else what keeps them free."""
+        """Return compares that hold while the numbers are free, at this host and at all. Raises Taken."""
 
         def claim(of: PortNumber, at: str | None) -> str:
             return keys.published(network.id, str(of.protocol), of.number, at)
@@ -399,7 +401,7 @@ class PublishedPorts:
         return Taken(
             f"port {wanted.number}/{wanted.protocol} of network {network.name!r} is published at "
             f"{where} already, {await self._leading_to(claim.value.decode())}",
-            "choose another number, or take that one back with 'plait unpublish'",
+            "choose another number, or remove that one with 'plait unpublish'",
         )
 
     async def _leading_to(self, id: str) -> str:
@@ -411,7 +413,7 @@ class PublishedPorts:
             holder = (publication.service or "").encode()
         else:
             holder = publication.port.encode()
-        return f"as {publication.name!r}, and leads to {await names.describe_port(self.store, holder)}"
+        return f"as {publication.name!r}, and forwards to {await names.describe_port(self.store, holder)}"
 
     async def _known(self, host: str) -> Compare:
         found = (await self.store.get(host_keys(host))).items
@@ -460,7 +462,7 @@ def _of_project(items: Mapping[str, Item], project: str) -> Sequence[tuple[Publi
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Target:
-    """The target of a published port; `compares` hold while packets can reach it, by way of `router`."""
+    """The target of a published port; `compares` hold while packets can reach it through `router`."""
 
     compares: tuple[Compare, ...]
     port: str | None = None

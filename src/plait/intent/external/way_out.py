@@ -1,4 +1,4 @@
-"""Whether endpoints' packets find a way to an external network: by a router on their subnet."""
+"""Whether endpoints have egress to an external network, through a router on their subnet."""
 
 from collections.abc import Iterable
 
@@ -15,7 +15,7 @@ from plait.store.api import Compare, Item, KeyAt, Store
 
 
 class WayOut:
-    """The routers on the network of a port or a service, and where they lead."""
+    """The routers on the network of a port or a service, and their gateways."""
 
     def __init__(
         self,
@@ -26,7 +26,7 @@ class WayOut:
         *,
         inside: Network | None = None,
     ) -> None:
-        """`inside`: the thing's own network."""
+        """`inside`: the network of the port or service."""
         self._inside = inside
         self._thing = thing
         self._external = external
@@ -35,7 +35,7 @@ class WayOut:
         self._routers = {id: decode(Router, item.value) for id, item in routers.items()}
 
     def has(self, fixed: FixedAddress) -> bool:
-        """Whether what this address of it sends finds out, and answers find back."""
+        """Whether packets from this address reach the external network, and replies return."""
         return self._at(fixed) is not None
 
     def router(self, fixed: FixedAddress) -> Router:
@@ -46,7 +46,7 @@ class WayOut:
         return self._routers[found]
 
     def check(self, fixed: FixedAddress) -> Compare:
-        """Raises IntentError, with the command that mends it, if there is no way; else what keeps it so."""
+        """Return compares that hold while there is egress. Raises IntentError, with the command to fix it."""
         router = self.router(fixed).id
         return KeyAt(keys.router(router), self._items[router].revision)
 
@@ -61,17 +61,20 @@ class WayOut:
         )
 
     def _missing(self, fixed: FixedAddress) -> tuple[str, str]:
-        """The problem and the way out."""
+        """Return the problem and its remedy."""
         called = self._external.name
         whose = f"{self._thing.kind} {self._thing.name!r}"
-        problem = f"no router leads from address {fixed.address} of {whose} to network {called!r}"
+        problem = f"no router connects address {fixed.address} of {whose} to network {called!r}"
         if self._inside is not None and self._inside.is_internal:
             return problem, ": ".join(no_router_on(self._inside))
         for interface in self._interfaces:
             router = self._routers.get(interface.router)
             if router is not None and self._leads_there(router.id):
                 command = f"plait router interface add {router.name} {fixed.subnet}"
-                return problem, f"'{command}' puts router {router.name!r}, which does, on its subnet"
+                return (
+                    problem,
+                    f"'{command}' attaches its subnet to router {router.name!r}, which has that gateway",
+                )
         for interface in self._interfaces:
             router = self._routers.get(interface.router)
             if router is None or interface.subnet != fixed.subnet:
@@ -79,21 +82,21 @@ class WayOut:
             if router.gateway is None:
                 return (
                     problem,
-                    f"'plait router set-gateway {router.name} {called}' makes {router.name!r} do it",
+                    f"'plait router set-gateway {router.name} {called}' connects {router.name!r} to it",
                 )
             return (
-                f"{problem}: router {router.name!r} leads elsewhere",
-                f"choose that network, or 'plait router unset-gateway {router.name}' comes first",
+                f"{problem}: router {router.name!r} has its gateway on another network",
+                f"choose that network, or run 'plait router unset-gateway {router.name}' first",
             )
         return (
             problem,
             f"'plait router interface add ROUTER {fixed.subnet}' and "
-            f"'plait router set-gateway ROUTER {called}' make one do it",
+            f"'plait router set-gateway ROUTER {called}' connect a router to both",
         )
 
 
 async def read_way_out(store: Store, thing: Port | Service, external: Network) -> WayOut:
-    """As things stand, in two reads."""
+    """Read the current state, in two requests."""
     found = (await store.snapshot(keys.routers_on_network_prefix(thing.network))).items
     interfaces = [decode(RouterInterface, item.value) for item in found.values()]
     ids = dict.fromkeys(each.router for each in interfaces)
@@ -112,7 +115,7 @@ async def shared_address(store: Store, port: Port, inside: str) -> FixedAddress:
             return FixedAddress(subnet.id, inside)
     raise IntentError(
         f"no subnet of the network of port {port.name!r} has the address {inside}",
-        "choose an address of a subnet that a router leads out",
+        "choose an address of a subnet whose router has a gateway",
     )
 
 
@@ -129,5 +132,5 @@ def address_of(port: Port, version: int, inside: str | None) -> FixedAddress:
         raise IntentError(f"port {port.name!r} has no address {inside}", f"choose one that it has: {has}")
     raise IntentError(
         f"port {port.name!r} has no IPv{version} address, but {has}",
-        f"choose an address of its family outside, or 'plait port address add {port.name}' gives it one",
+        f"choose an external address of its family, or 'plait port address add {port.name}' gives it one",
     )

@@ -1,6 +1,6 @@
-"""A project's things by name, read apart from writing: a listing imports nothing that checks or claims.
+"""A project's objects by name, read apart from writing: a listing imports nothing that checks or claims.
 
-The project None stands for all; a name then stands for the things of that name in any project.
+The project None stands for all; a name then means the objects of that name in any project.
 """
 
 from collections import Counter, defaultdict
@@ -25,7 +25,7 @@ _OWNED = (
     *("network", "router", "group", "address-group", "port", "service", "floating", "publication"),
     *("function", "chain", "mirror"),
 )
-"""Kinds of things whose names a project claims (`keys.names`)."""
+"""Kinds of objects whose names a project claims (`keys.names`)."""
 
 
 async def networks(store: Reader, project: str | None) -> list[Network]:
@@ -34,7 +34,7 @@ async def networks(store: Reader, project: str | None) -> list[Network]:
 
 
 async def network_names(store: Reader, within: "Iterable[Port | Subnet | Service]") -> dict[str, str]:
-    """Return the names of the networks that these things are in, by id."""
+    """Return the names of the networks that these objects are in, by id."""
     found = await records(store, Network, sorted({keys.network(each.network) for each in within}))
     return {each.id: each.name for each in found}
 
@@ -47,7 +47,7 @@ async def external_networks(store: Reader) -> list[Network]:
 
 
 async def records(store: Reader, kind: type[E], wanted: Sequence[str]) -> list[E]:
-    """Return the things at those of the keys that exist, in the order of the keys."""
+    """Return the objects at those of the keys that exist, in the order of the keys."""
     found: dict[str, Item] = {}
     for first in range(0, len(wanted), MAX_COMMIT_OPS):
         found |= (await store.get(wanted[first : first + MAX_COMMIT_OPS])).items
@@ -115,14 +115,14 @@ async def groups(store: Reader, project: str | None) -> list[Group]:
 
 
 async def things(store: Reader, kind: "type[Named]", prefix: str, project: str | None) -> "list[Named]":
-    """Return a project's things of one kind, by name; each has its own record at PREFIX/ID/info."""
+    """Return a project's objects of one kind, by name; each has its own record at PREFIX/ID/info."""
     found = (await store.snapshot(prefix)).items
     of_all = [decode(kind, item.value) for key, item in found.items() if key.endswith("/info")]
     return sorted((each for each in of_all if project in (None, each.project)), key=lambda each: each.name)
 
 
 async def projects(store: Reader) -> dict[str, Counter[str]]:
-    """Return all projects by name, with the number of their things of each kind."""
+    """Return all projects by name, with the number of their objects of each kind."""
     found: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for key in (await store.snapshot(keys.NAMES)).items:
         kind, project, _ = key.removeprefix(keys.NAMES).split("/", 2)
@@ -132,7 +132,7 @@ async def projects(store: Reader) -> dict[str, Counter[str]]:
 
 
 async def refuse_unknown_project(store: Reader, project: str) -> None:
-    """Raise NotFound if the project has nothing: projects exist by what is in them."""
+    """Raise NotFound if the project is empty: a project exists only while it has objects."""
     found = await store.snapshots([keys.names(kind, project) for kind in _OWNED])
     if not any(snapshot.items for snapshot in found):
         raise NotFound(f"there is nothing in project {project!r}", "check its name ('plait project list')")
@@ -153,7 +153,7 @@ async def _below(store: Reader, prefixes: Iterable[str]) -> dict[str, Item]:
 
 
 async def ids(store: Reader, kind: "type[Named]", project: str | None, ref: str | None) -> set[str]:
-    """Return the ids of the networks or groups that `ref` stands for; none without it. Raises NotFound."""
+    """Return the ids of the networks or groups that `ref` names; none without it. Raises NotFound."""
     if ref is None:
         return set()
     if project is None:
@@ -163,7 +163,7 @@ async def ids(store: Reader, kind: "type[Named]", project: str | None, ref: str 
         raise NotFound(
             f"no project has a {kind.kind} {ref!r}", f"'plait {kind.kind} list -A' shows those that exist"
         )
-    # Names can lead to every kind of thing, so this imports all of them: only where a name is given.
+    # `names` imports every kind of object, so it is imported only if a name is given.
     from plait.intent.lookup import names
 
     return {(await names.resolve(store, kind, project, ref))[0].id}

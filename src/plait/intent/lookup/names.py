@@ -1,8 +1,8 @@
-"""Ids, names, and the way from one to the other.
+"""Ids and names, and resolving one to the other.
 
 An id is random hex and never changes; the id of a subnet or port begins with its network's id, so that an id
 alone is enough to find the record. A name belongs to a project and a kind, and is claimed like an address. A
-title stands for a name where only one thing has it.
+title can replace a name if only one object has it.
 """
 
 import re
@@ -59,7 +59,7 @@ _KEYS: Mapping[type[Entity], Callable[[str], str]] = {
     Chain: keys.chain,
     Mirror: keys.mirror,
 }
-"""Where the records of things stand that are inside no other."""
+"""The record keys of the objects that are not inside another object."""
 _CLAIMED_AS = {
     AddressGroup.kind: ADDRESS_GROUP,
     FloatingAddress.kind: FLOATING,
@@ -73,12 +73,12 @@ _LISTED_BY = {
 
 
 def new_id(within: str = "") -> str:
-    """A random id; with `within`, that of a thing inside another. Unique only once its record is claimed."""
+    """A random id; with `within`, that of an object inside another. It is unique only once claimed."""
     return within + secrets.token_hex(_RANDOM_BYTES)
 
 
 def name_key(kind: type[Entity], project: str, name: str) -> str:
-    """Return the key that claims a thing's name."""
+    """Return the key that claims an object's name."""
     return keys.name(_CLAIMED_AS.get(kind.kind, kind.kind), project, name)
 
 
@@ -107,7 +107,7 @@ def own_group_port_key(group: str) -> str:
 
 
 async def resolve(store: Reader, kind: type[Named], project: str, ref: str) -> tuple[Named, Revision]:
-    """The thing of `project` that has `ref` as its id, else as its name, or else alone as its title; and its
+    """The object of `project` that has `ref` as its id, else as its name, or else alone as its title; and its
     record's revision.
 
     Raises NotFound, Ambiguous, Invalid. Two reads by name, one by id.
@@ -127,13 +127,13 @@ async def resolve(store: Reader, kind: type[Named], project: str, ref: str) -> t
         item = (await store.get([key])).items.get(key)
         if item is not None:
             return decode(kind, item.value), item.revision
-    raise Stale(f"{kind.kind} {ref!r} comes and goes", "try again")
+    raise Stale(f"{kind.kind} {ref!r} changes too often to be read", "try again")
 
 
 async def keys_of(store: Reader, project: str, *wanted: tuple[type[Service | Port], str]) -> list[str]:
-    """Return the keys of things of several kinds, each given by name or id; one read for all.
+    """Return the keys of objects of several kinds, each given by name or id; one read for all.
 
-    So they can be read together with what is about them. Raises NotFound, Ambiguous, Invalid.
+    So they can be read together with related records. Raises NotFound, Ambiguous, Invalid.
     """
     wanted = tuple([(kind, await _without_title(store, kind, project, ref)) for kind, ref in wanted])
     by_name: list[str] = [name_key(kind, project, ref) for kind, ref in wanted]
@@ -162,7 +162,7 @@ async def resolve_all(
 
 
 async def find_all(store: Reader, kind: type[Named], project: str, wanted: Sequence[str]) -> dict[str, Named]:
-    """Return those things that exist by their names, with two reads for a hundred of them."""
+    """Return those objects that exist by their names, with two reads for a hundred of them."""
     claims = {name_key(kind, project, checks.name(name, kind.kind)): name for name in wanted}
     records = {
         _named_key(kind, claims[key], item): claims[key]
@@ -201,7 +201,7 @@ async def _resolve_some(
 
 
 async def _without_title(store: Reader, kind: type[Entity], project: str, ref: str) -> str:
-    """Return `ref` if it can be a name, else the id of what has it as its title. Raises as `resolve`."""
+    """Return `ref` if it can be a name, else the id of the object with that title. Raises as `resolve`."""
     if checks.is_name(ref):
         return ref
     try:
@@ -211,7 +211,7 @@ async def _without_title(store: Reader, kind: type[Entity], project: str, ref: s
 
 
 async def _titled(store: Reader, kind: type[Entity], project: str, title: str) -> str:
-    """Return the id of the one thing with a title. Raises NotFound, Ambiguous."""
+    """Return the id of the only object with a title. Raises NotFound, Ambiguous."""
     if not issubclass(kind, Titled) or not checks.is_title(title):
         raise not_found(kind.kind, project, title)
     prefix = keys.titled_prefix(kind.kind, project, title)
@@ -225,11 +225,11 @@ async def _titled(store: Reader, kind: type[Entity], project: str, title: str) -
 
 
 def _named_key(kind: type[Entity], ref: str, claim: Item) -> str:
-    """Return the key that a claimed name leads to. Raises NotFound if that can't be a key."""
+    """Return the key that a claimed name refers to. Raises NotFound if that can't be a key."""
     key = record_key(kind, claim.value.decode(errors="replace"))
     if key is None:
         raise NotFound(
-            f"name {ref!r} leads to {claim.value!r}, which is no {kind.kind}'s id",
+            f"name {ref!r} refers to {claim.value!r}, which is no {kind.kind}'s id",
             "run 'plait audit'",
         )
     return key
@@ -240,9 +240,14 @@ async def refuse_taken(store: Reader, kind: type[Named], project: str, name: str
     key = name_key(kind, project, name)
     if key in failed and (await store.get([key])).items:
         raise Taken(
-            f"there is {an(kind.kind)} {name!r} in project {project!r} already",
+            f"there is {an(_term(kind.kind))} {name!r} in project {project!r} already",
             "choose another name, or delete that one",
         )
+
+
+def _term(kind: str) -> str:
+    """Return the noun for a kind in messages. The kind itself is a value in JSON, so it stays."""
+    return "floating IP" if kind == FloatingAddress.kind else kind
 
 
 def an(thing: str) -> str:
@@ -251,10 +256,10 @@ def an(thing: str) -> str:
 
 
 def not_found(kind: str, project: str, ref: str) -> NotFound:
-    """The refusal of a name or id that leads to nothing."""
+    """Return the error for a name or id that no object has."""
     command = _LISTED_BY.get(kind, kind)
     return NotFound(
-        f"there is no {kind} {ref!r} in project {project!r}",
+        f"there is no {_term(kind)} {ref!r} in project {project!r}",
         f"'plait {command} list' shows those that exist",
         Sought(ref, [keys.names(_CLAIMED_AS.get(kind, kind), project)], project),
     )
@@ -293,8 +298,8 @@ def described(thing: Named) -> str:
     """Like "port 'web-1' (1f…)"; the id alone if it has no other name."""
     title = thing.title_aside if isinstance(thing, Titled) else ""
     if thing.name == thing.id:
-        return f"{thing.kind} {thing.id}{title}"
-    return f"{thing.kind} {thing.name!r}{title} ({thing.id})"
+        return f"{_term(thing.kind)} {thing.id}{title}"
+    return f"{_term(thing.kind)} {thing.name!r}{title} ({thing.id})"
 
 
 async def read_all(store: Reader, wanted: Sequence[str]) -> dict[str, Item]:

@@ -1,5 +1,5 @@
-"""A network, its subnets, and the routers and services on it, as they stood together at one revision; and, as
-of the same record, what its ports may send as besides their own addresses."""
+"""A network, its subnets, and the routers and services on it, at one revision, with the address pairs of its
+ports as of the same network record."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -39,13 +39,13 @@ class NetworkView:
 async def load(store: Store, project: str, ref: str) -> NetworkView:
     """By name or id, in three reads at most. Raises NotFound.
 
-    Reads nothing that there may be thousands of: neither published ports nor floating addresses.
+    Published ports and floating IPs are not read, because there may be thousands.
     """
     for _ in range(_ATTEMPTS):
         network, _revision = await names.resolve(store, Network, project, ref)
         if (view := _view(network.id, await store.snapshots(_prefixes(network.id)))) is not None:
             return view
-    raise Stale(f"network {ref!r} comes and goes", "try again")
+    raise Stale(f"network {ref!r} changes too often to be read", "try again")
 
 
 async def load_all(store: Store, project: str, refs: Sequence[str]) -> dict[str, NetworkView]:

@@ -35,7 +35,7 @@ async def load_external(store: Store, project: str, ref: str) -> NetworkView:
     if view.network.physical is None:
         raise IntentError(
             f"network {view.network.name!r} is not external",
-            "name one that is; 'plait network create NAME --external PHYSICAL' makes one",
+            "name one that is; 'plait network create NAME --external PHYSICAL' creates one",
         )
     refuse_lone(view.subnets)
     return view
@@ -50,7 +50,7 @@ async def find_host_uplink(store: Store) -> Network | None:
 
 
 def refuse_host_uplink(network: Network, thing: str, way_out: str) -> None:
-    """Raises IntentError for a thing that needs an address of its own, if the network is the host uplink."""
+    """Raise IntentError for an object that needs an address of its own, if the network is the host uplink."""
     if host_uplink.is_host_uplink(network):
         raise IntentError(f"the host uplink has only the hosts' own addresses, and none for {thing}", way_out)
 
@@ -63,5 +63,5 @@ async def external_networks(store: Store) -> list[str]:
 
 def default_settings(network: Network) -> dict[str, Any]:
     """Return the settings of a subnet's endpoints that differ on a physical network: routers there advertise
-    IPv6 themselves, and are heard only if an `ipv6_mode` asks for it."""
+    IPv6 themselves, and their advertisements pass only if an `ipv6_mode` asks for it."""
     return {} if network.physical is None else {"ipv6_mode": Ipv6Mode.OFF}

@@ -1,4 +1,4 @@
-"""Reading from the store all that affects some ports, and nothing else: each thing once.
+"""Reading from the store all that affects some ports, and nothing else: each object once.
 
 ports --> their networks --> routers there, and routers behind these --> networks that are joined
 ports --> their groups --> rules --> address groups
@@ -41,7 +41,7 @@ from plait.store.api import MAX_COMMIT_OPS, Item, Store
 
 E = TypeVar("E", bound=Entity)
 _AT_ONCE = 32
-"""Reads under way together."""
+"""The number of concurrent reads."""
 
 
 class Reading:
@@ -117,7 +117,7 @@ class Reading:
         self._hosts |= not_lost(decoded(LiveHost, found))
 
     async def surroundings(self, ports: Iterable[Port]) -> frozenset[str]:
-        """The networks of `ports` with their routers, and where these lead; the ids of what is joined."""
+        """The networks of `ports` with their routers and all that these reach; return the joined ids."""
         self._view.apply([Change(Port, port.id, port) for port in ports])
         while True:
             needed = needs(self._view, lambda network: self._places.get(network, ()))
@@ -126,7 +126,7 @@ class Reading:
             if not networks and not routers:
                 return needed.joined
             found = await asyncio.gather(*map(self._network, networks), *map(self._router, routers))
-            # At once: what follows from routers is worked out anew with every change.
+            # One batch, because every change recomputes the routing topology.
             self._view.apply([change for changes in found for change in changes])
 
     async def groups(self, ids: Iterable[str]) -> None:
@@ -197,7 +197,7 @@ class Reading:
         self._exits |= {each.id: each for items in found for each in decoded(Exit, items)}
 
     async def published_at(self, host: str) -> list[Publication]:
-        """The addresses that a host has outside, and what is published there."""
+        """The host's SNAT addresses, and the ports that are published there."""
         await self.exits([host])
         networks = {each.network for each in self._exits.values() if each.host == host}
         await self.networks(networks)
@@ -205,18 +205,18 @@ class Reading:
         return [each for each in published if each.network in networks and each.host in (None, host)]
 
     async def routers(self, ids: Iterable[str]) -> None:
-        """Routers that no port leads to."""
+        """Routers that are not reached from any port."""
         new = set(ids) - self._routers.keys()
         changes = await asyncio.gather(*map(self._router, new))
         self._view.apply([change for each in changes for change in each])
 
     async def networks(self, ids: Iterable[str]) -> None:
-        """Networks that no port leads to, such as external ones."""
+        """Networks that are not reached from any port, such as external ones."""
         new = set(ids) - self._networks.keys()
         changes = await asyncio.gather(*map(self._network, new))
         self._view.apply([change for each in changes for change in each])
 
-    # -- one thing at a time
+    # -- one object at a time
 
     async def _network(self, id: str) -> list[Change]:
         found = await self._snapshot(keys.network_prefix(id))

@@ -12,7 +12,7 @@ R = TypeVar("R")
 
 
 async def reread(store: Store, read: Callable[[], Awaitable[R]]) -> AsyncGenerator[R, None]:
-    """Yield what `read` returns, now and after changes; never ends by itself.
+    """Yield the result of `read`, now and after changes; never ends by itself.
 
     Changes during a read are seen by the next one, which comes after a rest as long as the read took: a large
     store that changes all the time is not read all the time.

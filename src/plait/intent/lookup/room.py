@@ -10,7 +10,8 @@ from plait.store.api import Reader
 async def address_usage(store: Reader) -> dict[str, float]:
     """Return the claimed share of each subnet's pool, 0 to 1, by the subnet's id.
 
-    Addresses outside of a pool take no room there, and subnets without any address to give are left out.
+    Addresses outside of a pool do not count against its capacity, and subnets without any address to give are
+    left out.
     """
     networks, claims = await store.snapshots([keys.NETWORKS, keys.ADDRESSES])
     subnets = (decode(Subnet, item.value) for key, item in networks.items.items() if keys.is_subnet(key))

@@ -1,9 +1,9 @@
 """Networks on segments of physical networks. No two networks share a segment; one network may have several:
 
     subnets are on all of them   something outside joins them, and an address can be on every host
-    each subnet is on one        routers outside lead between them, and a port's address follows from its host
+    each subnet is on one        external routers connect them, and a port's address follows from its host
 
-Plait's routers are on every host, and so are the ways in and out: none of them is on the second kind.
+Plait's routers are on every host, and so are ingress and egress: none of them is on the second kind.
 """
 
 from collections.abc import Container, Iterable
@@ -60,13 +60,13 @@ async def check_place(store: Store, subnet: Subnet, view: NetworkView) -> tuple[
     if subnet.physical is None:
         return ()
     if any(each.subnet == subnet.id for each in view.interfaces):
-        raise InUse(f"a router is on subnet {subnet.prefix}", "'plait router interface remove' comes first")
+        raise InUse(f"a router is on subnet {subnet.prefix}", "run 'plait router interface remove' first")
     leading = await store.snapshot(keys.gateway_prefix(network.id))
     if leading.items:
         called = [item.value.decode() for item in leading.items.values()]
         raise InUse(
-            f"network {network.name!r} is the way out of {some('router', called)} on every host",
-            "have the subnet on all segments, or 'plait router unset-gateway ROUTER' comes first",
+            f"network {network.name!r} is the gateway network of {some('router', called)} on every host",
+            "put the subnet on all segments, or run 'plait router unset-gateway ROUTER' first",
         )
     return (PrefixUnchanged(keys.gateway_prefix(network.id), leading.revision),)
 

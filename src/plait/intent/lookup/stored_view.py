@@ -57,7 +57,7 @@ FIRST_PEER: Final = 60001
 """The number of the first port that monitors another host by BFD; each host has two."""
 
 GATEWAY_MAC: Final = "02:00:00:00:00:fe"
-"""Stands in for the MAC of the gateway of direct ranges, which hosts find out for themselves."""
+"""A placeholder for the MAC of the gateway of direct ranges, which hosts resolve themselves."""
 
 TUNNEL_OFPORTS: Mapping[Transport, int] = {each: FIRST_TUNNEL + i for i, each in enumerate(Transport)}
 
@@ -88,7 +88,7 @@ class Stored(msgspec.Struct, frozen=True):
     exits: tuple[Exit, ...] = ()
     mirrorings: tuple[Mirroring, ...] = ()
     neighbours: tuple[Neighbour, ...] = ()
-    """Addresses outside with stand-ins for their MACs, which hosts find out for themselves."""
+    """SNAT addresses with placeholders for their MACs, which hosts resolve themselves."""
     learned: tuple[RemotePrefix, ...] = ()
     """Prefixes that routers learned by BGP."""
     peers: Mapping[str, PeerStates] = {}
@@ -298,7 +298,7 @@ class Stored(msgspec.Struct, frozen=True):
             dirty |= view.apply(changes)
 
     def _translated(self, needed: Needs) -> Iterator[Change]:
-        """Services, floating addresses and published ports."""
+        """Services, floating IPs and published ports."""
         for service in needed.services & self.services.keys():
             yield Change(Service, service, self.services[service])
         yield from (
@@ -322,7 +322,7 @@ class Stored(msgspec.Struct, frozen=True):
         return (Place(each.router, each.address) for each in self.interfaces if each.network == network)
 
     def _policies(self, view: View) -> Iterator[Change]:
-        """The groups of own ports with their rules, and what these refer to."""
+        """The groups of own ports with their rules, and the groups that these refer to."""
         wanted = {group for port in view.all(Port) for group in port.groups}
         yield from (Change(Group, id, group) for id, group in self.groups.items() if id in wanted)
         rules = [rule for rule in self.rules.values() if rule.group in wanted]

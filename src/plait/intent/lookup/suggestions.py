@@ -1,4 +1,4 @@
-"""Suggestions for a name that leads to nothing. Only people need them: other callers pay no read."""
+"""Suggestions for a name that no object has. Only people need them: other callers pay no read."""
 
 from contextlib import suppress
 

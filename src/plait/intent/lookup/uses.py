@@ -1,10 +1,10 @@
-"""Uses of a port or service: the floating addresses, published ports, backends, functions and mirrors.
+"""Uses of a port or service: the floating IPs, published ports, backends, functions and mirrors.
 
 Each use has a key below its target (`keys.used`), by which it is found.
-Rule 1: making something lead to a port compares the port's record, and that its uses are as they were read.
+Rule 1: adding a use of a port compares the port's record, and that its uses are as they were read.
 Rule 2: removing a port, or one of its addresses, compares the same.
 
-So nothing leads to a missing port.
+So no object refers to a missing port.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -41,7 +41,7 @@ _User = FloatingAddress | Publication | Backend | Function | Mirror
 
 
 class Use(msgspec.Struct, frozen=True):
-    """One thing that leads to a port or service; `key` is its main record, read at `revision`."""
+    """One object that uses a port or service; `key` is its main record, read at `revision`."""
 
     thing: _User
     key: str
@@ -50,7 +50,7 @@ class Use(msgspec.Struct, frozen=True):
     """The id of the port or service; for a mirror also of a network."""
 
     def release(self) -> Sequence[Write]:
-        """Return the writes that release a floating address, a function or a mirror, or remove the use."""
+        """Return the writes that release a floating IP, a function or a mirror, or remove the use."""
         match self.thing:
             case FloatingAddress() as before:
                 after = records.of_floating(released(before))
@@ -70,7 +70,7 @@ class Use(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Uses:
-    """All that leads to one thing; `unchanged` holds while nothing else comes to lead there.
+    """All uses of one port or service; `unchanged` holds while no use is added.
 
     `subports`: ids of the ports whose parent it is, by VLAN tag.
     """
@@ -102,7 +102,7 @@ class Uses:
 
 
 def released(floating: FloatingAddress) -> FloatingAddress:
-    """Return the floating address without its port."""
+    """Return the floating IP without its port."""
     return msgspec.structs.replace(floating, port=None, port_network=None, inside=None)
 
 
@@ -132,7 +132,7 @@ async def uses_of(store: Store, id: str) -> Uses:
 
 
 async def uses_of_all(store: Store, ids: Sequence[str]) -> Mapping[str, Uses]:
-    """As `uses_of`, for some (`MAX_COMMIT_OPS` at most), in one read if nothing leads there."""
+    """As `uses_of`, for some (`MAX_COMMIT_OPS` at most), in one read if they have no uses."""
     snapshots = await store.snapshots([keys.used_prefix(id) for id in ids])
     wanted = {id: list(_records_of(id, found)) for id, found in zip(ids, snapshots, strict=True)}
     items = await names.read_all(store, [key for of_one in wanted.values() for key, _ in of_one])
@@ -149,7 +149,7 @@ async def uses_of_all(store: Store, ids: Sequence[str]) -> Mapping[str, Uses]:
 async def readdressed(store: Store, before: Port, after: Port) -> tuple[list[Compare], list[Write]]:
     """Update the port's services when its addresses change.
 
-    Raises InUse if something leads to an address that goes. Reads nothing if the addresses stay.
+    Raises InUse if a removed address is in use. Reads nothing if the addresses stay.
     """
     if (before.ips, before.shared_ips) == (after.ips, after.shared_ips):
         return [], []
@@ -164,30 +164,30 @@ async def readdressed(store: Store, before: Port, after: Port) -> tuple[list[Com
 
 
 def _refuse_lost(uses: Uses, port: Port, after: Port) -> None:
-    """Raises InUse if something leads to an address that the port has no more."""
+    """Raise InUse if an object uses an address that the port no longer has."""
     lost = {*port.ips, *port.shared_ips} - {*after.ips, *after.shared_ips}
     for floating in uses.floating:
         if floating.inside in lost:
             raise InUse(
-                f"floating address {floating.address} leads to {floating.inside} of port {port.name!r}",
-                f"'plait floating release {floating.name}' comes first",
+                f"floating IP {floating.address} is assigned to {floating.inside} of port {port.name!r}",
+                f"run 'plait floating release {floating.name}' first",
             )
     published = [each for each in uses.publications if lost & set(each.inside)]
     if published:
         called = [f"{each.number}/{each.protocol}" for each in published]
         raise InUse(
             f"port {port.name!r} would lose addresses of {some('published port', called)}",
-            f"'plait unpublish {published[0].name}' comes first",
+            f"run 'plait unpublish {published[0].name}' first",
         )
     if uses.backends and not after.ips:
         raise InUse(
             f"port {port.name!r} is behind {counted(len(uses.backends), 'service')}, which need an address",
-            f"'plait backend remove SERVICE {port.name}' comes first",
+            f"run 'plait backend remove SERVICE {port.name}' first",
         )
 
 
 def _records_of(id: str, found: Snapshot) -> Iterable[tuple[str, str]]:
-    """Yield the keys of the things that use a thing, each with its kind."""
+    """Yield the keys of the objects that use a port or service, each with its kind."""
     for key in found.items:
         kind, _, used_by = key.removeprefix(keys.used_prefix(id)).partition("/")
         match kind:

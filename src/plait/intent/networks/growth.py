@@ -55,6 +55,6 @@ async def refuse_docked(store: Store, subnet: Subnet) -> Compare:
         if subnet.id in subnets:
             raise InUse(
                 f"subnet {subnet.prefix} is in a Docker network of host {host!r}",
-                "'docker network rm' there comes first",
+                "run 'docker network rm' there first",
             )
     return PrefixUnchanged(keys.docked_prefix(subnet.network), found.revision)

@@ -75,9 +75,8 @@ class Networks:
         """A new network, with subnets of these prefixes, each with its first address as the gateway.
 
         With `physical` it is outside: where hosts have an uplink of that name, in the VLAN `vlan` or
-        untagged. Other hosts use the first of `other_segments`, such as plant/200, that they reach. Out of
-        one that `is_internal` nothing leads. Raises Taken (name, VNI, segment), Full (no VNI is left),
-        Invalid.
+        untagged. Other hosts use the first of `other_segments`, such as plant/200, that they reach. A network
+        that `is_internal` has no egress. Raises Taken (name, VNI, segment), Full (no VNI is left), Invalid.
         """
         if len(subnets) > MAX_SUBNETS_AT_CREATION:
             raise Invalid(
@@ -142,7 +141,7 @@ class Networks:
         title: str | UnsetType = UNSET,
         segments: tuple[str, ...] | UnsetType = UNSET,
     ) -> Network:
-        """Change what is given. `segments`: all of a network's on physical ones, such as office/100.
+        """Change the given fields. `segments`: all of a network's on physical ones, such as office/100.
 
         Raises NotFound, Taken, Invalid, InUse (an internal one with a router, a segment that a subnet needs).
         """
@@ -211,14 +210,14 @@ class Networks:
         """Raises IntentError if hosts are to ask, and would not find the endpoints of some host."""
         if reach is ReachMode.ASK:
             way_out = "upgrade it first, and give its option reach the plane watch"
-            await refuse_older_agents(self.store, ASKS, "be asked for endpoints", way_out=way_out)
+            await refuse_older_agents(self.store, ASKS, "answer on-demand lookups", way_out=way_out)
 
     async def _on_segments(self, ref: str, segments: tuple[str, ...]) -> dict[str, Any]:
         """Return the fields of a network on physical ones that is to be on these segments. Raises Invalid."""
         network = await self.get(ref)
         if not network.segments or not segments:
             where = "physical networks" if network.segments else "tunnels"
-            raise Invalid(f"network {network.name!r} is in {where}, and stays there: make another network")
+            raise Invalid(f"network {network.name!r} is in {where}, and stays there: create another network")
         physical, vlan = place_of(segments[0])
         return {"physical": physical, "vlan": vlan, "other_segments": segments[1:]}
 
@@ -229,7 +228,7 @@ class Networks:
         return await refuse_taken_segments(self.store, network)
 
     async def _check_internal(self, network: Network) -> None:
-        """Raises InUse if something leads out of an internal network."""
+        """Raise InUse if a network that is to be internal has egress."""
         if network.is_internal:
             await self._refuse_joined(network)
 
@@ -242,17 +241,17 @@ class Networks:
             called = [decode(Router, item.value).name for item in found.values()]
             raise InUse(
                 f"network {network.name!r} is joined to {some('router', called)}",
-                "'plait router interface remove ROUTER SUBNET' comes first",
+                "run 'plait router interface remove ROUTER SUBNET' first",
             )
 
     async def _unused_outside(self, network: Network) -> tuple[Compare, ...]:
-        """Raises InUse if something goes out by an external network, or comes in; else what keeps it so."""
+        """Return compares that hold while an external network has no egress or ingress. Raises InUse."""
         leading = await self.store.snapshot(keys.gateway_prefix(network.id))
         if leading.items:
             called = [item.value.decode() for item in leading.items.values()]
             raise InUse(
-                f"network {network.name!r} is the way out of {some('router', called)}",
-                "'plait router unset-gateway ROUTER' comes first",
+                f"network {network.name!r} is the gateway network of {some('router', called)}",
+                "run 'plait router unset-gateway ROUTER' first",
             )
         prefix = keys.publications_prefix(network.id)
         published = await self.store.snapshot(prefix)
@@ -261,7 +260,7 @@ class Networks:
             called = [f"{each.number}/{each.protocol}" for each in numbers]
             raise InUse(
                 f"network {network.name!r} has {some('published port', called)}",
-                f"'plait unpublish {numbers[0].name}' comes first",
+                f"run 'plait unpublish {numbers[0].name}' first",
             )
         for subnet in await self.subnets.list(network.id):
             claims = (await self.store.snapshot(keys.address_prefix(subnet.id))).items
@@ -269,8 +268,8 @@ class Networks:
             held = [owners[key].rpartition("/")[2] for key in await names.read_all(self.store, list(owners))]
             if held:
                 raise InUse(
-                    f"network {network.name!r} has {some('floating address', held)}",
-                    "'plait floating delete' comes first",
+                    f"network {network.name!r} has {some('floating IP', held)}",
+                    "run 'plait floating delete' first",
                 )
         return (
             PrefixUnchanged(keys.gateway_prefix(network.id), leading.revision),
@@ -296,7 +295,7 @@ class Networks:
             called = [item.value.decode().split()[0] for item in docked.items.values()]
             raise InUse(
                 f"network {network.name!r} is a Docker network of {some('host', called)}",
-                "'docker network rm' there comes first, or delete it all the same with --force",
+                "run 'docker network rm' there first, or delete it all the same with --force",
             )
         await forget_docker(self.store, docked.items)
         ports = await self.store.snapshot(keys.port_prefix(network.id))

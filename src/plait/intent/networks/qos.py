@@ -1,4 +1,4 @@
-"""Rate limits and DSCP marks of ports, networks and floating addresses."""
+"""Rate limits and DSCP marks of ports, networks and floating IPs."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -23,8 +23,8 @@ Limited = Port | Network | FloatingAddress
 
 
 class Kind(StrEnum):
-    """Things with limits: a port, all ports of a network without limits of their own, or the traffic of a
-    floating address."""
+    """Objects with rate limits: a port, all ports of a network without limits of their own, or the traffic of
+    a floating IP."""
 
     PORT = "port"
     NETWORK = "network"
@@ -52,20 +52,21 @@ class QosChange(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The rates and marks of the things of one project."""
+    """The rate limits and DSCP marks of the objects of one project."""
 
     store: Store
     project: str
 
     async def set(self, kind: Kind, ref: str, change: QosChange) -> Limited:
-        """Change the limits of a port, network or floating address (name, id or, of the latter, the address).
+        """Change the limits of a port, network or floating IP, given by name, id or the floating IP's
+        address.
 
         Raises NotFound, Invalid.
         """
         return await self._change(kind, ref, change.of)
 
     async def unset(self, kind: Kind, ref: str) -> Limited:
-        """Take all limits away. Raises NotFound."""
+        """Remove all limits. Raises NotFound."""
         return await self._change(kind, ref, lambda _: None)
 
     async def get(self, kind: Kind, ref: str) -> Limited:
@@ -78,7 +79,7 @@ class Limits:
             qos = change(before.qos)
             if isinstance(before, FloatingAddress) and qos is not None and qos.dscp is not None:
                 raise IntentError(
-                    f"floating address {before.address} marks nothing", "set the DSCP of the port itself"
+                    f"floating IP {before.address} can't set a DSCP", "set the DSCP of the port itself"
                 )
             after = msgspec.structs.replace(before, qos=qos)
             key, records_before = _records(before)
@@ -98,7 +99,7 @@ class Limits:
 
 
 def _records(thing: Limited) -> tuple[str, records.Records]:
-    """Return a thing's main key, and all records that depend on it."""
+    """Return an object's main key, and all records that depend on it."""
     match thing:
         case Port():
             return keys.port(thing.network, thing.id), records.of_port(thing)

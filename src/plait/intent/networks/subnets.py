@@ -60,8 +60,8 @@ class Subnets:
         `pool`: its first and last. `physical`: the only physical network of several
         where it is. `ipam`: see `Subnet`. `settings`: see `subnet_options.py`.
 
-        Raises NotFound (network), Taken (overlap, name), Clash (a router that leads to this external network
-        is on such a subnet inside), Invalid.
+        Raises NotFound (network), Taken (overlap, name), Clash (a router with its gateway on this external
+        network is on such a subnet inside), Invalid.
         """
 
         async def make(failed: Failed) -> Plan[Subnet]:
@@ -180,7 +180,7 @@ class Subnets:
                 router = await self._router_at(subnet, interface.address, view)
                 raise InUse(
                     f"subnet {subnet.prefix} is joined to {router}",
-                    f"'plait router interface remove ROUTER {subnet.prefix}' comes first",
+                    f"run 'plait router interface remove ROUTER {subnet.prefix}' first",
                 )
             await refuse_docked(self.store, subnet)
             claims = await self.store.snapshot(keys.address_prefix(subnet.id))
@@ -227,7 +227,7 @@ class Subnets:
             router = await self._router_at(before, before.gateway or "", view)
             raise InUse(
                 f"{router} has the gateway {before.gateway} of subnet {before.prefix}",
-                f"'plait router interface remove ROUTER {before.prefix}' comes first",
+                f"run 'plait router interface remove ROUTER {before.prefix}' first",
             )
         if after.gateway is None or any(each.address == after.gateway for each in interfaces):
             return []
@@ -266,7 +266,7 @@ class Subnets:
                     raise InUse(
                         f"port {port.name!r} has the address {fixed.address}, which ipv6 mode "
                         f"{subnet.ipv6_mode} would not give it",
-                        "take that address away first, or make another subnet",
+                        "remove that address first, or create another subnet",
                     )
         return PrefixUnchanged(space, claims.revision)
 
@@ -316,7 +316,7 @@ def _prefix(prefix: str) -> str:
     """Return the canonical prefix of a subnet. Raises Invalid."""
     parsed = spelling.subnet(prefix)
     if parsed.network_address.is_unspecified:
-        raise Invalid(f"prefix {parsed} has addresses that no station can have: choose one like 10.0.0.0/24")
+        raise Invalid(f"prefix {parsed} has addresses that no endpoint can have: choose one like 10.0.0.0/24")
     if parsed.version == 6 and parsed.is_link_local:
         raise Invalid(f"prefix {parsed} is link-local: choose one that is routed, like fd00::/64")
     canonical = str(parsed)

@@ -75,7 +75,7 @@ class AddressGroups:
     async def set(
         self, ref: str, *, name: str | UnsetType = UNSET, title: str | UnsetType = UNSET
     ) -> AddressGroup:
-        """Change what is given. Raises NotFound, Taken, Invalid."""
+        """Change the given fields. Raises NotFound, Taken, Invalid."""
         return await _CATALOGUE.change(self.store, self.project, ref, {"name": name, "title": title})
 
     async def add(self, ref: str, prefixes: Sequence[str]) -> int:
@@ -103,7 +103,7 @@ class AddressGroups:
             if missing is not None:
                 raise NotFound(
                     f"address group {group.name!r} has no {missing}",
-                    f"'plait addresses show {group.name}' shows what it has",
+                    f"'plait addresses show {group.name}' shows its prefixes",
                 )
         await self._write(group, gone(keys.address_entry(group.id, prefix) for prefix in parsed))
         return len(parsed)

@@ -2,7 +2,7 @@
 
 The caller raises `Group.barrier`. An agent reads a group and its rules by one watch, so it has all earlier
 changes of rules when it reads the new number. It repeats the number in `Health.barriers` once packets obey.
-Members reach an agent by other ways, so a caller that waits for them lists them in `Group.awaited`.
+Members reach an agent through other watches, so a caller that waits for them lists them in `Group.awaited`.
 
 Announcements have no order with the records of the store, so a host confirms only when it knows those
 members.
@@ -35,7 +35,7 @@ async def wait_in_force(store: Store, project: str, ref: str, *, timeout_s: floa
     """
     group = await _raise_barrier(store, project, ref)
     awaited = await _hosts_of(store, group)
-    stored = f"the rules of group {group.name!r} are stored, but"
+    stored = f"the rules of security group {group.name!r} are stored, but"
     if older := await _with_older_agents(store, awaited):
         problem = f"{stored} the agent of {some('host', older)} can't confirm them yet"
         raise NotConfirmed(problem, "upgrade it, or leave out --wait")

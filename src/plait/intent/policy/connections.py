@@ -224,7 +224,7 @@ def pair_at(reference: str) -> tuple[str, str, Pair] | None:
     """Return the group ids and the policy of a pair for exactly one of its keys below `keys.REFERENCES`."""
     other, one, rule = reference.split("/")
     for policy in Pair:
-        if one <= other and rule == _rule_id(one, policy, Direction.INGRESS, other):
+        if other <= one and rule == _rule_id(one, policy, Direction.INGRESS, other):
             return one, other, policy
     return None
 

@@ -95,7 +95,7 @@ class Groups:
         stateful: bool | UnsetType = UNSET,
         log: Logged | UnsetType | None = UNSET,
     ) -> Group:
-        """Change what is given; `stateful` only while no port is in it. Raises NotFound, Taken, InUse,
+        """Change the given fields; `stateful` only while no port is in it. Raises NotFound, Taken, InUse,
         Invalid."""
         wanted: dict[str, Any] = {
             "name": name,
@@ -140,7 +140,7 @@ class Groups:
         return group
 
     async def _without_members(self, group: Group) -> Sequence[Compare]:
-        """Return what keeps a group without ports. Raises InUse."""
+        """Return compares that hold while a group has no ports. Raises InUse."""
         prefix = keys.member_prefix(group.id)
         members = await self.store.snapshot(prefix)
         _refuse_members(group, members)
@@ -152,7 +152,7 @@ class Groups:
             chain = await names.resolve(self.store, Chain, self.project, group.chains[0])
             raise InUse(
                 f"group {group.name!r} is an end of chain {chain[0].name!r}",
-                f"'plait chain delete {chain[0].name}' comes first",
+                f"run 'plait chain delete {chain[0].name}' first",
             )
         others: dict[str, str] = {}
         for key, item in references.items.items():
@@ -174,7 +174,7 @@ def _refuse_members(group: Group, members: Snapshot) -> None:
         called = [item.value.decode() for item in members.items.values()]
         raise InUse(
             f"group {group.name!r} is in use by {some('port', called)}",
-            f"'plait group member remove {group.name} PORT...' takes them out",
+            f"'plait group member remove {group.name} PORT...' removes them",
         )
 
 

@@ -11,7 +11,7 @@ from plait.store.api import Reader
 
 
 async def labels(store: Reader, ids: Iterable[str]) -> dict[str, str]:
-    """Names by id: a port's own group has its port's; what is gone its id."""
+    """Return names by id. A port's own group has the port's name, and a deleted group has its id."""
     wanted = sorted(set(ids))
     found = await names.read_all(store, [key for id in wanted for key in _keys(id)])
     called: dict[str, str] = {}

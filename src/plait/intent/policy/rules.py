@@ -52,7 +52,7 @@ def make_rule(settings: RuleSettings, *, id: str, name: str, group: str, directi
 
 
 def numbered_name(name: str, index: int) -> str:
-    """Return the name of one of the rules that a list of ports or protocols stands for."""
+    """Return the name of one of the rules that a list of ports or protocols expands to."""
     return f"{name}:{index + 1}" if index else name
 
 

@@ -1,1 +1,1 @@
-"""Ports: what a request may ask for, how they are made, changed and removed, and when they are up."""
+"""Ports: their settings, how they are created, changed and deleted, and when they are up."""

@@ -16,7 +16,7 @@ from plait.model.entities import AddressPair, Port
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, KeyAt, Store
 
-_FREE = "leave it out, or choose an address that nobody has"
+_FREE = "leave it out, or choose an address that no port has"
 
 
 def parse_pair(text: str) -> AddressPair:
@@ -26,12 +26,12 @@ def parse_pair(text: str) -> AddressPair:
 
 
 def canonical_pairs(pairs: Iterable[AddressPair], own_mac: str) -> tuple[AddressPair, ...]:
-    """Each once, sorted; the port's own MAC needs no mention. Raises Invalid for what no station can have."""
+    """Return each pair once, sorted, without the port's own MAC. Raises Invalid for unusable addresses."""
     found = {AddressPair(each.prefix, None if each.mac == own_mac else each.mac) for each in pairs}
     for pair in found:
         prefix = checks.prefix(pair.prefix)
         if prefix.is_multicast or prefix.is_loopback:
-            raise Invalid(f"address pair {pair.prefix} has addresses that no station can have: leave it out")
+            raise Invalid(f"address pair {pair.prefix} has addresses that no endpoint can have: leave it out")
     return tuple(sorted(found, key=lambda each: (each.prefix, each.mac or "")))
 
 
@@ -44,12 +44,12 @@ async def refuse_covered(
             holder = await names.describe_port(store, port.encode())
             raise Taken(
                 f"{what} is one that {holder} may send as (address pair {pair.prefix})",
-                "choose another, or take the address pair away",
+                "choose another, or remove the address pair",
             )
 
 
 async def check_port(store: Store, view: NetworkView, port: Port) -> list[Compare]:
-    """Raises Taken, Invalid if the port could receive for another, or another for it; else what keeps it so.
+    """Return compares that hold while no port can receive another port's packets. Raises Taken, Invalid.
 
     Reads nothing for a port without address pairs. The network's record has to be compared besides, and
     written if the pairs change.
@@ -85,7 +85,7 @@ def check_among(ports: Sequence[Port]) -> None:
                     continue
                 if pair.address in other.ips or pair.mac == other.mac:
                     raise Taken(
-                        f"address pair {pair.prefix} of port {one.name!r} covers what {other.name!r} has",
+                        f"address pair {pair.prefix} of port {one.name!r} overlaps port {other.name!r}",
                         _FREE,
                     )
 

@@ -73,7 +73,7 @@ class Creation:
         self._stopped = False
 
     async def run(self, specs: Sequence[PortSpec]) -> list[Port]:
-        """The ports, in the order of `specs`. When this raises, `created` has what must be removed again."""
+        """The ports, in the order of `specs`. When this raises, `created` has the ports to roll back."""
         self._searching = {spec.network for spec in specs if spec.addresses is None or spec.subnets}
         for spec in specs:
             if spec.network in self._searching:
@@ -191,8 +191,8 @@ class Creation:
         return await draft.port(view, self._searches, groups, dict.fromkeys(kept_free))
 
     async def _check(self, ports: Sequence[Port], views: Mapping[str, NetworkView]) -> list[Compare]:
-        """Raises Taken, Invalid if a port could send as another, or be found as a service; else what keeps it
-        so."""
+        """Return compares that hold while no port can send as another port, or has the DNS name of a service.
+        Raises Taken, Invalid."""
         by_id = {view.network.id: view for view in views.values()}
         for network, view in by_id.items():
             await check_ports(self._store, view, (port for port in ports if port.network == network))
@@ -207,7 +207,7 @@ class Creation:
         return view
 
     async def _learn(self, drafts: list[Draft], last: list[Port], failed: Failed) -> None:
-        """Find out why the last attempt failed. Raises Taken if the caller insists on what is taken."""
+        """Find out why the last attempt failed. Raises Taken if the caller requested a taken value."""
         for host, known in list(self._known_hosts.items()):
             if subject(known) in failed:
                 self._known_hosts.pop(host, None)
@@ -297,7 +297,8 @@ def _new_records(ports: Sequence[Port]) -> tuple[list[Compare], list[Write]]:
         own_claims, own_copies = records.claims_and_copies(port)
         if twice := claims.keys() & own_claims.keys():
             raise Taken(
-                f"two of the ports asked for want {min(twice).rpartition('/')[2]!r}", "ask for different ones"
+                f"two of the requested ports want {min(twice).rpartition('/')[2]!r}",
+                "give them different values",
             )
         claims |= own_claims
         copies |= own_copies

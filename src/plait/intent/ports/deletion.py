@@ -18,7 +18,7 @@ _SPARE_FOR_HOSTS = 6
 """Status and reach (two records) of the host, and of one that the port has just left."""
 _FEW = 16
 _MAX_USES = 8
-"""Services and addresses that lead to a port and are removed or released in one commit with it."""
+"""Services and addresses that use a port and are removed or released in one commit with it."""
 Announcers = dict[str, frozenset[str]]
 """Port id -> the hosts that have announced the port: each has a reach record of it."""
 
@@ -84,7 +84,7 @@ async def _delete_chunk(
 
 async def _delete_alone(store: Store, port: Port, announcers: Announcers) -> None:
     """Remove a port with its own group and the rules of others that name it, and release the services and
-    addresses that lead to it."""
+    addresses that use it."""
     key = keys.port(port.network, port.id)
 
     async def make(failed: Failed) -> Plan[tuple[own_groups.Remains, list[str]] | None]:
@@ -109,7 +109,7 @@ async def _delete_alone(store: Store, port: Port, announcers: Announcers) -> Non
 
 
 async def _release_many(store: Store, port: Port) -> None:
-    """Release all but `_MAX_USES` of the things that lead to the port; its own commit releases these."""
+    """Release all but `_MAX_USES` of the objects that use the port; its own commit releases these."""
 
     async def make(failed: Failed) -> Plan[bool]:
         some = (await uses_of(store, port.id)).found[_MAX_USES:][:_MAX_USES]

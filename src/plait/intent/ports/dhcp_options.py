@@ -43,7 +43,7 @@ def check_options(options: Iterable[DhcpOption]) -> tuple[DhcpOption, ...]:
     for option in ordered:
         if option.code in _OF_THE_PROTOCOL[option.version]:
             raise Invalid(
-                f"DHCP option {option.code} belongs to the protocol itself, which Plait speaks: leave it out"
+                f"DHCP option {option.code} belongs to the protocol itself, so Plait sets it: leave it out"
             )
     return ordered
 

@@ -29,8 +29,8 @@ _CHOOSE = "choose another name"
 async def check_service(
     store: Store, view: NetworkView, service: Service, *, kept: Iterable[str] = ()
 ) -> list[Compare]:
-    """Raises Taken if a port or another service of the network goes by a name of the service's; else what
-    keeps it so. `kept` are names that it has already."""
+    """Return compares that hold while no port or other service of the network has one of the service's names.
+    `kept` are the names that it has already. Raises Taken."""
     compares: list[Compare] = []
     for name in sorted(set(names_of_service(service)) - set(kept)):
         other = view.services.get(name, service.id)
@@ -64,7 +64,7 @@ class Spelling:
         self._doubted: set[str] = set()
 
     async def check(self, ports: Sequence[Port], failed: Failed) -> list[Compare]:
-        """Raises Taken if there is such a port, also among `ports`; else what keeps it so."""
+        """Return compares that hold while there is no such port, also among `ports`. Raises Taken."""
         self._doubted |= failed
         compares: list[Compare] = []
         called: dict[tuple[str, str], Port] = {}
@@ -113,7 +113,7 @@ def _respelled(port: Port, other: str) -> Taken:
 
 
 async def _no_port(store: Store, service: Service, name: str) -> list[Compare]:
-    """Raises Taken if a port of the service's network is found by this name; else what keeps it so."""
+    """Return compares that hold while no port of the service's network has this name. Raises Taken."""
     own = keys.name(Port.kind, service.project, name)
     claim = (await store.get([own])).items.get(own)
     others = await store.snapshot(keys.called_prefix(service.network, name))

@@ -1,6 +1,6 @@
-"""A port that is being made: what was asked for, and what has been chosen so far.
+"""A port that is being created: its request, and the values that were chosen so far.
 
-A draft outlives the attempts at committing it; only what collided is chosen again.
+A draft outlives the attempts at committing it; only the values that collided are chosen again.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -27,7 +27,7 @@ Searches = Mapping[Subnet, Search]
 
 @dataclass(slots=True)
 class Draft:
-    """One port on its way. `position` is its place in the request."""
+    """One port that is being created. `position` is its place in the request."""
 
     spec: PortSpec
     position: int
@@ -50,7 +50,7 @@ class Draft:
     ) -> Port:
         """The port as it would be now. Raises Full, NotFound (subnet), Invalid.
 
-        `groups`: ids by what they were asked for as. `kept_free`: prefixes no address of which is chosen.
+        `groups`: ids by the requested names. `kept_free`: prefixes from which no address is chosen.
         """
         spec, network = self.spec, view.network
         check_counts(len(spec.addresses or ()) + len(spec.subnets), len(spec.multicast))
@@ -271,7 +271,7 @@ def _subnet(ref: str, view: NetworkView) -> Subnet:
         f"network {view.network.name!r} has no subnet {ref!r}",
         f"it has {known}"
         if known
-        else f"'plait subnet create PREFIX --network {view.network.name}' makes one",
+        else f"'plait subnet create PREFIX --network {view.network.name}' creates one",
     )
 
 

@@ -13,7 +13,7 @@ from plait.store.api import KeyAt, Store
 
 
 class KnownGroup(msgspec.Struct, frozen=True):
-    """A group, and the compare that holds as long as the group stands as it was read."""
+    """A group, and the compare that holds as long as the group is unchanged."""
 
     group: Group
     unchanged: KeyAt
@@ -24,7 +24,7 @@ class KnownGroup(msgspec.Struct, frozen=True):
 
 
 KnownGroups = dict[str, KnownGroup]
-"""By what they are asked for as; a commit compares that they still stand."""
+"""The groups by their requested names; a commit compares that they are unchanged."""
 
 
 async def look_up(store: Store, project: str, refs: Iterable[str], known: KnownGroups) -> KnownGroups:

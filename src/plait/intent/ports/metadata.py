@@ -1,7 +1,7 @@
 """Metadata of the guests at ports: user data, SSH keys, and ids of other systems.
 
-It has a record of its own, because it may be a hundred times as large as the port. The port's own record says
-that there is one: so the port's host reads it, also after a move, and no other.
+It has a record of its own, because it may be a hundred times as large as the port. A flag in the port's own
+record marks that it exists, so only the port's host reads it, also after a move.
 """
 
 from dataclasses import dataclass
@@ -36,7 +36,7 @@ class GuestMetadata:
         return found
 
     async def set(self, ref: str, **settings: Unpack[MetadataSettings]) -> Metadata:
-        """Change what is given; from then on the port's host serves the guest. Raises NotFound, Invalid."""
+        """Change the given fields; the port's host then serves the guest. Raises NotFound, Invalid."""
 
         async def make(failed: Failed) -> Plan[Metadata]:
             port, revision = await names.resolve(self.store, Port, self.project, ref)

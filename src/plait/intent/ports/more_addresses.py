@@ -1,4 +1,4 @@
-"""Addresses that a port gets besides those it has, and gives back, while it stays what and where it is."""
+"""Adding and removing addresses of an existing port, which keeps its id and its host."""
 
 from dataclasses import dataclass
 

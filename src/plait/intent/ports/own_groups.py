@@ -45,7 +45,7 @@ def joined(port: Port, revision: Revision) -> Change:
 
 
 def left(port: Port, revision: Revision) -> Change:
-    """Take the port out of its own group, and the group away."""
+    """Remove the port from its own group, and delete the group."""
     group = group_of(port)
     after = msgspec.structs.replace(port, groups=tuple(each for each in port.groups if each != group.id))
     return changed(
@@ -57,7 +57,7 @@ def left(port: Port, revision: Revision) -> Change:
 
 
 async def tidy(store: Store, groups: Iterable[str]) -> None:
-    """Take away those of these groups that are a port's own and have no rule and no mention any more."""
+    """Delete those of these groups that are a port's own and have no rule and no reference any more."""
     for id in groups:
         if id.startswith(PERSONAL):
             await _tidy(store, id)
@@ -82,7 +82,7 @@ async def _tidy(store: Store, id: str) -> None:
 async def unused_but_for(
     store: Store, group: str, removed: frozenset[str]
 ) -> tuple[bool, tuple[Compare, ...]]:
-    """Return whether a group has no rules and no mentions but the keys in `removed`, and what keeps it so."""
+    """Return whether a group has no rules or references besides `removed`, and compares that guard this."""
     compares: list[Compare] = []
     is_empty = True
     for prefix in (keys.rule_prefix(group), keys.reference_prefix(group)):

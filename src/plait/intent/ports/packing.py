@@ -1,6 +1,6 @@
 """Packing new ports into as few commits as the store's limits allow.
 
-A commit has room for `MAX_COMMIT_OPS` compares and for as many writes. The counts here are upper bounds of
+A commit holds `MAX_COMMIT_OPS` compares and as many writes. The counts here are upper bounds of
 those that `creation.py` makes; a property test holds them to that.
 """
 
@@ -14,11 +14,11 @@ from plait.store.api import MAX_COMMIT_BYTES, MAX_COMMIT_OPS
 MAX_CURSORS = 4
 """Cursors of one network, which store where the next searches of its subnets begin."""
 _BYTES_OF_A_WRITE = MAX_COMMIT_BYTES // MAX_COMMIT_OPS
-"""A record that is larger than this takes the room of several."""
+"""A record that is larger than this counts as several."""
 
 
 def pack(specs: Sequence[PortSpec]) -> Iterator[list[Draft]]:
-    """Yield the drafts of each commit; those that share network and host stand together."""
+    """Yield the drafts of each commit; those that share network and host are adjacent."""
     places: dict[tuple[str, str | None], int] = {}
     ranks = [places.setdefault((spec.network, spec.host), len(places)) for spec in specs]
     packed: list[Draft] = []

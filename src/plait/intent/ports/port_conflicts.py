@@ -1,4 +1,4 @@
-"""Naming the port that has what another one asks for."""
+"""Naming the port that has the name, address, MAC or device that another port requests."""
 
 from collections.abc import Container
 

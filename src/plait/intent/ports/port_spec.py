@@ -1,4 +1,4 @@
-"""The request for a port, and what can be changed of one later.
+"""The request for a port, and the settings that can be changed later.
 
 A new setting of ports is declared here, in `PortSettings` and `PortSpec`, and as a field of `Port`. It is an
 option of the commands in `cli/project/port_options.py`, and `cli/rendering/rows.py` shows it.
@@ -62,7 +62,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     It is found by its name, `hostname` and `aliases`, and finds the names of all networks that its
     `namespace` is in. With `parent` (name or id) it is a subport, by the VLAN tag `vlan`, where its parent
     is.
-    `metadata`: what its host tells the guest about itself; None: its host serves none.
+    `metadata`: the metadata that its host serves to the guest; None: its host serves none.
     `preferred`: addresses that are chosen before others, if they are free and in a pool.
     """
 

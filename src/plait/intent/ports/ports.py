@@ -48,7 +48,7 @@ _MAX_REMEMBERED = 256
 class Ports:
     """The ports of one project.
 
-    Networks are remembered from one creation to the next: every commit compares that they still stand as
+    Networks are remembered from one creation to the next: every commit compares that they are still as
     remembered.
     """
 
@@ -82,7 +82,7 @@ class Ports:
         except (IntentError, Invalid):
             if remembered.isdisjoint(each for spec in specs for each in (spec.network, *spec.groups)):
                 raise
-            self._views.clear()  # what was remembered may be why
+            self._views.clear()  # the cached records may be the cause
             self._groups.clear()
             return await self._create_many(specs, on_progress)
 
@@ -115,7 +115,7 @@ class Ports:
         return await listing.ports(self.store, self.project, network=network, host=host)
 
     async def set(self, ref: str, **settings: Unpack[PortSettings]) -> Port:
-        """Change what is given; another `host` is a move, and raises the port's sequence.
+        """Change the given fields; another `host` is a move, and raises the port's sequence.
 
         `groups` are those that it is in from now on; its own, of pair policies, stays. With another `mac`
         change the addresses that follow from it. Raises NotFound (port, host, group), Taken (name, address,
@@ -218,7 +218,7 @@ class Ports:
         return (await wait_ports_up(self.store, [port], timeout_s=timeout_s))[0]
 
     async def _in_groups(self, port: Port, groups: tuple[str, ...]) -> tuple[Port, Iterable[Compare]]:
-        """A port in these groups and its own one, and that the groups stand. Raises NotFound."""
+        """A port in these groups and its own one, and compares that guard the groups. Raises NotFound."""
         found = await look_up(self.store, self.project, groups, {})
         refuse_mixed(port.name, (each.group for each in found.values()))
         ids = {each.id for each in found.values()}

@@ -1,7 +1,8 @@
 """Subports: more ports of an endpoint, behind the device of its own port, each with a VLAN tag.
 
 Rule 1: a subport is where its parent is. Both move in one commit.
-Rule 2: whoever makes a subport, or moves or removes a parent, compares the parent's record and its subports.
+Rule 2: a commit that creates a subport, or moves or removes a parent, compares the parent's record and its
+subports.
 """
 
 from collections.abc import Mapping
@@ -32,7 +33,7 @@ class Parent:
     compares: tuple[Compare, ...]
 
     def refuse_more(self, count: int) -> None:
-        """Raises Invalid if it has no room for so many more subports."""
+        """Raise Invalid if the parent can't take that many more subports."""
         if len(self.subports) + count > MAX_SUBPORTS:
             raise Invalid(
                 f"port {self.port.name!r} would have {len(self.subports) + count} subports, and "
@@ -74,7 +75,7 @@ def refuse_own_place(settings: Mapping[str, Any], called: str, *, host: str | No
     for what, present in (("host", host), ("device", None)):
         if settings.get(what, present) != present:
             raise Invalid(
-                f"{called} is a subport, and has its parent's {what}: move the parent, or part them by "
+                f"{called} is a subport, and has its parent's {what}: move the parent, or detach it with "
                 "--no-parent"
             )
 

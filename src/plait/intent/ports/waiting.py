@@ -30,7 +30,7 @@ async def wait_ports_up(
         if port.host is None:
             raise NotUp(
                 f"port {port.name!r} is on no host",
-                f"'plait port set {port.name} --host HOST' says where it is",
+                f"'plait port set {port.name} --host HOST' puts it on one",
             )
         if not port.enabled:
             raise NotUp(
@@ -97,7 +97,7 @@ def _look(
     if status.state is PortState.ERROR:
         raise NotUp(
             f"port {port.name!r} on host {port.host!r} is in error",
-            status.reason or "the agent's log says why",
+            status.reason or "the agent's log has the reason",
         )
     if status.state is PortState.UP:
         del waiting[key]

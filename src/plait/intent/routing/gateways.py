@@ -1,4 +1,4 @@
-"""Routers' gateways: the way out to an external network. A gateway stands in its router's record."""
+"""Routers' gateways: egress to an external network. A gateway is stored in its router's record."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -45,18 +45,17 @@ class Gateways:
         addresses: Sequence[str] = (),
         mac: str | None = None,
     ) -> Router:
-        """Lead whatever no route of the router is for to an external network (name, PROJECT/NAME or id).
+        """Give the router a default route to an external network (name, PROJECT/NAME or id).
 
         `v6`: how IPv6 leaves [as it is, but unique local addresses translated].
-        Without `hosts` every host is the way out for its own endpoints. With them, the first that lives is,
-        and the router has addresses outside of its own, one of each family that there is, or `addresses`, and
-        a MAC, or `mac`. Raises NotFound
-        (router, network, host), Taken (it has a gateway already), Clash (the same addresses inside), Full (no
-        address is left), IntentError (not external), Invalid.
+        Without `hosts` every host does the egress of its own endpoints. With them, the first living host
+        does, and the router has its own external addresses (`addresses`, or one of each family) and MAC
+        (`mac`, or a free one). Raises NotFound (router, network, host), Taken (it has a gateway already),
+        Clash (the same addresses inside), Full (no address is left), IntentError (not external), Invalid.
         """
         _check_hosts(hosts, translates=snat or v6 is V6Way.NAT66)
         if not hosts and (addresses or mac is not None):
-            raise Invalid("only a router with gateway hosts has an address of its own outside: name hosts")
+            raise Invalid("only a router with gateway hosts has its own external address: name the hosts")
         given = None if mac is None else checks.mac(mac)
         of, _ = await names.resolve(self.store, Router, self.project, router)
         choices = _choices(self.store, addresses)
@@ -84,7 +83,7 @@ class Gateways:
                 raise NotFound(
                     f"network {view.network.name!r} has no subnet that router {of.name!r} could have an "
                     "address of",
-                    f"'plait subnet create PREFIX --network {view.network.name}' makes one",
+                    f"'plait subnet create PREFIX --network {view.network.name}' creates one",
                 )
             gateway = RouterGateway(
                 network=view.network.id,
@@ -106,7 +105,7 @@ class Gateways:
         return await carry_out(self.store, make, f"gateway of router {router!r}")
 
     async def unset(self, router: str) -> Router:
-        """Lead nowhere any more. Raises NotFound."""
+        """Remove the router's gateway. Raises NotFound."""
 
         async def make(failed: Failed) -> Plan[Router]:
             of, _ = await names.resolve(self.store, Router, self.project, router)
@@ -146,7 +145,7 @@ class Gateways:
         called = (await self.networks([router]))[router.gateway.network]
         raise Taken(
             f"router {router.name!r} has a gateway already, to network {called!r}",
-            f"'plait router unset-gateway {router.name}' comes first",
+            f"run 'plait router unset-gateway {router.name}' first",
         )
 
     async def _known(self, hosts: Sequence[str]) -> list[Compare]:
@@ -161,7 +160,7 @@ def _choices(store: Store, addresses: Sequence[str]) -> dict[int, AddressChoice]
         return {version: AddressChoice(store, version) for version in (4, 6)}
     asked = [spelling.address(each) for each in addresses]
     if len({each.version for each in asked}) < len(asked):
-        raise Invalid("a router has one address of each IP version outside: leave out the others")
+        raise Invalid("a router has one external address of each IP version: leave out the others")
     return {each.version: AddressChoice(store, each.version, str(each)) for each in asked}
 
 
@@ -174,6 +173,6 @@ def _check_hosts(hosts: Sequence[str], *, translates: bool) -> None:
         raise Invalid(f"gateway host {twice!r} is named twice: name each once, the first that lives is used")
     if hosts and not translates:
         raise IntentError(
-            "gateway hosts translate, and this gateway would translate nothing",
+            "gateway hosts do SNAT, and this gateway would translate nothing",
             "leave out the hosts, or let it translate IPv4 (no --no-snat) or IPv6 (--v6 nat66)",
         )

@@ -90,7 +90,7 @@ class Interfaces:
         attempts: Counter[str],
         failed: Failed,
     ) -> tuple[RouterInterface, NetworkView]:
-        """The router's interface on a subnet, and what its network looks like without it."""
+        """The router's interface on a subnet, and the view of its network without it."""
         of = state.router
         found, _ = await names.resolve(self.store, Subnet, self.project, subnet)
         view = await load(self.store, self.project, found.network)
@@ -193,7 +193,7 @@ class Interfaces:
                 return interface
         raise NotFound(
             f"router {state.router.name!r} is not on subnet {ref!r}",
-            f"'plait router show {state.router.name}' shows where it is",
+            f"'plait router show {state.router.name}' shows its interfaces",
         )
 
     def _refuse_twice(self, state: RouterState, subnet: Subnet) -> None:
@@ -206,7 +206,7 @@ class Interfaces:
         if any(route.destination == subnet.prefix for route in state.router.routes):
             raise Clash(
                 f"router {state.router.name!r} has a route for {subnet.prefix}, which it would be on itself",
-                f"'plait router route remove {state.router.name} {subnet.prefix}' comes first",
+                f"run 'plait router route remove {state.router.name} {subnet.prefix}' first",
             )
 
     async def _address(self, view: NetworkView, subnet: Subnet, asked: str | None) -> str:
@@ -262,6 +262,6 @@ def _refuse_next_hop(state: RouterState, interface: RouterInterface) -> None:
         if hop is not None:
             name = state.router.name
             raise InUse(
-                f"route {route.destination} of router {name!r} goes by {hop} in {interface.prefix}",
-                f"'plait router route remove {name} {route.destination}' comes first",
+                f"route {route.destination} of router {name!r} has the next hop {hop} in {interface.prefix}",
+                f"run 'plait router route remove {name} {route.destination}' first",
             )

@@ -75,7 +75,7 @@ class Peerings:
         return await carry_out(self.store, make, f"joining router {router!r} to {peer!r}")
 
     async def remove(self, router: str, peer: str) -> Router:
-        """Withdraw the request. Raises NotFound, InUse while a route of `router` leads by `peer`, Clash."""
+        """Withdraw the request. Raises NotFound, InUse while `router` has a route via `peer`, Clash."""
 
         async def make(failed: Failed) -> Plan[Router]:
             of, _ = await names.resolve(self.store, Router, self.project, router)
@@ -92,7 +92,7 @@ class Peerings:
             if through:
                 raise InUse(
                     f"router {of.name!r} has {some('route', through)} through router {name!r}",
-                    f"'plait router route remove {of.name} {through[0]}' comes first",
+                    f"run 'plait router route remove {of.name} {through[0]}' first",
                 )
             planned.put(msgspec.structs.replace(state, asked=state.asked - {other.id}))
             roots = [of.id, other.id] if of.id in theirs.asked else [of.id]
@@ -102,7 +102,7 @@ class Peerings:
             writes = (*gone(records.of_peering(peering)), *planned.touched(roots))
             return Plan(other, compares, writes)
 
-        return await carry_out(self.store, make, f"parting router {router!r} from {peer!r}")
+        return await carry_out(self.store, make, f"unpeering router {router!r} from {peer!r}")
 
     async def list(self, router: str) -> list[Peer]:
         """Return the routers that are joined to `router`, were asked by it, or ask it. Raises NotFound."""

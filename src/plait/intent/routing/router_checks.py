@@ -1,14 +1,14 @@
 """A router, and all that decides where its packets go: read, changed in memory, and checked as a whole.
 
-Rule 1: a change of where a router leads writes the router's record again, as it is: this holds for its own
+Rule 1: a change of a router's reach writes the router's record again, as it is: this holds for its own
 interfaces and peerings, the interfaces of its peers, and a router that appears or is removed at a next hop.
 Rule 2: a check compares the record of every router that it followed.
 
 So if two changes are valid alone, but would overlap or loop together, one of them has read a record that the
 other writes, and fails.
 
-A commit has room for 120 keys, so comparing all routers that can be reached would exclude hubs of 100 spokes.
-A removal may open a shorter route that leads in a circle. It is refused for a router's own routes, but not
+A commit holds 120 keys, so comparing all routers that can be reached would exclude hubs of 100 spokes.
+A removal may open a shorter route that forms a loop. It is refused for a router's own routes, but not
 for those of its peers, because no router can be kept joined by another's routes.
 """
 
@@ -118,10 +118,10 @@ class PlannedRouters:
             loop = topology.loop(id)
             if loop is not None:
                 way = " -> ".join(self.name(each, project=project) for each in loop)
-                raise Clash(f"packets would go round in a circle: {way}", "change one of these routes")
+                raise Clash(f"the routes would form a loop: {way}", "change one of these routes")
         if len(self._followed) > MAX_FOLLOWED:
             raise Clash(
-                f"{len(self._followed)} routers lead to each other: {MAX_FOLLOWED} is the most",
+                f"{len(self._followed)} routers have routes to each other: {MAX_FOLLOWED} is the most",
                 "use fewer routes from router to router",
             )
         return tuple(self._followed.values())
@@ -155,7 +155,7 @@ class PlannedRouters:
             pending.extend(sorted(await self._next(state)))
 
     async def _next(self, state: RouterState) -> set[str]:
-        """The routers that static routes lead on to."""
+        """The routers that static routes forward to."""
         routes = state.router.routes
         alone = [route.next_hops[0] for route in routes if len(route.next_hops) == 1]
         at_hops = await self.routers_at(state, alone)
@@ -180,10 +180,10 @@ class PlannedRouters:
                 found.setdefault(wanted[key], holder)
         return found
 
-    # -- what was read
+    # -- the records that were read
 
     def _as_followed(self, router: Router) -> Router:
-        """Without its routes if none of any router leads to another: then no circle is to be looked for."""
+        """Its routes are left out if no router has a route to another router, so no loop is possible."""
         return router if self._leads_on else msgspec.structs.replace(router, routes=())
 
     def _known(self) -> Iterator[tuple[str, RouterState]]:
@@ -194,7 +194,7 @@ class PlannedRouters:
         return state is not None and peer in state.asked
 
     async def _refuse_outside_inside(self, id: str, topology: Topology) -> None:
-        """Raises Clash if addresses of the external network that a router leads to are also inside."""
+        """Raises Clash if addresses of a router's gateway network are also used inside."""
         state = self._states[id]
         if state is None or state.router.gateway is None:
             return
@@ -226,7 +226,7 @@ class PlannedRouters:
 
 
 async def read_router(store: Store, id: str) -> RouterState | None:
-    """A router with its interfaces and peerings as they stand together; None if there is none."""
+    """A router with its interfaces and peerings at one revision; None if there is none."""
     checks.name(id, "router id")
     found = (await store.snapshot(keys.router_prefix(id))).items
     info = found.get(keys.router(id))
@@ -247,9 +247,9 @@ async def read_router(store: Store, id: str) -> RouterState | None:
 
 
 async def refuse_reached(store: Store, network: Network, subnet: Subnet) -> list[Compare]:
-    """Raises Clash if a router that leads to this external network is on a subnet that shares addresses with
-    `subnet`, which is to be there; else that no other router leads there. (If one comes onto such a subnet
-    just now, that one wins over what is outside.)"""
+    """Return compares that hold while no other router gets its gateway on this external network. Raises Clash
+    if a router with its gateway there is on a subnet that overlaps the new `subnet`. (If a router is attached
+    to such a subnet concurrently, that subnet wins over the external one.)"""
     if network.physical is None:
         return []
     prefix = keys.gateway_prefix(network.id)
@@ -273,7 +273,7 @@ def refuse_overlap(router: Router, inside: Iterable[RouterInterface], outside: S
             mine, theirs = span(interface.prefix), span(subnet.prefix)
             if mine.overlaps(theirs):
                 raise Clash(
-                    f"router {router.name!r} would reach {interface.prefix} inside, and lead to "
+                    f"router {router.name!r} would reach {interface.prefix} inside, and "
                     f"{subnet.prefix} outside, which overlap",
                     "choose another prefix inside, or another router",
                 )

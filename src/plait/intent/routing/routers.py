@@ -78,7 +78,7 @@ class Routers:
         title: str | UnsetType = UNSET,
         multicast: bool | UnsetType = UNSET,
     ) -> Router:
-        """Change what is given. Raises NotFound, Taken, Invalid."""
+        """Change the given fields. Raises NotFound, Taken, Invalid."""
         wanted = {
             "name": name,
             "import_targets": import_targets,

@@ -1,4 +1,4 @@
-"""Static routes of routers. They stand in their router's record, so any change of one is a change of it."""
+"""Static routes of routers. They are stored in their router's record, so changing one changes that."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -110,7 +110,7 @@ class Routes:
         if any(route.destination == prefix for route in router.routes):
             raise Taken(
                 f"router {router.name!r} has a route for {prefix} already",
-                f"'plait router route remove {router.name} {prefix}' comes first; "
+                f"run 'plait router route remove {router.name} {prefix}' first; "
                 "several next hops belong to one route",
             )
         if any(interface.prefix == prefix for interface in state.interfaces):
@@ -128,7 +128,7 @@ class Routes:
         prefixes = [decode(Subnet, item.value).prefix for item in found.values()]
         if route.destination in prefixes:
             raise Clash(
-                f"router {router.name!r} leads to {route.destination} without another hop",
+                f"router {router.name!r} reaches {route.destination} without another hop",
                 "choose another prefix, or a longer one",
             )
         return any(span(each).covers(span(route.next_hops[0])) for each in prefixes)
@@ -154,7 +154,7 @@ class Routes:
             prefix = checks.prefix(own.prefix)
             ends = (prefix.network_address, prefix.broadcast_address)
             if prefix.version == 4 and prefix.num_addresses > 2 and checks.ip(hop) in ends:
-                raise Invalid(f"next hop {hop} is no station's address in {prefix}: choose another")
+                raise Invalid(f"next hop {hop} is not a usable address in {prefix}: choose another")
             if hop in routers:
                 raise Invalid(
                     f"next hop {hop} is another router, which can't share the load with other next hops: "

@@ -26,7 +26,7 @@ from plait.store import keys
 from plait.store.api import Item, KeyAt, PrefixUnchanged, Put, Store
 
 MAX_USES = 32
-"""Services and addresses that may lead to one port: a change of its addresses updates them in one commit."""
+"""Services and addresses that may use one port: a change of its addresses updates them in one commit."""
 _ATTEMPTS = 8
 _REMEMBERED = 1000
 
@@ -37,7 +37,7 @@ _BackendsByPort = Mapping[str, Backend]
 class _Found(NamedTuple):
     """A service, its backends and a port, read at one revision.
 
-    `uses`: the number of things that lead to the port. `unchanged` holds while service and port are the same,
+    `uses`: the number of objects that use the port. `unchanged` holds while service and port are the same,
     `same_backends` while no backend is added, changed or removed.
     """
 
@@ -57,13 +57,13 @@ class _Found(NamedTuple):
         }
 
     def backend(self) -> tuple[Backend, KeyAt]:
-        """The port as a backend of the service, and what holds while it is. Raises NotFound."""
+        """The port as a backend of the service, and compares that guard this. Raises NotFound."""
         key = keys.backend(self.of.id, self.at.id)
         found = self.items.get(key)
         if found is None:
             raise NotFound(
-                f"port {self.at.name!r} is no backend of service {self.of.name!r}",
-                f"'plait service show {self.of.name}' shows those that are",
+                f"port {self.at.name!r} is not a backend of service {self.of.name!r}",
+                f"'plait service show {self.of.name}' shows its backends",
             )
         return decode(Backend, found.value), KeyAt(key, found.revision)
 
@@ -75,7 +75,7 @@ class Backends:
     store: Store
     project: str
     _places: dict[tuple[str, str], tuple[str, str]] = field(default_factory=dict, repr=False, compare=False)
-    """Where the records of services and ports stood, by what they were asked for as."""
+    """The cached record keys of services and ports, by their requested names."""
 
     async def add(
         self, service: str, port: str, *, weight: int = 1, declared: Declaration | None = None
@@ -96,7 +96,7 @@ class Backends:
                 )
             if found.uses >= MAX_USES:
                 raise Full(
-                    f"{found.uses} services or such lead to port {at.name!r}: {MAX_USES} is the most",
+                    f"{found.uses} services or other objects use port {at.name!r}: {MAX_USES} is the most",
                     "use another port",
                 )
             _check_family(of, at)
@@ -127,7 +127,7 @@ class Backends:
         return await self._change(service, port, change)
 
     async def drain(self, service: str, port: str, *, draining: bool = True) -> Backend:
-        """Give a backend no new connections, and leave it those that it has; or the other way round.
+        """Drain a backend, which keeps its connections and gets no new ones; or end the draining.
 
         Raises NotFound.
         """
@@ -181,10 +181,10 @@ class Backends:
             self._places[service, port] = of_key, at_key
             if (found := await self._read_at(of_key, at_key)) is not None:
                 return found
-        raise Stale(f"service {service!r} or port {port!r} comes and goes", "try again")
+        raise Stale(f"service {service!r} or port {port!r} changes too often to be read", "try again")
 
     def _is_meant(self, thing: Service | Port, ref: str) -> bool:
-        """Whether it is what this project calls so: an id before a name, and of a name there is one."""
+        """Whether the reference names this object in this project. An id wins over a name."""
         is_called = thing.id == ref or (thing.name == ref and names.record_key(type(thing), ref) is None)
         return is_called and thing.project == self.project
 
@@ -247,7 +247,9 @@ def _check_weight(weight: int) -> None:
 
 def _check_family(of: Service, at: Port) -> None:
     if not at.ips:
-        raise Invalid(f"port {at.name!r} has no address that service {of.name!r} could lead to: give it one")
+        raise Invalid(
+            f"port {at.name!r} has no address that service {of.name!r} could forward to: give it one"
+        )
     if {":" in each for each in at.ips}.isdisjoint(":" in each for each in of.ips):
         raise Invalid(
             f"port {at.name!r} has {', '.join(at.ips)} and service {of.name!r} {', '.join(of.ips)}, "

@@ -124,7 +124,7 @@ class Declarations:
         return {each: error for each, error in refusals.items() if not _has(state, each)}
 
     async def _commit(self, id: str, edit: _Edit = lambda state: state) -> _State:
-        """Apply `edit` and what follows from it, in as many commits as that takes. Raises NotFound."""
+        """Apply `edit` and its consequences, in as many commits as that takes. Raises NotFound."""
 
         async def make(failed: Failed) -> Plan[_State | None]:
             before, revisions, unchanged = await self._read(id)
@@ -171,7 +171,7 @@ def _declared(state: _State, port: str, declaration: Declaration) -> _State:
 
 
 def _adopted(state: _State, declaration: Declaration) -> _State:
-    """Mark what an earlier version made of the same labels: it stored no declarations.
+    """Mark the objects that an earlier version created from these labels without declarations.
 
     The other backends get the declaration, too, because their hosts may still run that version.
     """
@@ -206,7 +206,7 @@ def _settled(state: _State) -> _State:
 def _changes(
     before: _State, after: _State, revisions: dict[str, Revision]
 ) -> tuple[list[Compare], list[Write]]:
-    """Return one commit on the way to `after`."""
+    """Return the next commit towards `after`."""
     compares: list[Compare] = []
     writes: list[Write] = []
     kept = {each.id: each for each in after.publications}
@@ -243,7 +243,7 @@ def _differences(state: _State, declaration: Declaration) -> Iterator[IntentErro
     for port in declaration.ports:
         if (target := targets.get((port.protocol, port.number))) != port.target:
             yield IntentError(
-                f"service {service.name!r} leads port {port.number}/{port.protocol} "
+                f"service {service.name!r} forwards port {port.number}/{port.protocol} "
                 f"{'nowhere' if target is None else f'to {target}'}, not to {port.target}",
                 way_out,
             )

@@ -1,7 +1,7 @@
 """The state of a service that follows from the declarations of all its backends. No store.
 
 Rule 1: the service has every port and published port that some container declares.
-Rule 2: if two containers lead one port to different targets, the newest ready container wins. The other one
+Rule 2: if two containers map one port to different targets, the newest ready container wins. The other one
 is drained, because it does not listen at that target.
 Rule 3: a container gets new connections while it is ready. A stopping container gets them only if no other
 backend does, because a refusal is certain otherwise.
@@ -20,7 +20,7 @@ _RANK = {Readiness.READY: 2, Readiness.STOPPING: 1, Readiness.UNREADY: 0}
 
 
 def merged(backends: Iterable[Backend]) -> Declaration:
-    """Return what the backends declare together; it has no ports if none declares anything."""
+    """Return the merged declaration of the backends; it has no ports if none declares anything."""
     declarations = [each.declared for each in backends if each.declared is not None]
     declarations.sort(key=lambda each: (_RANK[each.readiness], each.sequence), reverse=True)
     ports: dict[Number, ServicePort] = {}
@@ -42,7 +42,7 @@ def merged(backends: Iterable[Backend]) -> Declaration:
 def updated(service: Service, wanted: Declaration, needed: Collection[Number]) -> Service:
     """Return the service with the changes from its last declaration to `wanted`.
 
-    `needed`: ports that stay because published ports lead there. A service without containers stays as it is.
+    `needed`: ports that stay because they are published. A service without containers stays as it is.
     """
     last = service.declared
     if last is None or not wanted.ports:

@@ -59,7 +59,7 @@ class HealthCheckChange(msgspec.Struct, frozen=True, kw_only=True):
         if check is not None and (before is None or before.check is not check):
             before = HealthCheck(check)
         if before is None:
-            raise Invalid("there is no health check that this could be about: choose one with --health")
+            raise Invalid("this setting needs a health check: choose one with --health")
         if "interval_ms" in wanted:
             wanted.setdefault("timeout_ms", min(before.timeout_ms, max(1, wanted["interval_ms"])))
         return msgspec.structs.replace(before, **wanted)
@@ -96,7 +96,7 @@ def parse_health(text: str) -> HealthCheckChange:
     if path.startswith("//"):
         beyond = "/" + path[2:].partition("/")[2]
         raise Invalid(
-            f"health check {text!r} is a URL: every backend is asked at its own address, write http:{beyond}"
+            f"health check {text!r} is a URL: every backend is probed at its own address, write http:{beyond}"
         )
     if colon and check is not Check.HTTP:
         raise Invalid(f"health check {text!r} has a path, which means nothing for {check}: choose http")
@@ -104,7 +104,7 @@ def parse_health(text: str) -> HealthCheckChange:
 
 
 def check(service: Service) -> None:
-    """Raises Invalid for what a service can't be or do."""
+    """Raise Invalid if a service has an impossible setting."""
     label = f"service {service.name!r}"
     if not service.ports:
         raise Invalid(f"{label} has no port: give one with --port, like 80:8080/tcp")
@@ -129,6 +129,6 @@ def check(service: Service) -> None:
     if service.health is not None and service.checked_port is None:
         protocol = Protocol.UDP if service.health.check is Check.UDP else Protocol.TCP
         raise Invalid(
-            f"{label} has no {protocol} port that health check {service.health.check} could ask at: "
+            f"{label} has no {protocol} port that health check {service.health.check} could probe: "
             "name one with --health-port"
         )

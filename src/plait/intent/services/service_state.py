@@ -31,7 +31,7 @@ class BackendState(msgspec.Struct, frozen=True):
         return self.backend.port if self.port is None else self.port.name
 
     def address(self, version: int) -> str | None:
-        """The one of that family (4 or 6) that the service leads to."""
+        """Return the address of that family (4 or 6) that the service forwards to."""
         return next((each for each in self.backend.ips if (":" in each) == (version == 6)), None)
 
     @property
@@ -77,7 +77,7 @@ def state_of(
     ports: Mapping[str, Port],
     unready: Mapping[str, str],
 ) -> ServiceState:
-    """Put together what was read: by port id `healths`, `ports`, and `unready`, why some can't be reached."""
+    """Combine the records: by port id `healths`, `ports`, and `unready`, why some can't be reached."""
     states = []
     for backend in backends:
         port = ports.get(backend.port)

@@ -74,7 +74,7 @@ class Services:
         health: HealthCheckChange | UnsetType | None = UNSET,
         aliases: tuple[str, ...] | UnsetType = UNSET,
     ) -> Service:
-        """Change what is given; `health` None: backends are not checked any more.
+        """Change the given fields; `health` None: backends are not checked any more.
 
         Raises NotFound, Taken (name, alias), InUse (a port that is published goes), Invalid.
         """
@@ -115,7 +115,7 @@ class Services:
         return service
 
     async def _refuse_published(self, before: Service, after: Service) -> Compare:
-        """Raises InUse if a port that is published would go; else what keeps it so."""
+        """Return compares that hold while no removed port is published. Raises InUse."""
         uses = await uses_of(self.store, before.id)
         kept = {(port.protocol, port.number) for port in after.ports}
         for each in uses.publications:
@@ -123,13 +123,13 @@ class Services:
                 raise InUse(
                     f"port {each.target_port}/{each.protocol} of service {before.name!r} is published as "
                     f"{each.number}",
-                    f"'plait unpublish {each.name}' comes first",
+                    f"run 'plait unpublish {each.name}' first",
                 )
         return uses.unchanged
 
 
 class _Making:
-    """A service on its way: what has been chosen so far outlives the attempts at committing it."""
+    """A service that is being created. Its chosen values are kept between attempts."""
 
     def __init__(self, store: Store, project: str, spec: ServiceSpec) -> None:
         self._store = store
@@ -150,8 +150,8 @@ class _Making:
         view = await load(self._store, self._project, spec.network)
         if view.network.physical is not None:
             raise IntentError(
-                f"network {view.network.name!r} is outside, where no service can be",
-                "choose a network inside; 'plait publish' makes its services reachable from outside",
+                f"network {view.network.name!r} is external, so it can't have a service",
+                "choose a network that is not external, and expose the service with 'plait publish'",
             )
         await self._begin(view)
         mac = addresses.mac_of(self._id, self._mac_attempt)
@@ -174,7 +174,7 @@ class _Making:
         if not fixed:
             raise IntentError(
                 f"network {view.network.name!r} has no subnet that an address could come from",
-                f"'plait subnet create PREFIX --network {view.network.name}' makes one",
+                f"'plait subnet create PREFIX --network {view.network.name}' creates one",
             )
         for each in fixed:
             await refuse_covered(self._store, view, checks.ip(each.address), f"address {each.address}")
@@ -246,7 +246,7 @@ async def delete_service(
             published = [f"{each.number}/{each.protocol}" for each in uses.publications]
             raise InUse(
                 f"service {now.name!r} is reached by {some('published port', published)}",
-                f"'plait unpublish {uses.publications[0].name}' comes first, or all at once with --force",
+                f"run 'plait unpublish {uses.publications[0].name}' first, or all at once with --force",
             )
         view = await load(store, now.project, now.network)
         below = await store.snapshot(keys.service_prefix(now.id))

@@ -1,4 +1,4 @@
-"""Functions, and the chains that lead packets through them."""
+"""Functions, and the chains that steer packets through them."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -27,15 +27,15 @@ def _ports(text: str) -> str:
 
 @dataclass(frozen=True, kw_only=True)
 class FunctionObject(NamedObject):
-    """A firewall or another function that a chain leads packets through."""
+    """A firewall or another function that a chain steers packets through."""
 
     kind, section = "function", "functions"
 
     members: tuple[str, ...] = option(
         (), "INGRESS:EGRESS, the ports by which requests enter and leave.", _member
     )
-    mode: Mode = option(Mode.BRIDGE, "A router gets frames for the MACs of its ports.")
-    on_failure: OnFailure = option(OnFailure.DROP, "Treatment of packets while no member is alive.")
+    mode: Mode = option(Mode.BRIDGE, "In router mode, frames are addressed to its ports' MACs.")
+    on_failure: OnFailure = option(OnFailure.DROP, "Action for packets while no member is alive.")
     probe: str | None = option(None, "Time between two probes through each member.", values.duration)
     controller: str | None = option(None, "OpenFlow controller of the members' bridges.", chains.controller)
 
@@ -90,14 +90,16 @@ class ChainObject(NamedObject):
     kind, section = "chain", "chains"
 
     from_: tuple[str, ...] = option(
-        REQUIRED, "Groups that send the requests.", values.name, refers_to="group"
+        REQUIRED, "Security groups that send the requests.", values.name, refers_to="group"
     )
     to: tuple[str, ...] = option(
-        REQUIRED, "Groups that receive the requests.", values.name, refers_to="group"
+        REQUIRED, "Security groups that receive the requests.", values.name, refers_to="group"
     )
     ports: tuple[str, ...] = option((), "PORT[-LAST][/PROTOCOL] of the requests [all IP packets].", _ports)
     through: tuple[str, ...] = option(REQUIRED, "Functions, in order.", values.name, refers_to="function")
-    position: int | None = option(None, "The matching chain with the lowest one counts.", is_chosen=True)
+    position: int | None = option(
+        None, "The matching chain with the lowest position applies.", is_chosen=True
+    )
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:

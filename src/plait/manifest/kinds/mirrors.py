@@ -26,19 +26,19 @@ class MirrorObject(NamedObject):
 
     kind, section = "mirror", "mirrors"
 
-    ports: tuple[str, ...] = option((), "Ports whose packets it copies.", values.name, refers_to="port")
+    ports: tuple[str, ...] = option((), "Ports whose packets are mirrored.", values.name, refers_to="port")
     networks: tuple[str, ...] = option(
-        (), "Networks of which it copies all ports.", values.name, refers_to="network"
+        (), "Networks whose ports are all mirrored.", values.name, refers_to="network"
     )
-    direction: Copied = option(Copied.BOTH, "What the sources receive (ingress), send (egress), or both.")
+    direction: Copied = option(Copied.BOTH, "Mirror received (ingress), sent (egress) or all packets.")
     to: str | None = option(
-        None, "Port that gets the copies.", values.name, refers_to="port", follows=("collector",)
+        None, "Port that receives the copies.", values.name, refers_to="port", follows=("collector",)
     )
     collector: str | None = option(
-        None, "Machine that gets them, like erspan://192.0.2.9/7.", _collector, follows=("to",)
+        None, "Remote collector, like erspan://192.0.2.9/7.", _collector, follows=("to",)
     )
-    vni: int | None = option(None, "Number in tunnels [a free one].", is_chosen=True)
-    enabled: bool = option(True, "Whether it copies.")
+    vni: int | None = option(None, "VNI in tunnels [a free one].", is_chosen=True)
+    enabled: bool = option(True, "Whether packets are mirrored.")
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.vni is None else (("", str(self.vni)),)

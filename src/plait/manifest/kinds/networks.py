@@ -29,11 +29,9 @@ class NumberedObject(NamedObject):
     """The fields that networks and routers share."""
 
     title: str = option("", values.TITLE, checks.title)
-    vni: int | None = option(None, "Number in tunnels, which can't be changed [a free one].", is_chosen=True)
-    import_targets: tuple[str, ...] = option(
-        (), "BGP route targets that it learns from.", checks.route_target
-    )
-    export_targets: tuple[str, ...] = option((), "BGP route targets that it announces.", checks.route_target)
+    vni: int | None = option(None, "VNI in tunnels, which can't be changed [a free one].", is_chosen=True)
+    import_targets: tuple[str, ...] = option((), "BGP route targets to import.", checks.route_target)
+    export_targets: tuple[str, ...] = option((), "BGP route targets to export.", checks.route_target)
     enabled: bool = option(True, "Whether packets pass.")
 
     def claims(self) -> Iterable[tuple[str, str]]:
@@ -43,7 +41,7 @@ class NumberedObject(NamedObject):
         """Return the arguments of `set`. Raises Invalid."""
         if self.vni != before.vni:
             raise Invalid(
-                f"VNI {before.vni} can't become {self.vni}: leave it out, or make another {self.kind}"
+                f"VNI {before.vni} can't become {self.vni}: leave it out, or create another {self.kind}"
             )
         return differing(self._settings(), before._settings())
 
@@ -66,7 +64,7 @@ class NetworkObject(NumberedObject):
 
     kind, section = "network", "networks"
 
-    transport: TransportChoice = option(TransportChoice.VXLAN, "Tunnels between hosts, or `direct`.")
+    transport: TransportChoice = option(TransportChoice.VXLAN, "Encapsulation between hosts, or `direct`.")
     mtu: int | None = option(None, "Largest packet in bytes [as large as the hosts allow].")
     physical: str | None = option(None, "Physical network that it is on.", values.name, follows=("segments",))
     vlan: int | None = option(
@@ -74,13 +72,13 @@ class NetworkObject(NumberedObject):
     )
     segments: tuple[str, ...] = option(
         (),
-        "PHYSICAL[/VLAN] of a network on several physical ones, best first.",
+        "PHYSICAL[/VLAN] of each segment of the network, in order of preference.",
         _segment,
         follows=("physical",),
     )
-    internal: bool = option(False, "Whether nothing leads out of it.")
-    reach: ReachMode = option(ReachMode.ALL, "Whether hosts know all its endpoints, or ask for them.")
-    qos: Limits = option(NO_LIMITS, "Limits of each port that has none of its own.")
+    internal: bool = option(False, "Whether the network has no egress.")
+    reach: ReachMode = option(ReachMode.ALL, "Whether hosts know all endpoints, or look them up on demand.")
+    qos: Limits = option(NO_LIMITS, "Rate limits of each port that has none of its own.")
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
@@ -101,7 +99,7 @@ class NetworkObject(NumberedObject):
 
     def canonical(self, world: World) -> Self:
         if self.segments and self.physical is not None:
-            raise Invalid("segments stand for physical and vlan: leave these out")
+            raise Invalid("segments replace physical and vlan: leave these out")
         if self.vlan is not None and self.physical is None:
             raise Invalid(f"VLAN {self.vlan} is on no physical network: name one by 'physical'")
         return self._on(self.places)
@@ -180,7 +178,7 @@ class SubnetObject(Object):
     title: str = option("", values.TITLE, checks.title)
     gateway: str = option(FIRST_ADDRESS, "Address of the gateway, first, or none.", _gateway)
     pool: str | None = option(None, "FIRST-LAST of the addresses that Plait chooses from [all].", _pool)
-    physical: str | None = option(None, "The only physical network of several where it is.", values.name)
+    physical: str | None = option(None, "Physical network of its segment [all segments].", values.name)
     dhcp: bool = option(True, "Whether endpoints get their IPv4 addresses by DHCP.")
     ipv6_mode: Ipv6Mode | None = option(None, "How endpoints get IPv6 addresses [stateful; physical: off].")
     lease: str = option("1d", "Lifetime of a lease.", _lease)

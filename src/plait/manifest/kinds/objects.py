@@ -1,4 +1,4 @@
-"""Objects: the things of a project as files describe them, with names in place of ids.
+"""The objects of a project as files describe them, with names in place of ids.
 
 An object from a file and one from the store are equal if there is nothing to change.
 """

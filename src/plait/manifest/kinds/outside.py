@@ -1,4 +1,4 @@
-"""The ways in from outside: floating addresses and published ports."""
+"""Ingress from external networks: floating IPs and published ports."""
 
 import hashlib
 from collections.abc import Iterable, Iterator
@@ -35,12 +35,12 @@ class FloatingObject(NamedObject):
         None, "The address [a free one].", values.address, is_chosen=True, follows=("network",)
     )
     v6: bool = option(False, "Whether Plait chooses an IPv6 address.")
-    mac: str | None = option(None, "MAC outside [a free one].", checks.mac, is_chosen=True)
-    port: str | None = option(None, "Port that it leads to.", values.name, refers_to="port")
+    mac: str | None = option(None, "MAC on the external network [a free one].", checks.mac, is_chosen=True)
+    port: str | None = option(None, "Port that it is assigned to.", values.name, refers_to="port")
     inside: str | None = option(
         None, "Address of that port [its first].", values.address, is_chosen=True, follows=("port", "address")
     )
-    qos: Limits = option(NO_LIMITS, "Limits of its traffic.")
+    qos: Limits = option(NO_LIMITS, "Rate limits of its traffic.")
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.address is None else ((self.network, self.address),)
@@ -70,7 +70,7 @@ class FloatingObject(NamedObject):
         if self.inside is not None and self.port is None:
             raise Invalid(f"inside address {self.inside} belongs to a port: name it, too")
         if self.v6 and self.address is not None and ":" not in self.address:
-            raise Invalid(f"address {self.address} is not of IPv6: leave it out, or v6")
+            raise Invalid(f"address {self.address} is not an IPv6 address: leave out the address or v6")
         return replace(self, v6=self.v6 and self.address is None)
 
     async def create(self, intent: Intent) -> None:
@@ -110,21 +110,21 @@ def _listen_address(text: str) -> str:
 
 @dataclass(frozen=True, kw_only=True)
 class PublishedObject(Object):
-    """A port number outside that leads to a port or a service."""
+    """A port number on an external network that is forwarded (DNAT) to a port or a service."""
 
     kind, section = "published port", "published"
     is_whole = True
 
     number: str = option(REQUIRED, "NUMBER[-LAST][:TARGET[-LAST]][/PROTOCOL], like 8080:80/tcp.")
-    port: str | None = option(None, "Name of the port that it leads to.", values.name, refers_to="port")
-    service: str | None = option(None, "Service that it leads to.", values.name, refers_to="service")
+    port: str | None = option(None, "Name of the target port.", values.name, refers_to="port")
+    service: str | None = option(None, "Name of the target service.", values.name, refers_to="service")
     network: str | None = option(None, values.EXTERNAL, refers_to="network")
     address: str | None = option(
-        None, "Floating address in place of the hosts'.", refers_to="floating address"
+        None, "Floating IP to use instead of the hosts' addresses.", refers_to="floating address"
     )
     host: str | None = option(None, "The only host that publishes it [all].", values.name)
     listen: tuple[str, ...] = option((), "Addresses of the host, on the host uplink [all].", _listen_address)
-    name: str | None = option(None, "Name for people.", values.name)
+    name: str | None = option(None, "Name of the published port.", values.name)
     inside: tuple[str, ...] = option(
         (),
         "Addresses of the port [its first of each IP version].",
@@ -177,13 +177,13 @@ class PublishedObject(Object):
         )
 
     def _at_floating(self, ref: str, world: World) -> Self:
-        """Return it with the name of its floating address, which decides on the network. Raises Invalid."""
+        """Return it with the name of its floating IP, which determines the network. Raises Invalid."""
         floating = world.section(FloatingObject)
         with suppress(Invalid):
             address = values.address(ref)
             ref = next((name for name, each in floating.items() if each.address == address), ref)
         if ref in floating and self.network not in (None, floating[ref].network):
-            raise Invalid(f"floating address {ref} is not on network {self.network!r}: leave out the network")
+            raise Invalid(f"floating IP {ref} is not on network {self.network!r}: leave out the network")
         return replace(self, address=ref, network=None)
 
     def inheritance(self, wanted: Self, world: World) -> Self:

@@ -36,7 +36,7 @@ from plait.model.policy import (
 MAX_TWINS = 100
 """Equal rules without a name in one group: commands may have made some, and an export has them all."""
 MAX_COMBINATIONS = 1000
-"""Rules that the lists of one rule in a file may stand for."""
+"""Rules that the lists of one rule in a file may expand to."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -97,15 +97,15 @@ def _logged(text: str) -> Logged | None:
 
 @dataclass(frozen=True, kw_only=True)
 class GroupObject(NamedObject):
-    """A group of ports with the same rules."""
+    """A security group: a set of ports with the same rules."""
 
     kind, section = "group", "groups"
 
     title: str = option("", values.TITLE, checks.title)
-    isolated: bool = option(False, "Whether its members do not reach each other without a rule.")
-    ingress: Action = option(Action.DENY, "Treatment of incoming packets that no rule matches.")
-    egress: Action = option(Action.ALLOW, "Treatment of outgoing packets that no rule matches.")
-    stateful: bool = option(True, "Whether answers pass without rules of their own.")
+    isolated: bool = option(False, "Whether its members need a rule to reach each other.")
+    ingress: Action = option(Action.DENY, "Action for ingress packets that no rule matches.")
+    egress: Action = option(Action.ALLOW, "Action for egress packets that no rule matches.")
+    stateful: bool = option(True, "Whether replies pass without rules of their own.")
     log: Logged | None = option(None, "Packets of its ports that are logged.", _logged)
 
     @classmethod
@@ -159,14 +159,14 @@ def _range_text(first: int, last: int) -> str:
 
 @dataclass(frozen=True, kw_only=True)
 class RuleObject(Object):
-    """A rule. Without cidr, group and addresses the other side is everybody. Lists make several rules."""
+    """A rule. Without cidr, group and addresses it matches any other side. Lists expand to several rules."""
 
     kind, section, part_of = "rule", "rules", "group"
     is_whole = True
 
     name: str | None = option(None, "Name within the group [the id].", rule_name)
     direction: Direction = option(Direction.INGRESS, "Direction of the packets, as the port sees it.")
-    action: Action = option(Action.ALLOW, "Treatment of matching packets.")
+    action: Action = option(Action.ALLOW, "Action for matching packets.")
     priority: int = option(0, "0 to 1000: the highest matching rule decides; at equal priority deny wins.")
     family: int | None = option(None, "IP version, 4 or 6 [both].", _family)
     protocol: str | None = option(
@@ -177,7 +177,7 @@ class RuleObject(Object):
     icmp_code: int | None = option(None, "Code of that ICMP type.")
     cidr: str | None = option(None, "Prefix that contains the other side.", values.prefix, is_joined=True)
     group: str | None = option(
-        None, "Group that contains the other side.", values.name, refers_to="group", is_joined=True
+        None, "Security group that contains the other side.", values.name, refers_to="group", is_joined=True
     )
     addresses: str | None = option(
         None,
@@ -206,7 +206,7 @@ class RuleObject(Object):
 
     @property
     def other_side(self) -> str | None:
-        """The prefix, group or address group; None is everybody."""
+        """The prefix, group or address group; None is any address."""
         return self.cidr or self.group or self.addresses
 
     @cached_property
@@ -258,7 +258,7 @@ class RuleObject(Object):
         lists: list[Sequence[Any]] = [spelling.packets(self.protocol, self.port)]
         lists += ([None] if each is None else list(dict.fromkeys(each.split(","))) for each in sides)
         if (count := prod(map(len, lists))) > MAX_COMBINATIONS:
-            raise Invalid(f"the lists stand for {count:,} rules: use ranges of ports, or an address group")
+            raise Invalid(f"the lists expand to {count:,} rules: use ranges of ports, or an address group")
         for index, (packets, cidr, group, addresses) in enumerate(product(*lists)):
             name = self.name and rule_name(numbered_name(self.name, index))
             rule = replace(self, name=name, cidr=cidr, group=group, addresses=addresses)
@@ -329,10 +329,10 @@ class ConnectionObject(Object):
     kind, section = "connection", "connections"
     is_whole = True
 
-    connect: tuple[str, ...] = option((), "Two that reach each other: NAME, group:NAME or port:NAME.")
-    disconnect: tuple[str, ...] = option((), "Two that are cut off from each other.")
+    connect: tuple[str, ...] = option((), "Two groups or ports to connect: NAME, group:NAME or port:NAME.")
+    disconnect: tuple[str, ...] = option((), "Two groups or ports to disconnect.")
     egress: tuple[str, ...] | None = option(
-        None, "The connected ones that get a rule for outgoing packets [those that deny them by default]."
+        None, "The connected ends that get an egress rule [those that deny egress by default]."
     )
 
     @property
@@ -366,7 +366,7 @@ class ConnectionObject(Object):
 
     def identified(self, world: World) -> Iterable[Self]:
         if sorted((len(self.connect), len(self.disconnect))) != [0, 2]:
-            raise Invalid("a connection is between two: write 'connect: [A, B]' or 'disconnect: [A, B]'")
+            raise Invalid("a connection has two ends: write 'connect: [A, B]' or 'disconnect: [A, B]'")
         connect, disconnect, egress = (
             tuple(sorted(_end(ref, world) for ref in refs))
             for refs in (self.connect, self.disconnect, self.egress or ())

@@ -50,7 +50,7 @@ class AddressedObject(NamedObject):
         is_chosen=True,
         follows=("network", "addresses"),
     )
-    aliases: tuple[str, ...] = option((), "More names that others find it by.", spelling.domain)
+    aliases: tuple[str, ...] = option((), "Additional DNS names.", spelling.domain)
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return [(self.network, each) for each in self.addresses or ()]
@@ -111,7 +111,7 @@ class Guest:
     """The metadata that a guest reads when it boots."""
 
     user_data: str = option("", "User data, such as a #cloud-config: the text itself.")
-    user_data_base64: str = option("", "User data that is no text.", _base64)
+    user_data_base64: str = option("", "Binary user data, in Base64.", _base64)
     ssh_keys: tuple[str, ...] = option((), "Public keys, as in authorized_keys.", _ssh_key)
     instance: str | None = option(None, "Id of the guest [the port's].")
     tenant: str | None = option(None, "Id of its owner [the project].")
@@ -161,7 +161,7 @@ class PortObject(AddressedObject):
     device: str | None = option(
         None, "Interface on that host.", checks.device, is_pruned=False, follows=("parent",)
     )
-    groups: tuple[str, ...] = option((), "Groups whose rules filter it.", values.name, refers_to="group")
+    groups: tuple[str, ...] = option((), "Security groups of the port.", values.name, refers_to="group")
     port_security: bool = option(True, "Whether it may send only from its own addresses.")
     address_pairs: tuple[str, ...] = option((), "PREFIX[,MAC] that it may send from, too.", _pair)
     multicast: tuple[str, ...] = option((), "Multicast groups that it receives.", _multicast)
@@ -170,7 +170,7 @@ class PortObject(AddressedObject):
     parent: str | None = option(None, "Port that it is a subport of.", values.name, refers_to="port")
     vlan: int | None = option(None, "VLAN tag of a subport.", follows=("parent",))
     enabled: bool = option(True, "Whether packets pass.")
-    qos: Limits = option(NO_LIMITS, "Limits [those of the network].")
+    qos: Limits = option(NO_LIMITS, "Rate limits [those of the network].")
     metadata: Guest | None = option(None, "Metadata that the guest reads when it boots.")
 
     @classmethod

@@ -142,24 +142,26 @@ class PeerObject(Object):
 
 @dataclass(frozen=True, kw_only=True)
 class GatewayObject(Object):
-    """The router's way out to an external network."""
+    """The router's gateway to an external network."""
 
     kind, section, part_of, shorthand = "gateway", "gateway", "router", "network"
     is_single = True
 
     network: str = option(REQUIRED, values.EXTERNAL, refers_to="network")
-    snat: bool = option(True, "Whether IPv4 without a floating address leaves, translated.")
-    v6: V6Way | None = option(None, "How IPv6 leaves [routed, but unique local addresses translated].")
-    via_hosts: tuple[str, ...] = option((), "Gateway hosts, best first [each host for itself].", values.name)
+    snat: bool = option(True, "Whether IPv4 egress without a floating IP uses SNAT.")
+    v6: V6Way | None = option(None, "IPv6 egress [routed, but NAT66 for unique local addresses].")
+    via_hosts: tuple[str, ...] = option(
+        (), "Gateway hosts, best first [each host does its own SNAT].", values.name
+    )
     addresses: tuple[str, ...] = option(
         (),
-        "Addresses outside, with gateway hosts [free ones].",
+        "External addresses, with gateway hosts [free ones].",
         values.address,
         is_chosen=True,
         follows=("network",),
     )
     mac: str | None = option(
-        None, "MAC outside, with gateway hosts [a free one].", checks.mac, is_chosen=True
+        None, "External MAC, with gateway hosts [a free one].", checks.mac, is_chosen=True
     )
 
     @property
@@ -212,8 +214,8 @@ class RouteObject(Object):
     is_whole = True
 
     prefix: str = option(REQUIRED, "Destination, or default.")
-    next_hops: tuple[str, ...] = option((), "Addresses that share the load.", values.address)
-    via: str | None = option(None, "Peer that it leads on to: NAME or PROJECT/NAME.", refers_to="router")
+    next_hops: tuple[str, ...] = option((), "Next hops, which share the load.", values.address)
+    via: str | None = option(None, "Peer router to forward to: NAME or PROJECT/NAME.", refers_to="router")
 
     @property
     def label(self) -> str:

@@ -50,7 +50,7 @@ class ServiceObject(AddressedObject):
 
     ports: tuple[str, ...] = option(REQUIRED, "NUMBER[:TARGET][/PROTOCOL][=NAME], like 80:8080/tcp.", _port)
     affinity: Affinity = option(Affinity.NONE, "With client, all connections of a client share a backend.")
-    health: str = option(NO_CHECK, "Check of the backends: tcp, http, http:PATH, udp or none.", _health)
+    health: str = option(NO_CHECK, "Health check: tcp, http, http:PATH, udp or none.", _health)
     health_port: int | None = option(None, "Port of the check [the first port's target].", follows=_OF_CHECK)
     interval: str = option("2s", "Time from one check to the next.", values.duration, follows=_OF_CHECK)
     timeout: str | None = option(
@@ -129,7 +129,9 @@ class ServiceObject(AddressedObject):
         if self.health == NO_CHECK:
             for name in ("health_port", "interval", "timeout", "rise", "fall"):
                 if getattr(self, name) != getattr(ServiceObject, name):
-                    raise Invalid(f"{name.replace('_', '-')} belongs to a check: choose one by 'health'")
+                    raise Invalid(
+                        f"{name.replace('_', '-')} belongs to a health check: choose one with 'health'"
+                    )
             return None
         times = {"interval_ms": self.interval, "timeout_ms": self.timeout}
         given = {name: values.milliseconds(time) for name, time in times.items() if time is not None}

@@ -9,7 +9,7 @@ from plait.model import checks, spelling
 from plait.model.qos import Qos, Way
 from plait.model.topology import span
 
-TITLE = "Title for people, which needs not be unique."
+TITLE = "Display title, which need not be unique."
 EXTERNAL = "External network: NAME or PROJECT/NAME."
 TRUTHS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
@@ -62,7 +62,7 @@ class Limits:
 
     ingress: str | None = option(None, "RATE[/BURST] at which the endpoint receives, like 100mbit.", _rate)
     egress: str | None = option(None, "RATE[/BURST] at which the endpoint sends, like 10mbit/2mbit.", _rate)
-    dscp: int | None = option(None, "Mark of sent packets: 0 to 63, or a name like af41.", spelling.dscp)
+    dscp: int | None = option(None, "DSCP of sent packets: 0 to 63, or a name like af41.", spelling.dscp)
 
     @classmethod
     def of(cls, qos: Qos | None) -> Self:

@@ -1,1 +1,1 @@
-"""The way from actual to desired objects: the difference, its order, and its commits."""
+"""Planning the change from actual to desired objects: the difference, its order, and its commits."""

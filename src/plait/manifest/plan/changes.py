@@ -25,7 +25,7 @@ class Change(Subject):
     """The change of one object; `before` and `after` have the fields that differ.
 
     `is_replaced`: the update deletes the object and creates another. `matches`: the effect of a rule. `opens`
-    and `closes`: the ways in which more or fewer packets may pass.
+    and `closes`: the traffic that the change may allow or block.
     """
 
     action: Literal["create", "update", "delete"]
@@ -52,7 +52,7 @@ class Report(TypedDict):
 
     `disturbance`: a connection that is opened or cut for a moment, because the change needs several commits.
     `unconfirmed`: hosts that did not confirm the new groups of ports in time, so they may have lost packets.
-    `readdressed`: the addresses that ports on hosts lose. `warnings`: statements that are probably slips.
+    `readdressed`: the addresses that ports on hosts lose. `warnings`: statements that are probably mistakes.
     """
 
     changes: list[Change]
@@ -100,7 +100,7 @@ def report(actual: Objects, desired: Desired) -> Report:
 
 
 def is_destructive(change: Change) -> bool:
-    """Whether a change deletes an object, takes an address away, or makes a port anew."""
+    """Whether a change deletes an object, removes an address, or replaces a port."""
     is_new_port = change.get("is_replaced", False) and change["kind"] == PortObject.kind
     return change["action"] == "delete" or "lost_addresses" in change or is_new_port
 

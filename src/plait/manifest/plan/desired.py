@@ -46,7 +46,7 @@ class Desired(NamedTuple):
 
 
 def desired(statements: Sequence[Statement | Blank], project: Project, *, prune: Prune) -> Desired:
-    """Return what the project is to have. Raises Misstated."""
+    """Return the desired objects of the project. Raises Misstated."""
     world = World(project.objects.values())
     stated: dict[Key, Statement] = {}
     in_lists: set[Key] = set()
@@ -172,7 +172,7 @@ def _inheriting(thing: Object, before: Object, fields: Iterable[Field]) -> Objec
 
 
 def _left_out(objects: Objects, in_lists: Container[Key], project: Project, world: World) -> dict[Key, str]:
-    """Return the objects of rule 4, each with the reason. An object stands for its parts."""
+    """Return the objects of rule 4, each with the reason. An object includes its parts."""
     lacking = [
         key
         for key, each in objects.items()

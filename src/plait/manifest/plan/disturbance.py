@@ -1,9 +1,9 @@
 """Whether a state between two others disturbs a connection: cuts one that both allow, or opens one that both
 deny.
 
-A connection passes if there is a way between its ends, and the filters of both allow it (`model/verdict.py`).
-All connections are compared, but not one by one. Addresses that are treated alike count once, and a set of
-packets is a number with one bit for each range that the rules distinguish.
+A connection passes if there is a path between its ends, and the filters of both allow it
+(`model/verdict.py`). All connections are compared, but not one by one. Addresses that are treated alike count
+once, and a set of packets is a number with one bit for each range that the rules distinguish.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -21,7 +21,7 @@ _INSIDE = (Door(""),)
 def disturbance(before: Traffic, between: Traffic, after: Traffic) -> str | None:
     """Return a description of one disturbed connection; None if there is none."""
     if lost := (before.offers & after.offers) - between.offers:
-        return f"{min(lost)} leads nowhere"
+        return f"{min(lost)} has no endpoint"
     if any(between.ends == each.ends and between.prefixes == each.prefixes for each in (before, after)):
         return None
     for version in BITS:

@@ -1,4 +1,4 @@
-"""The ways in which the change of an object lets more or fewer packets pass.
+"""The traffic that the change of an object allows or blocks.
 
 Each state of an object has facts that open or close. A change opens by an opening fact that it adds, and by a
 closing fact that it removes. The facts are of one object, so another one may still stop the packets.
@@ -128,7 +128,7 @@ class _State:
             case ChainObject():
                 packets = f"{', '.join(thing.ports) or 'all packets'} from {', '.join(thing.from_)}"
                 yield _Fact(
-                    False, f"leads {packets} to {', '.join(thing.to)} through {', '.join(thing.through)}"
+                    False, f"steers {packets} to {', '.join(thing.to)} through {', '.join(thing.through)}"
                 )
 
     def _way(self, thing: Object) -> str | None:
@@ -144,10 +144,10 @@ class _State:
             case RouteObject():
                 return f"routes {thing.prefix} to {thing.via or ', '.join(thing.next_hops)}"
             case FloatingObject() if thing.port is not None:
-                return f"leads {thing.address or 'an address'} of {thing.network} to port {thing.port}"
+                return f"forwards {thing.address or 'an address'} of {thing.network} to port {thing.port}"
             case PublishedObject():
                 target = f"port {thing.port}" if thing.port else f"service {thing.service}"
-                return f"leads {thing.number} from outside to {target}"
+                return f"forwards {thing.number} from outside to {target}"
             case BackendObject() if thing.owner in self._published and not thing.drain:
                 return "receives connections from outside"
             case FunctionObject(on_failure=OnFailure.BYPASS):

@@ -32,18 +32,18 @@ class Step(NamedTuple):
 
 
 class Stage(Enum):
-    PREPARE = auto()  # create what no packet meets yet
-    HIDE = auto()  # delete floating addresses and published ports
-    UNLINK = auto()  # delete ways between networks
+    PREPARE = auto()  # create objects that affect no packet yet
+    HIDE = auto()  # delete floating IPs and published ports
+    UNLINK = auto()  # delete interfaces, peerings, gateways and routes
     RETIRE = auto()  # delete ports and services, and subnets as soon as they are empty
     OPEN = auto()  # rules that let more pass
     JOIN = auto()  # ports enter their new groups, and stay in the old ones
     CHANGE = auto()  # ports and all else that stays
     CLOSE = auto()  # rules that let less pass
-    LINK = auto()  # create ways between networks
+    LINK = auto()  # create interfaces, peerings, gateways and routes
     POPULATE = auto()  # create ports and services
-    EXPOSE = auto()  # create floating addresses and published ports
-    CLEAR = auto()  # delete what no packet meets any more
+    EXPOSE = auto()  # create floating IPs and published ports
+    CLEAR = auto()  # delete objects that affect no packet any more
 
 
 _POLICIES = (

@@ -1,7 +1,7 @@
 """Taking the steps of an order on a copy of the store, by the same intents as the commands.
 
 Rule 1: a step waits for the objects that it needs. A step that is refused is tried again after others.
-Rule 2: objects that are in the way of a change are lifted: deleted, and created again as soon as possible.
+Rule 2: objects that block a change are lifted: deleted, and created again as soon as possible.
 Rule 3: the real store must not stop where an object is lifted, because the files may not describe all of it.
 """
 
@@ -77,7 +77,7 @@ class Rehearsal:
             await self._retry()
         for needed, steps in self._waiting.items():
             self._refused[steps[0].key] = Invalid(
-                f"it waits for {needed}, which waits in turn: break the circle"
+                f"it waits for {needed}, which waits in turn: break the cycle"
             )
             raise self._first_refusal()
 

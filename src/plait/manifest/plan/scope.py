@@ -3,7 +3,7 @@
 Comparing the whole project for each commit would make the cost of a change grow with its square.
 
 Rule 1: an island is a set of networks that routers join, at any moment of the change, with all their objects.
-No connection leads from one island to another, so only the islands that the writes concern are compared.
+No connection goes from one island to another, so only the islands that the writes concern are compared.
 Rule 2: ports that are alike now and in the end have the same connections, so two of them stand for all.
 """
 
@@ -185,7 +185,7 @@ def front_islands(versions: Sequence[tuple[str, Entity]]) -> Iterator[tuple[set[
 
 
 def _links(record: Entity) -> Iterator[tuple[Hashable, ...]]:
-    """Yield the things that a record puts on one island. Names count, because they survive a replacement."""
+    """Yield the objects that a record puts on one island. Names count, because they survive a replacement."""
     match record:
         case Network() | Router():
             yield record.kind, record.id
@@ -211,7 +211,7 @@ def _links(record: Entity) -> Iterator[tuple[Hashable, ...]]:
 
 
 def _islands(links: Iterable[Sequence[Hashable]]) -> dict[Hashable, _Island]:
-    """Return the island of each thing: the connected components of the graph that the links make."""
+    """Return the island of each object: the connected components of the graph that the links make."""
     neighbours: defaultdict[Hashable, list[Hashable]] = defaultdict(list)
     for linked in links:
         for each in linked:
@@ -236,7 +236,7 @@ def _prefixes(records: Iterable[Entity]) -> Iterator[str]:
 
 
 def _exposed(records: Sequence[Entity]) -> set[str | None]:
-    """Return the ids of the ports that floating addresses or published ports lead to at any moment."""
+    """Return the ids of the ports that are targets of floating IPs or published ports at any moment."""
     published = {each.service for each in records if isinstance(each, Publication)}
     return {
         each.port

@@ -1,4 +1,4 @@
-"""The facts that decide on a project's connections at one moment: the ways and filters of each address."""
+"""The facts that decide on a project's connections at one moment: the paths and filters of each address."""
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping
@@ -30,7 +30,7 @@ class Clause(NamedTuple):
 
 
 class Door(NamedTuple):
-    """A way between an address of the project and the outside, for some packets."""
+    """A path between an address of the project and the outside, for some packets."""
 
     name: str
     packets: Packets = ALL_PACKETS
@@ -83,7 +83,7 @@ class Traffic:
 
     @cached_property
     def offers(self) -> frozenset[str]:
-        """The services, floating addresses and published ports that lead to some endpoint."""
+        """The services, floating IPs and published ports that have an endpoint."""
         services = (each for each in self.entities.own(Service) if each.id in self._backends)
         served = {f"service {each.name} at {address}" for each in services for address in each.ips}
         return frozenset(served | {door.name for doors in self.doors.values() for door in doors})
@@ -145,7 +145,7 @@ class Traffic:
         return Topology.in_force(routers, self.entities.all(RouterInterface), self.entities.all(Peering))
 
     def _ways(self, network: str, subnet: str) -> tuple[frozenset[str], frozenset[Door], frozenset[Door]]:
-        """Return the subnets of the project that a subnet reaches, its ways in, and its ways out."""
+        """Return the subnets of the project that a subnet reaches, and its ingress and egress paths."""
         reaches, out = set(), set()
         both = {Door("its physical network")} if self.entities.get(Network, network).physical else set()
         for router in (
@@ -171,11 +171,11 @@ class Traffic:
 
     @cached_property
     def doors(self) -> Mapping[tuple[str | None, str], list[Door]]:
-        """The floating addresses and published ports, by the port and the address that they lead to."""
+        """The floating IPs and published ports, by their target port and address."""
         found = defaultdict(list)
         for floating in self.entities.own(FloatingAddress):
             if floating.inside is not None:
-                found[floating.port, floating.inside].append(Door(f"floating address {floating.address}"))
+                found[floating.port, floating.inside].append(Door(f"floating IP {floating.address}"))
         for each in self.entities.own(Publication):
             at = (
                 self.entities.get(FloatingAddress, each.floating).address

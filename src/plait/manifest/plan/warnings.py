@@ -1,4 +1,4 @@
-"""Statements that are valid and probably slips: rules that can never decide, and paths as user data."""
+"""Statements that are valid but probably mistakes: rules that can never decide, and paths as user data."""
 
 import re
 from collections import defaultdict
@@ -17,7 +17,7 @@ _PATH = re.compile(r"(\.{0,2}/|~/|@|file:)\S+|[\w./-]+\.(ya?ml|sh|cfg|txt|json|i
 _NAMED_AT_MOST = 3
 
 _Side = Span | tuple[str, str]
-"""The other side of a rule: a prefix, or the field and the name of a group. Everybody is the prefix /0."""
+"""The other side of a rule: a prefix, or the field and the name of a group. Any address is the prefix /0."""
 
 
 def warnings(desired: Desired, world: World) -> Iterator[str]:

@@ -43,7 +43,7 @@ _LONGEST_MESSAGE = 600
 
 
 class Place(NamedTuple):
-    """A place in a file; `path` leads to the field, like `networks.web.subnets[0]`."""
+    """A place in a file; `path` names the field, like `networks.web.subnets[0]`."""
 
     file: str
     line: int
@@ -98,7 +98,7 @@ class Parser:
         self._file, self._anchors = file, {}
         if control := _CONTROL.search(text):
             place = Place(file, text.count("\n", 0, control.start()) + 1)
-            raise place.error(f"character {control[0]!r} is no text: remove it, or save the file as UTF-8")
+            raise place.error(f"character {control[0]!r} is not text: remove it, or save the file as UTF-8")
         self._events = yaml.parse(_as_yaml(text), _LOADER)
         try:
             found = [self._node(event, 0) for event in self._events if isinstance(event, yaml.NodeEvent)]
@@ -150,7 +150,7 @@ class Parser:
             if isinstance(key.value, dict):
                 raise place.error(_TEMPLATE)
             if not isinstance(key.value, str):
-                raise place.error("the key is no text: write a name before the colon, in quotes if need be")
+                raise place.error("the key is not text: write a name before the colon, in quotes if need be")
             if key.value in found:
                 raise place.error(f"{key.value!r} is in line {found[key.value].line} already: write it once")
             value = next(children)
@@ -191,7 +191,7 @@ def _syntax_error(file: str, text: str, error: yaml.MarkedYAMLError) -> Misstate
     for number, line in enumerate(lines, 1):
         if _CONFLICT.match(line):
             return Place(file, number).error(
-                "the line marks a conflict of git: resolve it, and remove the marks"
+                "the line marks a conflict in git: resolve it, and remove the markers"
             )
     is_json = text.lstrip().startswith("{")  # Between brackets, tabs are allowed.
     for near in (index, max(index - 1, 0)):

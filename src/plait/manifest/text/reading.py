@@ -18,7 +18,7 @@ from plait.model.checks import Invalid
 from plait.model.slips import keyword_question
 
 IGNORED = re.compile(r"^(x-|\$schema$)")
-"""Top-level keys that Plait skips: room for anchors, as in Compose, and the schema of a JSON file."""
+"""Top-level keys that Plait skips: those for anchors, as in Compose, and the schema of a JSON file."""
 MAX_CHARACTERS = 4096
 """Limit of any value except user data."""
 _WAYS_OUT = {
@@ -142,7 +142,7 @@ class _Reader:
         for name, field in fields_of(of).items():
             node = nodes.get(name)
             if node is not None and node.is_blank:
-                # A variable of a template was not set; a rule without its `cidr` would allow everybody.
+                # A variable of a template was not set; a rule without its `cidr` would allow any address.
                 raise given[name].error("the value is missing: write one, or null for the default")
             if node is None or node.value is None:
                 if field.default is REQUIRED:
@@ -185,12 +185,12 @@ def _scalar(field: Field, text: str) -> Any:
         return field.parse(text)
     if field.type is bool:
         if text.strip().lower() not in TRUTHS:
-            raise Invalid(f"{text!r} is no truth value: write true or false")
+            raise Invalid(f"{text!r} is not a boolean: write true or false")
         return TRUTHS[text.strip().lower()]
     if field.type is int:
         number = re.fullmatch(r"\s*([+-]?[0-9]{1,18})(\.0)?\s*", text)
         if number is None:
-            raise Invalid(f"{text!r} is no whole number: write decimal digits only")
+            raise Invalid(f"{text!r} is not an integer: write decimal digits only")
         return int(number[1])
     if issubclass(field.type, StrEnum):
         return spelling.choice(field.type, text, "value")

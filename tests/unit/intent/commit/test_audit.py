@@ -166,4 +166,4 @@ def test_audit_finds_a_floating_address_whose_port_lacks_the_target(outside: Sto
     other = item(outside[key].value.replace(b"10.0.0.2", b"10.0.0.9"))
     faults = list(find_faults({**outside, key: other, below: other}))
     assert len(faults) == 1
-    assert "leads to 10.0.0.9, which port" in faults[0]
+    assert "forwards to 10.0.0.9, which port" in faults[0]

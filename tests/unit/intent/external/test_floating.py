@@ -66,8 +66,8 @@ async def test_a_floating_address_that_can_not_be_is_refused(
     await claim_exit(store, "h1", ext.id)
     await intent.floating.create("ext", name="f", address="203.0.113.9")
     create = intent.floating.create
-    await refused(create("ext", name="f"), Taken, "there is a floating address 'f' in project 'default'")
-    await refused(create("ext", address="203.0.113.9"), Taken, "203.0.113.9 is taken by floating address 'f'")
+    await refused(create("ext", name="f"), Taken, "there is a floating IP 'f' in project 'default'")
+    await refused(create("ext", address="203.0.113.9"), Taken, "203.0.113.9 is taken by floating IP 'f'")
     await refused(create("ext", address="203.0.113.1"), Invalid, "203.0.113.1 is the gateway of")
     await refused(create("ext", address="203.0.113.2"), Taken, "203.0.113.2 is taken by host 'h1'")
     await refused(create("ext", address="203.0.113.255"), Invalid, "network or broadcast address")
@@ -111,15 +111,16 @@ async def test_one_address_stands_for_one_and_each_has_one(intent: Intent, refus
     await refused(
         intent.floating.assign("f", "b"),
         Taken,
-        f"floating address 203.0.113.2 stands for port 'a' ({port.id}) already: 'plait floating release f'",
+        f"floating IP 203.0.113.2 is assigned to port 'a' ({port.id}) already: "
+        "run 'plait floating release f'",
     )
     await refused(
         intent.floating.assign("g", "a"),
         Taken,
-        "address 10.0.0.2 of port 'a' has floating address 203.0.113.2 already: 'plait floating release f'",
+        "address 10.0.0.2 of port 'a' has floating IP 203.0.113.2 already: run 'plait floating release f'",
     )
-    await refused(intent.floating.release("g"), IntentError, "203.0.113.3 stands for nobody")
-    await refused(intent.floating.get("203.0.113.77"), NotFound, "no floating address '203.0.113.77'")
+    await refused(intent.floating.release("g"), IntentError, "203.0.113.3 is not assigned")
+    await refused(intent.floating.get("203.0.113.77"), NotFound, "no floating IP '203.0.113.77'")
 
 
 async def test_a_floating_address_may_stand_for_one_that_ports_share(
@@ -131,8 +132,8 @@ async def test_a_floating_address_may_stand_for_one_that_ports_share(
     made = await intent.floating.create("ext", name="f", port="a", inside="10.0.0.200")
     assert made.inside == "10.0.0.200"
     again = intent.floating.create("ext", port="b", inside="10.0.0.200")
-    await refused(again, Taken, "address 10.0.0.200 of port 'b' has floating address 203.0.113.2 already")
-    await refused(intent.ports.set("a", address_pairs=[]), InUse, "'plait floating release f' comes first")
+    await refused(again, Taken, "address 10.0.0.200 of port 'b' has floating IP 203.0.113.2 already")
+    await refused(intent.ports.set("a", address_pairs=[]), InUse, "run 'plait floating release f' first")
     assert await audit(store) == []
 
 
@@ -159,7 +160,7 @@ async def test_without_a_way_out_the_command_that_makes_one_is_named(intent: Int
     lone = await intent.ports.create(PortSpec(network="lone", name="lone"))
     subnet = lone.addresses[0].subnet
     create = intent.floating.create
-    problem = "no router leads from address 10.9.0.2 of port 'lone' to network 'ext': "
+    problem = "no router connects address 10.9.0.2 of port 'lone' to network 'ext': "
     await refused(
         create("ext", port="lone"),
         IntentError,
@@ -170,17 +171,24 @@ async def test_without_a_way_out_the_command_that_makes_one_is_named(intent: Int
     await refused(
         create("ext", port="lone"),
         IntentError,
-        f"{problem}'plait router interface add edge {subnet}' puts router 'edge', which does, on its subnet",
+        f"{problem}'plait router interface add edge {subnet}' attaches its subnet to router 'edge', "
+        "which has that gateway",
     )
     await intent.interfaces.remove("edge", "beside")
     await intent.routers.create("r")
     await intent.interfaces.add("r", subnet)
     await refused(
-        create("ext", port="lone"), IntentError, f"{problem}'plait router set-gateway r ext' makes 'r' do it"
+        create("ext", port="lone"),
+        IntentError,
+        f"{problem}'plait router set-gateway r ext' connects 'r' to it",
     )
     await intent.networks.create("lab", physical="lab")
     await intent.gateways.set("r", "lab")
-    await refused(create("ext", port="lone"), IntentError, "router 'r' leads elsewhere: choose that network")
+    await refused(
+        create("ext", port="lone"),
+        IntentError,
+        "router 'r' has its gateway on another network: choose that network",
+    )
     await intent.gateways.unset("r")
     await intent.gateways.set("r", "ext")
     assert (await create("ext", port="lone")).inside == "10.9.0.2"
@@ -196,7 +204,7 @@ async def test_another_projects_port_and_address_are_not_ones_own(
     await other.floating.create("default/ext", name="f")
     await refused(other.floating.assign("f", "a"), NotFound, "there is no port 'a' in project 'other'")
     await refused(other.floating.assign("f", port.id), NotFound, f"there is no port '{port.id}' in project")
-    await refused(other.floating.get("203.0.113.9"), NotFound, "no floating address '203.0.113.9' in project")
+    await refused(other.floating.get("203.0.113.9"), NotFound, "no floating IP '203.0.113.9' in project")
     await refused(other.floating.create("ext"), NotFound, "there is no network 'ext' in project 'other'")
 
 
@@ -205,7 +213,7 @@ async def test_the_id_selects_an_address_that_two_networks_have(intent: Intent, 
     await intent.networks.create("lab", physical="lab", subnets=["203.0.113.0/24"])
     one = await intent.floating.create("ext", address="203.0.113.9")
     await intent.floating.create("lab", address="203.0.113.9")
-    await refused(intent.floating.get("203.0.113.9"), IntentError, "there are 2 floating addresses")
+    await refused(intent.floating.get("203.0.113.9"), IntentError, "there are 2 floating IPs")
     assert await intent.floating.get(one.id) == one
 
 
@@ -213,7 +221,7 @@ async def test_an_address_that_something_leads_to_stays_the_ports(intent: Intent
     await routed_out(intent)
     await intent.secondary_addresses.add("a", address="10.0.0.77")
     await intent.floating.create("ext", name="f", port="a", inside="10.0.0.77")
-    leads = "203.0.113.2 leads to 10.0.0.77 of port 'a': 'plait floating release f' comes first"
+    leads = "203.0.113.2 is assigned to 10.0.0.77 of port 'a': run 'plait floating release f' first"
     await refused(intent.secondary_addresses.remove("a", "10.0.0.77"), InUse, leads)
     await refused(intent.ports.set("a", addresses=("10.0.0.2", "fd00::2")), InUse, leads)
     await intent.ports.set("a", addresses=("10.0.0.77", "10.0.0.78"))

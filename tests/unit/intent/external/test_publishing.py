@@ -74,7 +74,7 @@ async def test_a_number_is_one_things_at_a_host(intent: Intent, refused) -> None
     port = await intent.ports.get("a")
     await publish(eighty, network="ext", port="a", host="h1", name="one")
     taken = (
-        "port 80/tcp of network 'ext' is published at host 'h1' already, as 'one', and leads to "
+        "port 80/tcp of network 'ext' is published at host 'h1' already, as 'one', and forwards to "
         f"port 'a' ({port.id}): choose another number"
     )
     await refused(publish(eighty, network="ext", port="b", host="h1"), Taken, taken)
@@ -101,7 +101,9 @@ async def test_a_published_port_that_can_not_be_is_refused(intent: Intent, refus
     await refused(publish(eighty, network="web", port="a"), IntentError, "network 'web' is not external")
     await refused(publish(eighty, network="ext", port="nope"), NotFound, "there is no port 'nope'")
     await refused(publish(eighty, network="ext", service="nope"), NotFound, "there is no service 'nope'")
-    await refused(publish(eighty, network="ext"), Invalid, "either a port or a service: name one of them")
+    await refused(
+        publish(eighty, network="ext"), Invalid, "either a port or a service as its target: name one of them"
+    )
     await refused(publish(eighty, network="ext", port="a", host="h9"), NotFound, "host 'h9' is not known")
     await refused(
         publish(eighty, network="ext", port="a", name="p"), Taken, "a published port 'p' in project"
@@ -139,14 +141,14 @@ async def test_it_leads_to_the_addresses_that_have_a_way_out(intent: Intent, ref
     await refused(
         publish(parse_number("82"), network="ext", port="a", inside=["fd00::2"]),
         IntentError,
-        "no router leads from address fd00::2 of port 'a' to network 'ext'",
+        "no router connects address fd00::2 of port 'a' to network 'ext'",
     )
     await intent.gateways.unset("edge")
     await refused(
         publish(parse_number("82"), network="ext", port="a"),
         IntentError,
-        "no router leads from address 10.0.0.2 of port 'a' to network 'ext': "
-        "'plait router set-gateway edge ext' makes 'edge' do it",
+        "no router connects address 10.0.0.2 of port 'a' to network 'ext': "
+        "'plait router set-gateway edge ext' connects 'edge' to it",
     )
     await intent.networks.create("empty")
     await intent.ports.create(PortSpec(network="empty", name="bare"))
@@ -200,7 +202,7 @@ async def test_an_address_that_is_published_stays_the_ports(intent: Intent, refu
     await refused(
         intent.ports.set("a", addresses=("10.0.0.2",)),
         InUse,
-        "port 'a' would lose addresses of 1 published port (80/tcp): 'plait unpublish p' comes first",
+        "port 'a' would lose addresses of 1 published port (80/tcp): run 'plait unpublish p' first",
     )
     await intent.ports.set("a", addresses=("10.0.0.2", "fd00::2", "10.0.0.9"))
 

@@ -214,7 +214,7 @@ async def test_a_port_may_send_as_more_than_it_has(intent: Intent, web: str) -> 
         ("10.0.0.254", Invalid, "address pair 10.0.0.254/32 is the address that a router has in 10.0.0.0/24"),
         ("10.0.0.2", Taken, "address 10.0.0.2 of an address pair is taken by port 'other'"),
         (f"10.0.0.100,{MAC}", Taken, f"MAC {MAC} of an address pair is taken by port 'other'"),
-        ("224.0.0.0/4", Invalid, "has addresses that no station can have"),
+        ("224.0.0.0/4", Invalid, "has addresses that no endpoint can have"),
     ],
 )
 async def test_a_single_address_of_a_pair_is_nobody_elses(
@@ -277,7 +277,7 @@ async def test_ports_made_together_may_not_send_as_each_other(intent: Intent, we
         PortSpec(network=web, name="a", address_pairs=(parse_pair("10.0.0.50"),)),
         PortSpec(network=web, name="b", addresses=("10.0.0.50",)),
     ]
-    await refused(intent.ports.create_many(specs), Taken, "address pair 10.0.0.50/32 of port 'a' covers")
+    await refused(intent.ports.create_many(specs), Taken, "address pair 10.0.0.50/32 of port 'a' overlaps")
     twins = await intent.ports.create_many(
         [PortSpec(network=web, address_pairs=(parse_pair("10.0.0.2"),)) for _ in range(3)]
     )

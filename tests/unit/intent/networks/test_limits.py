@@ -44,10 +44,10 @@ async def test_networks_and_floating_addresses_are_limited_too(intent: Intent, r
     await refused(
         limits.set(Kind.FLOATING, "f", QosChange(dscp=1)),
         IntentError,
-        "203.0.113.2 marks nothing: set the DSCP",
+        "203.0.113.2 can't set a DSCP: set the DSCP",
     )
     await refused(limits.set(Kind.PORT, "nope", slow), NotFound, "there is no port 'nope'")
-    await refused(limits.unset(Kind.FLOATING, "nope"), NotFound, "there is no floating address 'nope'")
+    await refused(limits.unset(Kind.FLOATING, "nope"), NotFound, "there is no floating IP 'nope'")
     for wrong in ((0, None), (1, 0), (MAX_KBIT_S + 1, None)):
         await refused(
             limits.set(Kind.PORT, "b", QosChange(egress=wrong)), Invalid, "is out of range: choose 1"

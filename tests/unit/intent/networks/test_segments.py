@@ -107,7 +107,7 @@ async def test_what_is_on_every_host_needs_subnets_in_all_segments(
     await intent.networks.create("office", physical="office", other_segments=("plant",))
     office = await intent.subnets.create("office", "10.3.0.0/24")
     await intent.gateways.set("edge", "office")
-    leading = "network 'office' is the way out of 1 router (edge) on every host"
+    leading = "network 'office' is the gateway network of 1 router (edge) on every host"
     await refused(intent.subnets.set(office.id, physical="plant"), InUse, leading)
     await intent.gateways.unset("edge")
     assert (await intent.subnets.set(office.id, physical="plant")).physical == "plant"

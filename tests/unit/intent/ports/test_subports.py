@@ -88,7 +88,7 @@ async def test_what_can_not_be_is_refused_with_the_way_out(intent: Intent, refus
         ports.delete("vm1"), InUse, "port 'vm1' has 1 subport (c1): delete them first, or 'plait port set"
     )
     both = [subport("c3", 8), subport("c4", 8)]
-    await refused(ports.create_many(both), IntentError, "two of the ports asked for want '8'")
+    await refused(ports.create_many(both), IntentError, "two of the requested ports want '8'")
 
 
 async def test_a_port_has_as_many_subports_as_can_move_with_it(intent: Intent) -> None:

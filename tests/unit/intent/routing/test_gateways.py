@@ -52,7 +52,7 @@ async def test_a_pool_is_what_addresses_are_chosen_from(intent: Intent, refused)
 
 async def test_a_router_is_not_inside_of_the_network_that_it_leads_to(intent: Intent, refused) -> None:
     await routed_out(intent)
-    reason = "router 'edge' would reach 203.0.113.0/24 inside, and lead to 203.0.113.0/24 outside"
+    reason = "router 'edge' would reach 203.0.113.0/24 inside, and 203.0.113.0/24 outside"
     await refused(intent.interfaces.add("edge", "ext4"), Clash, reason)
 
 
@@ -93,7 +93,7 @@ async def test_a_router_leads_out_once(intent: Intent, store: MemoryStore, refus
     await refused(
         intent.gateways.set("edge", "ext", snat=False),
         Taken,
-        "has a gateway already, to network 'ext': 'plait router unset-gateway edge' comes first",
+        "has a gateway already, to network 'ext': run 'plait router unset-gateway edge' first",
     )
     assert (await intent.gateways.unset("edge")).gateway is None
     assert (await store.snapshot(keys.GATEWAYS)).items == {}
@@ -126,7 +126,7 @@ async def test_gateway_hosts_translate_with_addresses_of_the_routers_own(
     await refused(
         intent.hosts.delete("h2"),
         InUse,
-        "host 'h2' is a gateway host of router 'edge': give that another gateway first "
+        "host 'h2' is a gateway host of router 'edge': give the router another gateway first "
         "('plait router unset-gateway edge')",
     )
     await intent.routers.create("second")
@@ -136,7 +136,7 @@ async def test_gateway_hosts_translate_with_addresses_of_the_routers_own(
         intent.gateways.set("third", "ext", hosts=["h1"]),
         Full,
         "no address of network 'ext' is left, all of 203.0.113.10-203.0.113.11 of 203.0.113.0/24 are in use: "
-        "delete floating addresses, widen the pool",
+        "delete floating IPs, widen the pool",
     )
     await intent.routers.delete("second")
     await intent.gateways.set("third", "ext", hosts=["h1"])
@@ -155,7 +155,9 @@ async def test_a_router_takes_the_address_and_the_mac_that_it_is_given(intent: I
     await refused(set_("two", "ext", hosts=["h1"], addresses=["203.0.113.77"]), Taken, taken)
     await refused(set_("two", "ext", hosts=["h1"], mac=mac), Taken, f"MAC {mac} is taken in network 'ext'")
     two_of_v4 = ["203.0.113.78", "203.0.113.79"]
-    await refused(set_("two", "ext", hosts=["h1"], addresses=two_of_v4), Invalid, "one address of each IP")
+    await refused(
+        set_("two", "ext", hosts=["h1"], addresses=two_of_v4), Invalid, "one external address of each IP"
+    )
     await refused(set_("two", "ext", addresses=["203.0.113.78"]), Invalid, "only a router with gateway hosts")
 
     await intent.networks.create("more", subnets=["10.9.0.0/24"])
@@ -188,9 +190,7 @@ async def test_inside_subnet_may_not_overlap_an_outside_one(intent: Intent, refu
     await routed_out(intent)
     await intent.networks.create("twin")
     await intent.subnets.create("twin", "203.0.113.128/25", name="twin")
-    clash = (
-        "router 'edge' would reach 203.0.113.128/25 inside, and lead to 203.0.113.0/24 outside, which overlap"
-    )
+    clash = "router 'edge' would reach 203.0.113.128/25 inside, and 203.0.113.0/24 outside, which overlap"
     await refused(intent.interfaces.add("edge", "twin"), Clash, clash)
     await intent.routers.create("r")
     await intent.interfaces.add("r", "twin")
@@ -200,7 +200,7 @@ async def test_inside_subnet_may_not_overlap_an_outside_one(intent: Intent, refu
     await refused(intent.subnets.create("ext", "10.0.0.0/16"), Clash, "'edge' would reach 10.0.0.0/24 inside")
     await intent.gateways.unset("edge")
     await intent.subnets.create("ext", "10.0.0.0/16")
-    await refused(intent.gateways.set("edge", "ext"), Clash, "lead to 10.0.0.0/16 outside, which overlap")
+    await refused(intent.gateways.set("edge", "ext"), Clash, "and 10.0.0.0/16 outside, which overlap")
 
 
 async def test_another_projects_external_network_is_named_with_its_project(
@@ -213,7 +213,9 @@ async def test_another_projects_external_network_is_named_with_its_project(
     router = await other.gateways.set("r", "default/ext")
     assert list((await other.gateways.networks([router])).values()) == ["default/ext"]
     await intent.gateways.unset("edge")
-    await refused(intent.networks.delete("ext", cascade=True), InUse, "is the way out of 1 router (r)")
+    await refused(
+        intent.networks.delete("ext", cascade=True), InUse, "is the gateway network of 1 router (r)"
+    )
     await refused(other.gateways.set("r", "a b/ext"), Invalid, "project 'a b' is not a name")
 
 
@@ -224,7 +226,9 @@ async def test_an_external_network_goes_with_what_hosts_have_there(
     ext = await intent.networks.get("ext")
     for number in range(50):
         assert (await claim_exit(store, f"h{number}", ext.id)).exit is not None
-    await refused(intent.networks.delete("ext"), InUse, "network 'ext' is the way out of 1 router (edge)")
+    await refused(
+        intent.networks.delete("ext"), InUse, "network 'ext' is the gateway network of 1 router (edge)"
+    )
     await intent.gateways.unset("edge")
     await refused(intent.networks.delete("ext"), InUse, "network 'ext' has 2 subnets")
     await intent.subnets.delete("ext4")

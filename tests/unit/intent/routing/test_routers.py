@@ -124,7 +124,7 @@ async def test_a_route_leads_to_addresses_of_own_subnets(intent: Intent, refused
     for hops, error, why in (
         (["10.2.0.5"], Invalid, "next hop 10.2.0.5 lies in no subnet of router 'edge'"),
         (["10.1.0.1"], Invalid, "next hop 10.1.0.1 is router 'edge' itself"),
-        (["10.1.0.255"], Invalid, "next hop 10.1.0.255 is no station's address"),
+        (["10.1.0.255"], Invalid, "next hop 10.1.0.255 is not a usable address"),
         (["10.1.0.5", "10.1.0.5"], Invalid, "names a next hop twice"),
         (["fd00:1::5"], Invalid, "are of two families"),
         ([], Invalid, "needs either next hops or a router"),
@@ -140,7 +140,9 @@ async def test_a_route_leads_to_addresses_of_own_subnets(intent: Intent, refused
     )
     await refused(add("edge", "224.0.0.0/4", next_hops=["10.1.0.7"]), Invalid, "can be routed")
     await refused(
-        intent.interfaces.remove("edge", "four"), InUse, "route 0.0.0.0/0 of router 'edge' goes by 10.1.0.5"
+        intent.interfaces.remove("edge", "four"),
+        InUse,
+        "route 0.0.0.0/0 of router 'edge' has the next hop 10.1.0.5",
     )
     await refused(intent.routes.remove("edge", "10.9.0.0/16"), NotFound, "has no route for 10.9.0.0/16")
     await intent.routes.remove("edge", "0.0.0.0/0")
@@ -190,7 +192,7 @@ async def test_the_load_is_not_shared_with_another_router(intent: Intent, refuse
     await refused(
         intent.routes.add("second", "10.9.0.0/16", next_hops=["10.1.0.1"]),
         Clash,
-        "packets would go round in a circle: second -> edge -> second",
+        "the routes would form a loop: second -> edge -> second",
     )
 
 
@@ -215,7 +217,7 @@ async def test_routers_are_joined_when_both_sides_say_so(intent: Intent, refused
     await refused(
         other.routes.add("edge", "10.9.0.0/16", via="default/edge"),
         Clash,
-        "packets would go round in a circle: edge -> default/edge -> edge",
+        "the routes would form a loop: edge -> default/edge -> edge",
     )
     await refused(
         intent.peerings.remove("edge", "other/edge"), InUse, "router 'edge' has 1 route (10.9.0.0/16) through"
@@ -288,7 +290,7 @@ async def test_removing_an_interface_is_refused_when_routes_would_form_a_circle(
     await refused(
         intent.interfaces.remove("edge", "inside"),
         Clash,
-        "packets would go round in a circle: edge -> other/edge -> edge",
+        "the routes would form a loop: edge -> other/edge -> edge",
     )
     await other.routes.remove("edge", "10.9.0.0/24")
     await intent.interfaces.remove("edge", "inside")

@@ -84,7 +84,7 @@ async def test_another_target_takes_over_when_its_container_is_ready_and_is_roll
     before = await shop.intent.published.list()
     await shop.declare("b", "80:9090", publish="8088:80")
     assert (await shop.ports(), await shop.taking()) == ({"80:9090"}, {"b"})
-    with pytest.raises(IntentError, match="leads port 80/tcp to 9090, not to 8080"):
+    with pytest.raises(IntentError, match="forwards port 80/tcp to 9090, not to 8080"):
         await shop.declare("a", publish="8088:80")
     await shop.remove("b")
     assert (await shop.ports(), await shop.taking()) == ({"80:8080"}, {"a"})

@@ -91,7 +91,7 @@ async def test_a_service_in_a_network_whose_endpoints_number_themselves_does_so_
         (spec("web", "n", "80=x", "81=X"), Invalid, "two ports called 'x'"),
         (ServiceSpec(name="web", network="n", ports=()), Invalid, "has no port: give one with --port"),
         (spec("web", "n", *(str(i) for i in range(1, 35))), Invalid, "34 ports: 32 is the most"),
-        (spec(health=HealthCheck(Check.UDP)), Invalid, "has no udp port that health check udp could ask at"),
+        (spec(health=HealthCheck(Check.UDP)), Invalid, "has no udp port that health check udp could probe"),
         (spec("web", "n", "5/sctp", health=HealthCheck(Check.TCP)), Invalid, "no tcp port"),
     ],
 )
@@ -270,9 +270,9 @@ async def test_a_backend_that_cannot_be_is_refused(world, refused) -> None:
     await refused(world.backends.add("web", "a"), Taken, "is a backend of service 'web' already")
     await refused(world.backends.add("web", "x"), NotFound, "there is no port 'x'")
     await refused(world.backends.add("x", "a"), NotFound, "there is no service 'x'")
-    await refused(world.backends.set("web", "b", weight=2), NotFound, "no backend of service 'web'")
-    await refused(world.backends.remove("web", "b"), NotFound, "no backend of service 'web'")
-    await refused(world.backends.drain("web", "b"), NotFound, "no backend of service 'web'")
+    await refused(world.backends.set("web", "b", weight=2), NotFound, "not a backend of service 'web'")
+    await refused(world.backends.remove("web", "b"), NotFound, "not a backend of service 'web'")
+    await refused(world.backends.drain("web", "b"), NotFound, "not a backend of service 'web'")
     await refused(
         world.backends.add("web", "d"), IntentError, "'plait router interface add ROUTER SUBNET...'"
     )
@@ -325,7 +325,7 @@ async def test_a_port_is_behind_so_many_services_and_no_more(world, refused) -> 
         await world.services.create(spec(f"s{number}"))
     for number in range(32):
         await world.backends.add(f"s{number}", "a")
-    await refused(world.backends.add("s32", "a"), Full, "32 services or such lead to port 'a'")
+    await refused(world.backends.add("s32", "a"), Full, "32 services or other objects use port 'a'")
     await world.ports.set("a", addresses=("10.0.0.200",))
     await world.ports.delete("a")
 
@@ -347,7 +347,7 @@ async def test_a_service_hears_of_other_addresses_of_its_backends(world) -> None
     await world.secondary_addresses.add("a", address="fd00::200")
     state = await world.services.state(service.id)
     assert state.backends[0].backend.ips == ("10.0.0.200", "fd00::200")
-    with pytest.raises(InUse, match="'plait backend remove SERVICE a' comes first"):
+    with pytest.raises(InUse, match="run 'plait backend remove SERVICE a' first"):
         await world.ports.set("a", addresses=())
 
 
