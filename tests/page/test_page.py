@@ -186,15 +186,25 @@ def test_a_floating_address_is_drawn_and_found(show):
 
 
 def test_the_map_shows_the_name_beside_a_title(show, site):
-    site.shop(lambda shop: shop.networks.set("mail", title="Post office"))
-    expect(show().locator(".network .label", has_text="Post office")).to_contain_text("mail")
-    site.shop(lambda shop: shop.networks.set("mail", title=""))
+    async def entitle(shop, title):
+        await shop.networks.set("mail", title=title)
+        await shop.routers.set("edge", title=title)
+        await shop.ports.set("web-1", title=title)
+
+    site.shop(lambda shop: entitle(shop, "Post office"))
+    page = show()
+    expect(page.locator(".network .label", has_text="Post office")).to_contain_text("mail")
+    expect(page.locator(".router .label", has_text="Post office")).to_contain_text("edge")
+    expect(page.locator(".endpoint[title*='Post office']")).to_have_attribute("title", re.compile("web-1"))
+    site.shop(lambda shop: entitle(shop, ""))
 
 
 def test_why_finds_the_published_port_of_a_service(show, site):
     site.shop(
         lambda shop: shop.published.publish(PortNumber(8080, 80), network="default/office", service="orders")
     )
+    found = show(q="8080/tcp").locator(".network .tag[data-dim=false]")
+    expect(found.filter(has_text="8080/tcp")).to_have_text("8080/tcp → orders")
     expect(ask(show, "198.51.100.7 orders").locator(".way").first).to_contain_text("203.0.113.2")
     site.shop(lambda shop: shop.published.unpublish("8080/tcp"))
 

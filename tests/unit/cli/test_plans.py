@@ -417,7 +417,8 @@ def test_files_are_checked_before_a_store_exists(plait: Cli) -> None:
     shown = plait("diff", "-f", names[0], *nowhere)
     assert (shown.code, shown.out.splitlines()[0]) == (3, "create: network web")
     assert "there is no store" in shown.err
-    assert plait("apply", "--dry-run", "-f", names[0], *nowhere).code == 0
+    both = plait("apply", "--dry-run", "-f", names[0], file("groups: {g: {}}", "c.yaml"), *nowhere)
+    assert (both.code, "network web" in both.out, "group g" in both.out) == (0, True, True)
     assert not missing.exists()
 
 
