@@ -185,6 +185,7 @@ def test_a_member_finds_the_external_networks(member):
     [network] = member.ok("GET", "networks", {"external": True})["items"]
     assert (network["name"], network["physical"], network["subnets"]) == (OUTSIDE, "wan", ["203.0.113.0/24"])
     assert member.ok("GET", f"networks/{network['id']}") == network
+    assert member("PATCH", f"networks/{network['id']}", {"title": "mine"}).status_code == 404
     rows = member.ok("GET", "/topology")["rows"]
     assert [(row["kind"], row["name"]) for row in rows if row["project"] == "provider"] == [
         ("network", "outside")

@@ -1,9 +1,11 @@
 """ETag and If-Match (RFC 9110, 13.1.1). The tag of an object is the revision of its main record."""
 
 from dataclasses import dataclass
+from typing import Any
 
 from plait.api.running.commits import Versioned, changed_since
-from plait.intent import Intent
+from plait.intent import Intent, NotFound
+from plait.intent.lookup.listing import external_networks
 from plait.intent.lookup.names import record_key
 from plait.store import keys
 from plait.store.api import ABSENT, KeyAt
@@ -23,7 +25,7 @@ async def versioned(intent: Intent, subject: Subject) -> Versioned:
 
     The revision is read before the command runs, so a tag is never newer than the body that it comes with.
     """
-    thing = await getattr(intent, subject.collection).get(subject.ref)
+    thing = await _found(intent, subject)
     key = keys.inventory(subject.ref) if subject.collection == "hosts" else record_key(type(thing), thing.id)
     assert key is not None
     item = (await intent.store.get([key])).items.get(key)
@@ -33,3 +35,14 @@ async def versioned(intent: Intent, subject: Subject) -> Versioned:
     if "*" not in tags and str(revision) not in tags:
         raise changed_since(subject.if_match)
     return Versioned(intent.store, KeyAt(key, revision), is_fenced="*" not in tags)
+
+
+async def _found(intent: Intent, subject: Subject) -> Any:
+    """Return the project's object, or an external network of another project by its id. Raises NotFound."""
+    try:
+        return await getattr(intent, subject.collection).get(subject.ref)
+    except NotFound:
+        for each in await external_networks(intent.store) if subject.collection == "networks" else ():
+            if each.id == subject.ref:
+                return each
+        raise
