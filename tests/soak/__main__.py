@@ -2,12 +2,12 @@
 
     python -m tests.soak [--minutes 10 | --faults 200] [--seed 1] [--reach evpn] [--only "agent killed" ...]
 
-A round brings about a fault, lets users work, and mends the fault. Then the store has to be sound, every port
+A round brings about a fault, lets users work, and repairs it. Then the store has to be sound, every port
 up, every flow as a fresh compile has it, and every pair of a network has to answer, but none across networks.
 All kinds come once before one comes again; after them come rounds with several faults at once. The same seed
-brings the same faults to the same hosts. The report says who was silent for how long.
+brings the same faults to the same hosts. The report lists each outage and its length.
 
-Status 1: somebody was silent who should not be, or an audit failed; then the lab is left standing.
+Status 1: an endpoint had an unexpected outage, or an audit failed; then the lab is left running.
 """
 
 import argparse

@@ -25,7 +25,7 @@ _LONGEST_WAIT_S = 0.05
 def bad_line(
     lab: Lab, host: LabHost, *, delay_s: float = 0, lost: float = 0, doubled: float = 0
 ) -> Iterator[None]:
-    """While the block lasts, frames in both directions are late; `lost` and `doubled` are shares of them."""
+    """Delay frames in both directions during the block; `lost` and `doubled` are fractions of them."""
     fabric, near, far = lab.settings.fabric, f"{host.name}-near", f"{host.name}-far"
     netns.ip_batch(
         [

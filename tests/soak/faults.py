@@ -1,4 +1,4 @@
-"""The kinds of faults. Each is a block: the fault lasts while it runs, and is mended at its end."""
+"""The kinds of faults. Each is a block: the fault lasts while it runs, and is repaired at its end."""
 
 import json
 import resource
@@ -100,7 +100,7 @@ def _both_killed(stage: Stage, host: LabHost) -> Iterator[None]:
 
 @contextmanager
 def _by_hand(command: str, stage: Stage, host: LabHost) -> Iterator[None]:
-    """Somebody runs a tool of Open vSwitch; the agent has to mend that."""
+    """An operator runs a tool of Open vSwitch; the agent has to repair the result."""
     run(command.split(), env=host.switch.env)
     yield
 

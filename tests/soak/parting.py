@@ -2,7 +2,7 @@
 
     python -m tests.soak.parting [--reach gossip ...] [--apart-s 60]
 
-Says after how long each side had forgotten the other's endpoints; how long after they were joined again all
+Prints after how long each side had forgotten the other's endpoints; how long after they were joined again all
 knew those that had stayed where they were; and when nothing was stale or missing on any host: by the flows of
 all switches against where the endpoints are, and by an audit.
 """

@@ -12,7 +12,7 @@ HEAD = (
 
 
 class Report:
-    """`breaches`: where somebody suffered who should not have."""
+    """`breaches`: the outages of endpoints that the fault should not have affected."""
 
     def __init__(self) -> None:
         self._heard: dict[str, list[tuple[Heard, Heard]]] = defaultdict(list)

@@ -72,7 +72,7 @@ class Stage:
         return wait_until(lambda: next(filter(leads, self.lab.storage.members), None), "etcd has a leader")
 
     def offer_to_docker(self, network: str) -> None:
-        """Its containers are in the group of the network's name."""
+        """Its containers are in the security group of the network's name."""
         options = ("--opt", f"plait.network={network}", "--opt", f"plait.groups={network}")
         drivers = ("--driver", "plait", "--ipam-driver", "plait")
         self.engine.docker("network", "create", *drivers, *options, network)

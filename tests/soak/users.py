@@ -1,7 +1,7 @@
-"""Random actions of users: make, move and remove containers in networks that use the same addresses.
+"""Random actions of users: create, move and remove containers in networks that use the same addresses.
 
 Rule 1: what a user began while the store was away may or may not have happened; `settle` finds out.
-Rule 2: nobody waits for a port to come up here; that all do is a matter of the verdict.
+Rule 2: no action waits for a port to come up; the verdict checks that all do.
 """
 
 import random
@@ -88,7 +88,7 @@ class Users:
         return name
 
     def flash(self) -> str:
-        """One name, made and deleted again and again, faster than anybody follows."""
+        """Create and delete one name repeatedly, faster than the agents follow."""
         network, host = self._choose.choice(NETWORKS), self._choose.choice(list(self._lab.hosts))
         spec = PortSpec(name="flash", network=network, host=host, device="v-flash")
 

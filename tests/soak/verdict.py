@@ -45,7 +45,7 @@ def _holds(what: str, wrong: Callable[[], object]) -> None:
 
 
 async def _not_up(intent: Intent, users: Users) -> list[str]:
-    """Ports whose agent did not say `up`, and what it says; an error may pass."""
+    """Return the ports that are not reported as `up`, with their states; an error may pass."""
     ports = list(users.ports.values())
     statuses = await intent.ports.statuses(ports)
     return [

@@ -1,4 +1,4 @@
-"""Filtered endpoints, one on each host, that talk all the time: they tell who was silent for how long.
+"""Filtered endpoints, one on each host, whose constant traffic measures each outage.
 
 Each pings the next one, streams to the one after that, and asks the third through a service.
 """
@@ -36,7 +36,7 @@ AT_A_CHANGE_S = 0.15
 
 @dataclass(slots=True)
 class Heard:
-    """The losses of some ways. `silent_ms`: the longest row of lost pings, but for those `at_changes`."""
+    """The losses of some paths. `silent_ms`: the longest row of lost pings, but for those `at_changes`."""
 
     silent_ms: int = 0
     at_changes: int = 0
@@ -83,7 +83,7 @@ class Witnesses:
 
     @contextmanager
     def listening(self, hit: Collection[str]) -> Iterator[tuple[Heard, Heard]]:
-        """Talk while the block lasts; then the two tell of the ways of the hosts `hit`, and of all others."""
+        """Send during the block; the two results are for the paths of the hosts `hit`, and for all others."""
         near, far = Heard(), Heard()
 
         def of(*ends: Endpoint) -> Heard:

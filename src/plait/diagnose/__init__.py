@@ -1,15 +1,15 @@
 """Questions that change nothing: `plait why`, `plait trace` and `plait status`, answered from the store.
 
-question.py      the ports, routers and groups that a question is about
+question.py      the ports, routers and security groups that a question is about
 connection.py    would a connection come about? Judged by policy and routes, without a packet
-                 (from_outside.py, to_outside.py, service.py: the parts of its way)
-path.py          a packet's way through the flows of each host that it passes
+                 (from_outside.py, to_outside.py, service.py: the parts of its path)
+path.py          a packet's path through the flows of each host that it passes
 observe/         real packets, as all hosts report them: `plait observe`, `plait trace --live`
 why.py, trace.py, status.py
                  the answers, as commands show them
 problems.py      the problems of ports, services and published ports, for the verdict in status.py
-connectivity/    the exception: `plait connectivity-test` makes endpoints, and removes them
+connectivity/    the exception: `plait connectivity-test` creates endpoints, and removes them
 bundle/          an archive for support, and answers from it
 who/             all senders that may reach a port
-live/            all objects in memory, and their changes as events: `plait events`, and the page
+live/            all objects in memory, and their changes as events: `plait events`, and the web UI
 """

@@ -42,7 +42,7 @@ def _overview(chain: Chain, steps: list[tuple[Function, list[MemberState]]]) -> 
     problems = (
         f"function {function.name!r} has no living member, so it "
         f"{'is bypassed' if condition == 'bypassed' else 'drops all packets'} "
-        f"('plait function show {function.name} --project {function.project}' says why)"
+        f"('plait function show {function.name} --project {function.project}' shows why)"
         for (function, _), condition in zip(steps, conditions, strict=True)
         if condition != "passing"
     )

@@ -20,7 +20,7 @@ class Detour(msgspec.Struct, frozen=True):
 
 
 def detour(stored: Stored, unready: Mapping[str, str], ends: tuple[Port, Port], attempt: Attempt) -> Detour:
-    """Return the way of a connection between two ports through functions; an empty one without a chain."""
+    """Return the functions that a connection between two ports passes; none without a chain."""
     topology = Topology.in_force(stored.routers, stored.interfaces, stored.peerings)
     notes: list[str] = []
     matching = (each for each in stored.chains.values() if _matches(each, ends, attempt))
@@ -40,7 +40,7 @@ def detour(stored: Stored, unready: Mapping[str, str], ends: tuple[Port, Port], 
                     because = f": {members[0].reason}" if members else ""
                     return Detour(reason=f"{called} has no living member{because}")
         if passed:
-            notes.append(f"chain {chain.name!r} leads it through {' and '.join(passed)}, which may drop it")
+            notes.append(f"chain {chain.name!r} steers it through {' and '.join(passed)}, which may drop it")
             break
     return Detour(tuple(notes))
 

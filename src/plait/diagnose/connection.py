@@ -1,9 +1,9 @@
 """Would policy and routing allow a connection? Decided from intent, without flows and without a packet. Pure.
 
-out of the sender   its groups' rules and defaults (egress)
-way                 the endpoint's first hop, then routers, to a network and an address there
-into the receiver   its groups' rules and defaults (ingress)
-answer              the same way back; stateful groups allow answers to all that they allow
+out of the sender   its security groups' rules and defaults (egress)
+path                the endpoint's first hop, then routers, to a network and an address there
+into the receiver   its security groups' rules and defaults (ingress)
+answer              the same path in reverse; stateful groups allow answers to all that they allow
 
 A connection to the outside is followed as far as the uplink (`to_outside.py`); for one from the outside, only
 the receiver's rules are checked (`ConnectionCheck.arrive`).
@@ -24,7 +24,7 @@ from plait.model.view.way import FirstHop, Way, first_hop, way
 
 
 class Arrival(msgspec.Struct, frozen=True):
-    """A receiving port, and the verdict of its groups; `reason`: why the connection is refused there."""
+    """A receiving port, and its security groups' verdict; `reason`: why the connection is refused there."""
 
     port: Port
     judgement: Judgement
@@ -32,7 +32,7 @@ class Arrival(msgspec.Struct, frozen=True):
 
 
 class Passage(msgspec.Struct, frozen=True, kw_only=True):
-    """One direction. Where several ways are possible there are several arrivals.
+    """One direction. It has one arrival for each possible path.
 
     `reason`: why the packet does not reach its arrivals; "" when it does.
     """
@@ -60,7 +60,7 @@ class Passage(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def judgements(self) -> tuple[Judgement, ...]:
-        """The verdicts of the sender's and of every possible receiver's groups."""
+        """The verdicts of the sender's and of every possible receiver's security groups."""
         return self.outward, *(each.judgement for each in self.arrivals)
 
     @property
@@ -88,7 +88,7 @@ class ConnectionCheck:
     def request(
         self, sender: Port, attempt: Attempt, *, places: tuple[FirstHop, Way] | None = None
     ) -> Passage:
-        """Follow the first packet; `places`: its way, if it does not go to the target itself."""
+        """Follow the first packet; `places`: its path, if it does not go to the target itself."""
         chosen = self.places(sender, attempt.source, attempt.target) if places is None else places
         return self._passage(sender, attempt, chosen, attempt.source, Direction.EGRESS)
 
@@ -105,18 +105,18 @@ class ConnectionCheck:
         return msgspec.structs.replace(back, reason=reason)
 
     def arrive(self, port: Port, attempt: Attempt) -> Arrival:
-        """Judge the first packet from an outside client, which is in no group, at the receiver."""
+        """Judge the first packet from an outside client, which is in no security group, at the receiver."""
         judgement = self._judge(port, Direction.INGRESS, attempt, is_outside=True)
         reason = self._unready.get(port.id) or self.denied(judgement)
         return Arrival(port, judgement, reason or self._unanswered(port, Direction.INGRESS, attempt))
 
     def onward(self, sender: Port, hop: FirstHop, network: str, target: str) -> Way:
-        """Return the way from a service to its backend in `network`, after the first hop to the service."""
+        """Return the path from a service to its backend in `network`, after the first hop to the service."""
         if hop.gateway is not None or network == sender.network:
             return way(self._topology, self._stored.networks, sender, hop.gateway, target)
         gateways = self._topology.interfaces_on(sender.network)
         ways = [way(self._topology, self._stored.networks, sender, each, target) for each in gateways]
-        nowhere = Way(reason=f"no router leads on to {target}")
+        nowhere = Way(reason=f"no router has a route to {target}")
         return next((each for each in ways if each.hops), next(iter(ways), nowhere))
 
     def joined(self, network: str) -> frozenset[str]:
@@ -124,7 +124,7 @@ class ConnectionCheck:
         return self._topology.joined(network)
 
     def places(self, sender: Port, source: str, target: str) -> tuple[FirstHop, Way]:
-        """Return the way of a packet by routing alone, without policy."""
+        """Return the path of a packet by routing alone, without policy."""
         is_neighbour = bool(self._holders(sender.network, target))
         hop = first_hop(
             sender,
@@ -164,14 +164,14 @@ class ConnectionCheck:
         return f"its answer does not come back: {back.reason or f'{attempt.source} is routed {where}'}"
 
     def _disabled_router(self, sender: Port) -> str:
-        """Return which router on the sender's network is disabled, and the way out; "" if none is."""
+        """Return which router on the sender's network is disabled, and the remedy; "" if none is."""
         here = {each.router for each in self._stored.interfaces if each.network == sender.network}
         routers = (each for id, each in self._stored.routers.items() if id in here and not each.enabled)
         disabled = next(routers, None)
         if disabled is None:
             return ""
         name = disabled.name
-        return f"router {name!r} is disabled: 'plait router set {name} --enabled' has it route again"
+        return f"router {name!r} is disabled: 'plait router set {name} --enabled' enables it"
 
     def holders(self, places: Iterable[tuple[str, str]]) -> list[Port]:
         """The ports that have one of these (network, address)."""
@@ -215,7 +215,7 @@ class ConnectionCheck:
         return msgspec.structs.replace(passage, arrivals=tuple(arrivals))
 
     def _of_request(self, sender: Port, attempt: Attempt, hop: FirstHop, taken: Way) -> Way:
-        """Return the way of a first packet where routes alone don't decide it.
+        """Return the path of a first packet where routes alone don't decide it.
 
         On a physical network, a packet for no endpoint goes onto the wire. A host answers its endpoints'
         pings of its own address outside.
@@ -260,7 +260,7 @@ class ConnectionCheck:
         return holders
 
     def _unanswered(self, port: Port, direction: Direction, attempt: Attempt) -> str:
-        """Return why a port's groups deny answers from or to the outside; "" if they don't."""
+        """Return why a port's security groups deny answers from or to the outside; "" if they don't."""
         judgement = self._judge(port, direction, attempt, is_answer=True, is_outside=True)
         return "" if judgement.is_allowed else f"its answer does not come back: {self.denied(judgement)}"
 
@@ -301,8 +301,12 @@ class ConnectionCheck:
         if judgement.rule is None:
             group = judgement.group.id if judgement.group is not None else judgement.port.groups[0]
             name = self._stored.name_of("group", group)
-            kind = "group" if judgement.group is None or judgement.group.stateful else "stateless group"
-            return f"{kind} {name!r} denies by default what goes {where}, and no rule allows it"
+            kind = (
+                "security group"
+                if judgement.group is None or judgement.group.stateful
+                else "stateless security group"
+            )
+            return f"{kind} {name!r} denies traffic {where} by default, and no rule allows it"
         group = self._stored.name_of("group", judgement.rule.group)
         rule = judgement.rule
         return f"rule {rule.name!r} (priority {rule.priority}) of group {group!r} denies it {where}"

@@ -25,7 +25,7 @@ class Restored(NamedTuple):
 
 
 def restored(view: View, compiler: Compiler, trace: Trace) -> Restored | None:
-    """Return the packet that a host sends without a tunnel; None if it takes another way.
+    """Return the packet that a host sends without a tunnel; None if it takes another path.
 
     The first packet of a connection that gets a number ends at the agent, which sends it on.
     """

@@ -1,4 +1,4 @@
-"""A packet's way in words: which router routed it, and which rule or default allowed it, at which end. Pure.
+"""A packet's path as text: which router routed it, and which rule or default allowed it, at which end. Pure.
 
 The text comes from the owners of the flows that matched: it reports what the flows did, not what they should
 do.
@@ -22,13 +22,13 @@ from plait.wire.openflow.match_text import match_text
 from plait.wire.openflow.parsed import GotoTable
 
 EVERYTHING = "everything else"
-"""The route of a router's default way."""
+"""A router's default route."""
 
 _RULES = {Table.EGRESS_RULES: Direction.EGRESS, Table.INGRESS_RULES: Direction.INGRESS}
 
 
 class Remark(msgspec.Struct, frozen=True, kw_only=True):
-    """A decision on the way: `text` describes it, the other fields name the host and the owner.
+    """A decision on the path: `text` describes it, the other fields name the host and the owner.
 
     `leg`: the index of its leg in the path, which may pass a host twice.
     """
@@ -70,7 +70,7 @@ def _of_leg(leg: Leg, site: Site, stored: Stored, sender: str, receiver: str) ->
 
 
 def _receiver(owner: Key, stored: Stored) -> str:
-    """Return the id of the port that a flow of this owner leads to; "" if it leads to none."""
+    """Return the id of the port to which a flow of this owner delivers; "" if there is none."""
     match owner.kind:
         case "station":
             return owner.id
@@ -119,12 +119,12 @@ def _judged(leg: Leg, direction: Direction, owner: Key, stored: Stored, *, port:
     rule = stored.rules.get(owner.id) if owner.kind == "rule" else None
     if rule is not None:
         return _by_rule(leg, rule, stored, name=name, where=where, is_onward=rule.direction is direction)
-    verdict = "let" if passes else "deny"
+    verdict = "allow" if passes else "deny"
     if owner.kind == "policy":
         groups = " and ".join(repr(stored.name_of("group", each)) for each in owner.id.split(","))
         text = f"no rule decides: the defaults of {groups} {verdict} it {where}"
     elif passes:
-        text = f"it is let {where} as a part of what was let before"
+        text = f"it is allowed {where} as part of an established connection"
     else:
         text = f"it is denied {where}: it belongs to no connection"
     return Remark(host=leg.host, text=text, port=name, is_denied=not passes)
@@ -133,7 +133,7 @@ def _judged(leg: Leg, direction: Direction, owner: Key, stored: Stored, *, port:
 def _by_rule(leg: Leg, rule: Rule, stored: Stored, *, name: str, where: str, is_onward: bool) -> Remark:
     group = stored.name_of("group", rule.group)
     is_denied = rule.action is Action.DENY
-    verb = "denies" if is_denied else "lets"
+    verb = "denies" if is_denied else "allows"
     whose = "" if is_onward else " as an answer"
     text = f"rule {rule.name!r} (priority {rule.priority}) of group {group!r} {verb} it {where}{whose}"
     return Remark(host=leg.host, text=text, port=name, rule=rule.name, group=group, is_denied=is_denied)

@@ -1,11 +1,11 @@
-"""A connection from outside: the endpoint that an address and port there lead to, and the rules that apply.
+"""A connection from outside: the endpoint behind an external address and port, and the rules that apply.
 
-floating address         its endpoint, at that endpoint's own host; or a port of it that is published, at a
+a floating IP            its endpoint, at that endpoint's own host; or a port of it that is published, at a
                          gateway host
 a host's address         on an uplink, or its own: a port that is published there, at an endpoint or a service
-an endpoint's own        on a physical network; or IPv6 that a router leads out untranslated
+an endpoint's own        on a physical network; or IPv6 that a router forwards without NAT
 
-A client outside is in no group.
+An external client is in no security group.
 """
 
 from collections.abc import Collection
@@ -116,9 +116,9 @@ async def enter(store: Store, records: QuestionRecords, asked: Asked) -> Enterin
 
 def _unassigned(entering: Entering, holder: str) -> Entering:
     if holder:
-        reason = f"{entering.address} is of {holder}: only answers get in there"
+        reason = f"{entering.address} belongs to {holder}: only answers are accepted there"
     else:
-        reason = f"nobody has the address {entering.address} of network {entering.network!r}"
+        reason = f"no endpoint has the address {entering.address} of network {entering.network!r}"
     return msgspec.structs.replace(entering, reason=reason)
 
 
@@ -134,7 +134,7 @@ def _has_outside(router: Router, network: Network, address: str) -> bool:
 def _at_gateway_host(stored: Stored, entering: Entering, router: Router) -> Entering:
     """Let a connection enter at the router's first gateway host that is alive."""
     if not router.enabled:
-        remedy = f"'plait router set {router.name} --enabled' has it route again"
+        remedy = f"'plait router set {router.name} --enabled' enables it"
         return msgspec.structs.replace(entering, reason=f"router {router.name!r} is disabled: {remedy}")
     hosts = () if router.gateway is None else router.gateway.hosts
     host = next((each for each in hosts if each in stored.hosts), None)
@@ -146,21 +146,21 @@ def _at_gateway_host(stored: Stored, entering: Entering, router: Router) -> Ente
 async def _floating(
     records: QuestionRecords, entering: Entering, network: Network, floating: FloatingAddress
 ) -> Entering:
-    called = f"floating address {floating.name!r}"
+    called = f"floating IP {floating.name!r}"
     entering = msgspec.structs.replace(entering, leads_to=called)
     if floating.router is not None:
         return await _shared(records, entering, network, floating)
     if floating.port is None or floating.inside is None or floating.port_network is None:
-        way_out = f"'plait floating assign {floating.name} PORT' makes it a port's"
-        return msgspec.structs.replace(entering, reason=f"{called} stands for nobody: {way_out}")
+        way_out = f"'plait floating assign {floating.name} PORT' assigns it"
+        return msgspec.structs.replace(entering, reason=f"{called} is not assigned to a port: {way_out}")
     ports = list(decoded(Port, await records.read([keys.port(floating.port_network, floating.port)])))
     if not ports:
-        return msgspec.structs.replace(entering, reason=f"{called} stands for a port that is gone")
+        return msgspec.structs.replace(entering, reason=f"{called} is assigned to a port that is deleted")
     if floating.inside in ports[0].shared_ips:
         await records.at(ports)
         ports = await records.holders(floating.port_network, floating.inside)
         if not ports:
-            reason = f"{called} stands for {floating.inside}, which no port says that it has"
+            reason = f"{called} is assigned to {floating.inside}, which no port announces"
             return msgspec.structs.replace(entering, reason=reason)
     return await _to_port(records, entering, network, ports[0], floating.inside, entering.number)
 
@@ -183,7 +183,7 @@ async def _shared(
         entering,
         network,
         (f"{AT_FLOATING}{floating.id}",),
-        at=f"floating address {floating.address}",
+        at=f"floating IP {floating.address}",
         way_out=f"'plait publish PORT {entering.number}/{entering.protocol} --address {floating.address}'",
     )
 
@@ -258,7 +258,9 @@ async def _by_number(
         None,
     )
     if publication is None:
-        reason = f"nothing is published at {entering.number}/{entering.protocol} of {at}: {way_out} does it"
+        reason = (
+            f"nothing is published at {entering.number}/{entering.protocol} of {at}: {way_out} publishes it"
+        )
         return msgspec.structs.replace(entering, reason=reason)
     called = f"published port {publication.name!r} at {entering.leads_to}"
     entering = msgspec.structs.replace(entering, leads_to=called)
@@ -274,7 +276,7 @@ async def _to_service(
     await records.service(publication.service)
     service = records.reading.stored().services.get(publication.service)
     if service is None:
-        return msgspec.structs.replace(entering, reason="it leads to a service that is gone")
+        return msgspec.structs.replace(entering, reason="it is forwarded to a service that is deleted")
     version = 6 if ":" in entering.client else 4
     address = next((each for each in service.ips if (":" in each) == (version == 6)), None)
     if address is None:
@@ -295,19 +297,21 @@ async def _to_published_port(
     ports = list(decoded(Port, await records.read([key])))
     inside = next((each for each in publication.inside if (":" in each) == (":" in entering.client)), None)
     if not ports or inside is None:
-        reason = "it leads to no address of that family" if ports else "it leads to a port that is gone"
+        reason = "its port has no address of that IP version" if ports else "its port is deleted"
         return msgspec.structs.replace(entering, reason=reason)
     if publication.is_shared:
         await records.at(ports)
         if not (ports := await records.holders(ports[0].network, inside)):
-            return msgspec.structs.replace(entering, reason=f"it leads to {inside}, which no port announces")
+            return msgspec.structs.replace(
+                entering, reason=f"it is forwarded to {inside}, which no port announces"
+            )
     return await _to_port(records, entering, network, ports[0], inside, publication.target_port)
 
 
 async def _routed(
     store: Store, records: QuestionRecords, entering: Entering, network: str
 ) -> Entering | None:
-    """An endpoint's own IPv6 address, if a router leads from it to the external network untranslated."""
+    """An endpoint's own IPv6 address, if a router connects it to the external network without NAT."""
     prefix = keys.gateway_prefix(network)
     routers = [key.removeprefix(prefix) for key in (await store.snapshot(prefix)).items]
     await records.reading.routers(routers)
@@ -343,7 +347,7 @@ async def _to_port(
     await records.outside()
     entering = msgspec.structs.replace(entering, port=port, host=entering.host or port.host or "")
     if (":" in entering.client) != (":" in inside):
-        return msgspec.structs.replace(entering, reason=f"{entering.client} is of another family")
+        return msgspec.structs.replace(entering, reason=f"{entering.client} has another IP version")
     attempt = Attempt(
         source=entering.client,
         target=inside,

@@ -31,7 +31,7 @@ def missing_link(stored: Stored, host: str) -> str:
     """Return why a host has no address on the host uplink's private link."""
     if (live := stored.hosts.get(host)) is not None and ABILITY not in live.abilities:
         return f"host {host!r} can't have the host uplink: run the newest agent there"
-    return f"the host uplink of host {host!r} is not ready: 'plait status' says why"
+    return f"the host uplink of host {host!r} is not ready: 'plait status' shows why"
 
 
 def public_address(stored: Stored, host: str, version: int) -> str | None:
@@ -68,7 +68,7 @@ def on_link(
 ) -> OnLink | None:
     """Return a client's connection behind the host's NAT or relay; None if the host has no link yet.
 
-    `inside`: the addresses that the port leads to.
+    `inside`: the addresses to which the port is forwarded.
     """
     exits = (each for each in stored.exits if (each.host, each.network) == (host, publication.network))
     versions = sorted({version_of(each) for each in inside})

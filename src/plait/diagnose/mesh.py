@@ -1,4 +1,4 @@
-"""How hosts that encrypt speak to each other, pair by pair, as both report it."""
+"""The encrypted paths between hosts, pair by pair, as both hosts report them."""
 
 from collections.abc import Iterable, Mapping
 
@@ -10,10 +10,10 @@ from plait.model.mesh import IN_FRAGMENTS
 
 
 class PairOfHosts(msgspec.Struct, frozen=True, kw_only=True):
-    """Two living hosts, by name: `since` when they speak, or (`answers` False) one has no answer.
+    """Two living hosts, by name: `since` when they are connected, or (`answers` False) one has no answer.
 
-    `relay`: the host that passes their packets on; "" if they speak directly. `slow`: what makes them slower
-    than they could be; "" if nothing does.
+    `relay`: the host that passes their packets on; "" if the path is direct. `slow`: what makes it slower
+    than it could be; "" if nothing does.
     """
 
     hosts: tuple[str, str]
@@ -24,14 +24,14 @@ class PairOfHosts(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def way(self) -> str:
-        """The way in words."""
+        """The path as text."""
         if not self.answers:
             return "no answer"
         return f"by a relay on {self.relay}" if self.relay else "directly"
 
 
 def pairs_of(states: Iterable[HostState]) -> tuple[PairOfHosts, ...]:
-    """Return the pairs with something to say to each other; those with a problem come first.
+    """Return the pairs that exchange traffic; those with a problem come first.
 
     If the hosts differ, the worse report counts, because packets need both directions.
     """

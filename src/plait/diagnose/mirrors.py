@@ -1,4 +1,4 @@
-"""The mirrors that copy a packet on its way, as notes of a trace."""
+"""The mirrors that copy a packet on its path, as notes of a trace."""
 
 from plait.intent.lookup.uses import uses_of_all
 from plait.model.entities import Port

@@ -1,7 +1,7 @@
-"""Addresses of ports that their endpoints don't have, since they made others.
+"""Addresses of ports that their endpoints don't have, because they generated others.
 
-Services, floating addresses and published ports lead to a port's own address. One that an endpoint made may
-be temporary, and ends without a word to the store.
+Services, floating IPs and published ports forward to a port's own address. One that an endpoint generated may
+be temporary, and the store does not learn when it expires.
 """
 
 from collections.abc import Mapping
@@ -10,7 +10,7 @@ from plait.model.entities import Port
 
 
 def missing_address(port: Port, address: str, instead: str, subnets: Mapping[str, str]) -> str:
-    """Say that `port` has `address` and its endpoint `instead`, and what gives it the first.
+    """Return the note that the endpoint of `port` uses `instead` in place of `address`, with the remedy.
 
     `subnets` are names by id.
     """
@@ -18,5 +18,5 @@ def missing_address(port: Port, address: str, instead: str, subnets: Mapping[str
     way_out = f"'plait subnet set {subnets.get(subnet, subnet)} --ipv6-mode stateful' gives it that one"
     return (
         f"the endpoint of port {port.name!r} uses {instead} instead of {address}, "
-        f"to which services, floating addresses and published ports lead: {way_out}"
+        f"to which services, floating IPs and published ports forward: {way_out}"
     )

@@ -1,4 +1,4 @@
-"""The packets of one question, each with its way, and the hosts that they passed."""
+"""The packets of one question, each with its path, and the hosts that they passed."""
 
 from collections.abc import Mapping
 
@@ -19,7 +19,7 @@ MAC_OUTSIDE = "02:00:00:00:00:fe"
 
 
 class Passage(msgspec.Struct, frozen=True):
-    """One packet's way. `what` describes the packet, `remarks` the decisions about it.
+    """One packet's path. `what` describes the packet, `remarks` the decisions about it.
 
     `sender` is the id of the port that it came from ("": outside), `state` what it was in its connection.
     """

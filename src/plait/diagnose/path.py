@@ -37,7 +37,7 @@ _PORT_NUMBER = re.compile(
     rf"|(?<=\bset_field:)0x[0-9a-f]+(?=->(?:{OUT_PORT.field}|{TUNNEL_PORT.field})\b)"
 )
 """The places in a flow's text that name a port of the switch: matches, outputs, and two registers."""
-_FOR_ITS_HOST = "it is for the host's own services: these answer questions for names, and check health"
+_FOR_ITS_HOST = "it is for the host's own services: these answer DNS queries and run health checks"
 
 
 class Site:
@@ -147,7 +147,7 @@ class Site:
         return next((other for each in members for other in each.ports if other != port), None)
 
     def uplink_at(self, ofport: int) -> str | None:
-        """Return the physical network that a port number of the switch leads to."""
+        """Return the physical network behind a port number of the switch."""
         return next((name for name, number in self._uplinks.items() if number == ofport), None)
 
     @property
@@ -411,7 +411,7 @@ class _Walk:
             TransportChoice(site.transport_at(sent.ofport)), sent.tun_id, str(vtep), site.host_at(vtep)
         )
         of_vni = (router for router in site.view.all(Router) if router.vni == crossing.vni)
-        # The same VNI leads to the router's gateway hosts, for packets that leave by them.
+        # The same VNI reaches the router's gateway hosts, for packets that leave by them.
         if any(crossing.host not in gateway_hosts(router) for router in of_vni):
             self._handed_over.append(crossing)
             return

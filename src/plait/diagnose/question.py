@@ -49,12 +49,12 @@ class QuestionRecords:
         if resolved.address and (id := await self._service_at(resolved.address)) is not None:
             return Target(service=await self.reading.service(id), address=resolved.address)
         for each in self._foreign_endpoints_at(self.reading.stored().networks, [resolved.address]):
-            note = f"{resolved.address} is behind VTEP {each.host.vtep}, which is taken for a host like ours"
+            note = f"{resolved.address} is behind VTEP {each.host.vtep}, which is treated as a Plait host"
             return msgspec.structs.replace(resolved, note=note)
         return resolved
 
     async def at(self, ports: Iterable[Port]) -> None:
-        """Ports that are asked about, their groups, routers around them, and the members of their chains."""
+        """The ports in question, their security groups, their routers, and the members of their chains."""
         new = [port for port in ports if port.id not in self._ports]
         self._ports |= {port.id: port for port in new}
         for port in new:
@@ -65,7 +65,7 @@ class QuestionRecords:
             await self.at(members)
 
     async def between(self, sender: Port, source: str, target: str) -> list[Port]:
-        """Read the ports with these addresses or those of next hops on the way; return those at its end."""
+        """Read the ports with these addresses or those of next hops on the path; return those at its end."""
         await self._holders(self.reading.stored().networks, (source, target))
         _, way = ConnectionCheck(self.reading.stored(), {}).places(sender, source, target)
         for network, address in way.hops:
@@ -154,7 +154,7 @@ class QuestionRecords:
             self.reading.stranger(each.endpoint, each.host)
 
     async def _that_made(self, network: str, addresses: Iterable[str]) -> set[str]:
-        """Return the ids of ports whose endpoints made one of these addresses; only their hosts record it."""
+        """Return the ids of ports whose endpoints generated one of the addresses; only hosts record that."""
         subnets = [each for each in self.reading.stored().subnets.values() if each.network == network]
         asked = {each for each in addresses if is_autonomous(subnets, each)}
         if not asked:
@@ -178,7 +178,7 @@ class QuestionRecords:
                         yield keys.address(subnet.id, address)
 
     async def _with_pairs(self, network: str, addresses: Iterable[str]) -> set[str]:
-        """The ids of ports that may have one of these besides their own: wide prefixes lead nothing there."""
+        """The ids of ports that may have one of these besides their own: wide prefixes attract no traffic."""
         prefix, asked = keys.address_pairs_prefix(network), set(addresses)
         found = (await self._store.snapshot(prefix)).items
         return {

@@ -45,8 +45,8 @@ def route(way: Way, target: str) -> str:
     _, _, known = way.reason.partition(": ")
     name = way.router.name
     return known or (
-        f"'plait router route add {name} {target} --next-hop ADDRESS' gives it one, "
-        f"'plait router set-gateway {name} NETWORK' a way out"
+        f"'plait router route add {name} {target} --next-hop ADDRESS' adds a route, and "
+        f"'plait router set-gateway {name} NETWORK' an external gateway"
     )
 
 

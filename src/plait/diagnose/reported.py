@@ -1,4 +1,4 @@
-"""Faults on a connection's way that no record of intent shows: agents see them, and report them. Pure."""
+"""Faults on a connection's path that no record of intent shows: agents see them, and report them. Pure."""
 
 from collections.abc import Mapping
 

@@ -21,7 +21,7 @@ from plait.model.view.way import FirstHop
 
 
 class Choice(msgspec.Struct, frozen=True, kw_only=True):
-    """A backend. With an attempt the connection may be led there: `there` and `back` are the results, or
+    """A backend. With an attempt the connection may be sent there: `there` and `back` are the results, or
     `arrival` for a sender outside.
 
     `reason`: why it does not get there, or its answer not back. `is_sender`: it is the sender itself.
@@ -39,7 +39,7 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
 class Served(msgspec.Struct, frozen=True, kw_only=True):
     """A connection to a service. `choices` are its backends; those with an attempt are chosen from.
 
-    `reason`: why it does not pass, wherever it is led.
+    `reason`: why it does not pass, whichever backend gets it.
     """
 
     state: ServiceState
@@ -81,13 +81,13 @@ class ServiceCheck:
         return state_of(service, backends, healths, stored.ports, self._unready)
 
     def _from(self, sender: Port, hop: FirstHop, state: BackendState, onward: Attempt) -> Choice:
-        """Led to a backend: the sender's rules, the way, the backend's rules, and back."""
+        """Judge a connection to one backend: the rules at both ends, the path, and the answer."""
         if state.backend.port == sender.id:
             return Choice(state=state, attempt=onward, is_sender=True)
         way = self._check.onward(sender, hop, state.backend.network, onward.target)
         there = self._check.request(sender, onward, places=(hop, way))
         reached = [each.port for each in there.arrivals if each.port.id == state.backend.port]
-        reason = there.why_not or ("" if reached else f"{onward.target} leads to another port")
+        reason = there.why_not or ("" if reached else f"{onward.target} is routed to another port")
         back = self._check.answer(reached[0], onward) if reached and not reason else None
         if back is not None and not back.passes:
             reason = f"its answer does not come back: {back.why_not}"
@@ -102,7 +102,7 @@ class ServiceCheck:
 
 
 def _led(state: ServiceState, attempt: Attempt, check: Callable[[BackendState, Attempt], Choice]) -> Served:
-    """Each backend, weighed if new connections are led to it."""
+    """Return each backend, judged if it gets new connections."""
     service = state.service
     port = next(
         (
@@ -139,7 +139,7 @@ def _reason(service: Service, choices: list[Choice], attempt: Attempt) -> str:
         return ""
     where = f"backend {failing[0].state.name!r} of service {service.name!r}"
     if len(failing) == len(chosen):
-        return f"{failing[0].reason} (it is led to {where})" if len(chosen) == 1 else failing[0].reason
+        return f"{failing[0].reason} (it is sent to {where})" if len(chosen) == 1 else failing[0].reason
     return f"{len(failing)} of {counted(len(chosen), 'backend')} fail, like {where}: {failing[0].reason}"
 
 

@@ -84,7 +84,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def unguarded_because(self) -> str | None:
-        """Why frames have no budgets although its options ask for them; None if all is well."""
+        """Why ports have no frame limits although its options ask for them; None if all is well."""
         live = self.state.live
         return None if live is None or live.budgets in ("", "on", "off") else live.budgets
 
@@ -111,7 +111,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
         states = ((PortState.ERROR, "in error"), (PortState.DOWN, "down"), (SILENT, "not yet seen"))
         found = [f"{counted(counts[state], 'port')} {words}" for state, words in states if counts[state]]
         if found:
-            found[-1] += f" ('plait port list --host {self.state.host.name}' says why)"
+            found[-1] += f" ('plait port list --host {self.state.host.name}' shows why)"
         return tuple(found)
 
     def _faults(self) -> tuple[str, ...]:
@@ -122,9 +122,9 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
             lacks = f", and lacks {counted(self.held.ports, 'port')} of it" if self.held.ports else ""
             return (
                 f"keeps its flows and does not follow this store: {self.held.reason}{lacks} "
-                f"('plait store accept {name}' has the host go on with it)",
+                f"('plait store accept {name}' makes the host follow it)",
                 *(
-                    f"address {each} is doubled: this store gave it to another port"
+                    f"address {each} is a duplicate: this store allocated it to another port"
                     for each in self.held.doubled
                 ),
             )
@@ -132,17 +132,21 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
         ports = f", {counted(self.unknown, 'port')} unknown" if self.unknown else ""
         if self.state.lost_by:
             by = " and ".join(self.state.lost_by)
-            return (f"lost, its switch answers no probes of {by}{ports}: check its power, link and switch",)
+            return (
+                f"unreachable, its switch answers no probes from {by}{ports}: "
+                "check its power, link and switch",
+            )
         if self.state.agentless is not None and self.state.health is None:
             if self.state.alive:
                 return (f"no controller drives it{ports}: see 'plait controller list'",)
             return (
-                f"calls no controller{since}{ports}: see 'ovs-vsctl show' there, or 'plait host delete' it",
+                f"not connected to a controller{since}{ports}: see 'ovs-vsctl show' there, "
+                "or 'plait host delete' it",
             )
         if not self.state.alive and self.state.health is None and self.state.host.is_unattended:
             return (
-                f"unattended{since}{ports}: its switch goes on with outdated flows; start its agent, or mend "
-                "its way to the store",
+                f"agent down{since}{ports}: its switch still forwards by outdated flows; start its agent, or "
+                "restore its connection to the store",
             )
         if not self.state.alive and self.state.health is None:
             return (f"not alive{since}{ports}: start its agent, or 'plait host delete' it",)
@@ -150,14 +154,14 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
         if not self.state.alive:
             found.append("its agent runs, but could not set up the switch yet")
         if self.state.health is None:
-            found.append(f"its agent says nothing{since}{ports}: it is stopped, or has only just started")
+            found.append(f"its agent does not report{since}{ports}: it is stopped, or has only just started")
         else:
             found.extend(f"{name}: {state}" for name, state in self.state.health.components if state != "ok")
         return tuple(found)
 
 
 class Overview(msgspec.Struct, frozen=True):
-    """All hosts and chains, and how much leads in from outside.
+    """All hosts and chains, and the numbers of floating IPs and published ports.
 
     `problems` are those of the store; `others` those of services, published ports and other programs.
     """
@@ -192,7 +196,7 @@ class Overview(msgspec.Struct, frozen=True):
 
     @property
     def pairs(self) -> tuple[PairOfHosts, ...]:
-        """How hosts that encrypt speak to each other."""
+        """The encrypted paths between hosts."""
         return pairs_of(host.state for host in self.hosts)
 
     def _paths(self) -> Iterator[Problem]:

@@ -1,6 +1,6 @@
-"""The way of a packet to an external network: its host, and its source address outside. Pure.
+"""The path of a packet to an external network: its host, and its source address outside. Pure.
 
-floating address     its port's packets leave as it, by their own host
+a floating IP        its port's packets leave as it, by their own host
 IPv6, routed         leaves as it is, by its own host; but to addresses outside that are Plait's as any other
 else                 as its host's address outside; or, of a router with gateway hosts, by the first of these
                      that lives, as the router
@@ -61,7 +61,7 @@ def leave(
         return _by_host_uplink(stored, leaving, sender.host or "", external, target, opens)
     floating = _floating(stored, sender, source, external)
     if floating is not None:
-        way = (sender.host or "", floating.address, f"floating address {floating.name!r}", "")
+        way = (sender.host or "", floating.address, f"floating IP {floating.name!r}", "")
     elif ":" in source and gateway.v6_way(source) is V6Way.ROUTED and _is_ours(stored, external, target):
         way = _by_own_host(stored, sender, external, source)
     elif ":" in source and gateway.v6_way(source) is V6Way.ROUTED:
@@ -71,7 +71,7 @@ def leave(
         if is_unique_local(source):
             leaving = msgspec.structs.replace(leaving, note=_no_route_back(source, router, external))
     elif ":" not in source and not gateway.snat:
-        reason = f"router {router.name!r} does not translate: only what has a floating address leaves by it"
+        reason = f"router {router.name!r} has no SNAT: only ports with a floating IP have egress"
         way = (sender.host or "", "", "", reason)
     elif gateway.hosts:
         way = _by_gateway_host(stored, gateway, router, sender, source)
@@ -178,7 +178,7 @@ def no_uplink(stored: Stored, external: Network, host: str) -> str:
 
 
 def no_way_back(stored: Stored, network: Network, port: Port, inside: str) -> str:
-    """Why an address inside does not lead to the external network; "" if it does."""
+    """Return why an internal address has no route to the external network; "" if it does."""
     leading = {
         each.id
         for each in stored.routers.values()
@@ -189,11 +189,11 @@ def no_way_back(stored: Stored, network: Network, port: Port, inside: str) -> st
     )
     if any(span(each.prefix).covers(span(inside)) for each in interfaces):
         return ""
-    problem = f"no router leads from {inside} of port {port.name!r} to network {network.name!r}"
+    problem = f"no router connects {inside} of port {port.name!r} to network {network.name!r}"
     own = stored.networks.get(port.network)
     if own is not None and own.is_internal:
         return f"{problem}: {': '.join(no_router_on(own))}"
-    return f"{problem}: 'plait router set-gateway ROUTER {network.name}' makes one do it"
+    return f"{problem}: 'plait router set-gateway ROUTER {network.name}' connects them"
 
 
 def external_subnet(stored: Stored, network: str, address: str) -> Subnet | None:
@@ -230,7 +230,7 @@ def _by_host_uplink(
         return msgspec.structs.replace(leaving, reason=guarded)
     note = f"the routes and the firewall of host {host!r} decide from there on"
     if source is None:
-        note = f"host {host!r} has no default route for IPv{version}: only its other routes lead on"
+        note = f"host {host!r} has no default route for IPv{version}: only its other routes apply"
     return msgspec.structs.replace(
         leaving,
         host=host,
@@ -248,12 +248,14 @@ def _by_gateway_host(
     known = [host for host in gateway.hosts if host in stored.hosts]
     if not known:
         return "", "", "", f"no gateway host of router {router.name!r} is alive ({called}): start an agent"
-    # Each host monitors its peers: the store learns of a dead host later, and of a broken way never.
+    # Each host monitors its peers: the store learns of a dead host later, and of a broken path never.
     seen = stored.peers.get(here) or PeerStates(tuple(known))
     living = first_living(known, up=seen.up, here=here, leads_out=seen.leads_out)
     if living is None:
-        reason = f"host {here!r} hears of no gateway host of router {router.name!r} ({called})"
-        return "", "", "", f"{reason}: are their switches running, and does the underlay lead there?"
+        reason = (
+            f"host {here!r} gets no BFD answer from any gateway host of router {router.name!r} ({called})"
+        )
+        return "", "", "", f"{reason}: are their switches running, and does the underlay reach them?"
     if not any(
         span(each.prefix).covers(span(source)) for each in stored.interfaces if each.router == router.id
     ):
@@ -261,7 +263,7 @@ def _by_gateway_host(
         return living, "", "", f"{reason}, and {source} is in none"
     address = _of_family(gateway.addresses, source)
     if address is None:
-        return living, "", "", f"router {router.name!r} has no address of that family outside"
+        return living, "", "", f"router {router.name!r} has no external address of that IP version"
     return living, address, f"the address of router {router.name!r}", ""
 
 
@@ -271,8 +273,8 @@ def _uncertainty(stored: Stored, gateway: RouterGateway, router: Router, sender:
     if len(known) < 2 or sender.host is None or sender.host in stored.peers:
         return ""
     return (
-        f"which gateway host of router {router.name!r} is used is seen by host {sender.host!r} alone: "
-        "ask there to be sure"
+        f"only host {sender.host!r} knows which gateway host of router {router.name!r} it uses: "
+        "run this command there to be sure"
     )
 
 
@@ -291,8 +293,13 @@ def _by_own_host(stored: Stored, sender: Port, external: Network, source: str) -
         return host, "", "", no_uplink(stored, external, host)
     address = _of_family(exit.addresses, source)
     if address is None:
-        reason = f"host {host!r} has no address of that family on network {external.name!r}"
-        return host, "", "", f"{reason}: 'plait subnet create PREFIX --network {external.name}' makes room"
+        reason = f"host {host!r} has no address of that IP version on network {external.name!r}"
+        return (
+            host,
+            "",
+            "",
+            f"{reason}: 'plait subnet create PREFIX --network {external.name}' adds addresses",
+        )
     return host, address, f"the address of host {host!r}", ""
 
 

@@ -1,9 +1,9 @@
 """Would a packet arrive, and its answer return, and if not, why not? Asked by names, from the store alone.
 
 The trace does as an endpoint does: it first asks for the next hop's MAC, then sends the packet; the receiver
-answers likewise. Obstacles outside of the flows (not bound, not up, host not alive, no way) are named first.
+answers likewise. Obstacles outside of the flows (not bound, not up, host not alive, no route) come first.
 
-On the way to a service or to the outside, addresses are translated: hosts remember the connection, and the
+On the path to a service or to the outside, addresses are translated: hosts remember the connection, and the
 backend or the outside host answers the packet as it received it.
 """
 
@@ -230,7 +230,7 @@ class _Tracing:
         if len(way.hops) > 1:
             hops = ", ".join(address for _, address in way.hops)
             self._notes.append(
-                f"one of several next hops ({hops}), chosen by a hash: the way of one is shown"
+                f"one of several next hops ({hops}), chosen by a hash: the path of one is shown"
             )
 
     def _unanswered(self, hop: FirstHop) -> str:
@@ -238,7 +238,7 @@ class _Tracing:
             return f"{self._address} is the sender's own address: it never leaves the endpoint"
         if hop.gateway is not None:
             return (
-                f"nobody answers for the gateway {hop.gateway.address}: {self._passages.last.path.losses[0]}"
+                f"no host answers for the gateway {hop.gateway.address}: {self._passages.last.path.losses[0]}"
             )
         if self._target is not None:
             return self._not_ready(self._target) or str(self._passages.last.path.losses[0])
@@ -258,7 +258,7 @@ class _Tracing:
         )
         if any(leg.member_port for leg in path.legs):
             self._notes.append(
-                "functions are taken to let it pass; a hash decides which of their members does"
+                "functions are assumed to forward it; a hash decides which of their members does"
             )
         if path.departures or path.handed_over:
             self._is_delivered = True
@@ -276,7 +276,7 @@ class _Tracing:
         return self._passages.loss()
 
     def _remedy(self, own: str) -> str:
-        """Return what lets the packet through that was lost."""
+        """Return the remedy for the packet that was dropped."""
         last = self._passages.last
         if self._passages.is_denied and self._service is not None:
             asked = f"{self._source.name} {self._service.name} --port {self._probe.number}"
@@ -296,7 +296,7 @@ class _Tracing:
     # -- and back
 
     def _send_back(self, own: str) -> str:
-        """Send what the target answers; a reason if that gets lost."""
+        """Send the target's answer; return the reason if it is dropped."""
         sent = self._passages.last
         if sent.path.answer is not None:
             self._is_answered = True
@@ -307,7 +307,7 @@ class _Tracing:
             return self._answer_to_translated(sent.path)
         answerer = self._target
         if answerer is None or self._address not in self._stored.ips_of(answerer):
-            self._notes.append("it is handed on from there; what comes back is not known")
+            self._notes.append("it is forwarded from there; its answer is not known")
             return ""
         self._is_answered = False
         hop, way = self._check.places(answerer, self._address, own)
@@ -331,7 +331,7 @@ class _Tracing:
         answerer = self._stored.ports[sent.arrivals[0].port]
         own, asker = address_of(received, "dst"), address_of(received, "src")
         if self._service is not None:
-            self._notes.append(f"led to backend {answerer.name!r} ({own}): a hash decides which one it is")
+            self._notes.append(f"sent to backend {answerer.name!r} ({own}): a hash decides which one it is")
         self._is_answered = False
         hop, way = self._check.places(answerer, own, asker)
         if hop.reason:
@@ -350,7 +350,9 @@ class _Tracing:
         self._notes.append(str(departure))
         if self._is_ours_outside:
             again = f"plait trace --from-outside {seen_as} {self._address}"
-            self._notes.append(f"that is an address of ours, where it comes in again: see '{again}'")
+            self._notes.append(
+                f"that address belongs to this cluster, so the packet enters again: see '{again}'"
+            )
             return ""
         self._is_answered = False
         answer = packets.answer(sent, sent.fields["eth_dst"], sent.fields["eth_src"])

@@ -31,7 +31,9 @@ async def trace_in(store: Store, client: str, address: str, probe: Probe) -> Ver
     """Send `probe` from `client` outside to an address there. Raises Invalid, StoreError."""
     ends = spelling.address(client), spelling.address(address)
     if ends[0].version != ends[1].version:
-        raise Invalid(f"{client} and {address} are of two families: choose two of one")
+        raise Invalid(
+            f"{client} and {address} have different IP versions: choose two addresses of one version"
+        )
     records = QuestionRecords(store)
     asked = Asked(client=str(ends[0]), address=str(ends[1]), protocol=probe.protocol, number=probe.number)
     entering = await enter(store, records, asked)
@@ -102,7 +104,7 @@ class _TracingIn:
         question = question_text(entering.address)
         mac = answered_mac(self._passages.send_in(host, segment, question, asking))
         if mac is None:
-            return entering.reason or f"nobody answers for {entering.address}: {self._passages.loss()}"
+            return entering.reason or f"no host answers for {entering.address}: {self._passages.loss()}"
         if self._probe.kind is Kind.ARP:
             self._is_delivered = True
             return ""
@@ -132,7 +134,7 @@ class _TracingIn:
         answerer = self._stored.ports[sent.arrivals[0].port]
         own, asker = address_of(received, "dst"), address_of(received, "src")
         if self._entering.served is not None:
-            self._notes.append(f"led to backend {answerer.name!r} ({own}): a hash decides which one it is")
+            self._notes.append(f"sent to backend {answerer.name!r} ({own}): a hash decides which one it is")
         self._is_answered = False
         hop, _ = ConnectionCheck(self._stored, {}).places(answerer, own, asker)
         if hop.reason:

@@ -47,7 +47,7 @@ class NoAddress(IntentError):
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True):
-    """The result. `source` None: the connection comes from outside, and `entering` says how it gets in.
+    """The result. `source` None: the connection comes from outside, and `entering` is its ingress path.
 
     `there` and `back` are for a port or an address, `served` is for a service: one passage for each backend.
     `reason`: why it fails; `back` is the answering end's passage, if that end is known.
@@ -152,7 +152,9 @@ async def why_from_outside(
         question = msgspec.structs.replace(question, protocol=protocol, number=number)
     ends = spelling.address(client), spelling.address(address)
     if ends[0].version != ends[1].version:
-        raise checks.Invalid(f"{client} and {address} are of two families: choose two of one")
+        raise checks.Invalid(
+            f"{client} and {address} have different IP versions: choose two addresses of one version"
+        )
     records = QuestionRecords(store)
     asked = Asked(
         client=str(ends[0]), address=str(ends[1]), protocol=question.protocol, number=question.number
@@ -213,7 +215,7 @@ def _while_down(judged: Answer, actual: Answer, down: Mapping[str, str]) -> Answ
 
 
 async def _reported_fault(records: QuestionRecords, answer: Answer, *, is_by_name: bool) -> str:
-    """Return a fault on the way that only a host's agent sees; "" if there is none."""
+    """Return a fault on the path that only a host's agent sees; "" if there is none."""
     sender, entering = answer.source, answer.entering
     leaving = None if answer.there is None else answer.there.leaving
     entered = [port for port, _ in _entered(entering)]
@@ -222,7 +224,7 @@ async def _reported_fault(records: QuestionRecords, answer: Answer, *, is_by_nam
     faults = [reports.of_container(port, NO_DEFAULT_ROUTE) for port in entered]
     if sender is not None and is_by_name and (answer.target is None or answer.target.host != sender.host):
         fault = reports.of_container(sender, NO_REMOTE_NAMES)
-        faults.append(fault and f"only its address leads there: {fault}")
+        faults.append(fault and f"it is reachable only by its address: {fault}")
     if sender is not None and leaving is not None and leaving.router:
         faults.append(reports.of_container(sender, NO_DEFAULT_ROUTE))
     if leaving is not None:
@@ -297,7 +299,7 @@ async def _entering_again(store: Store, records: QuestionRecords, answer: Answer
         and entering.arrival.reason
         and _shares_group(there.sender, entering, stored)
     ):
-        notes += ("it comes in from outside, where its sender is a member of no group",)
+        notes += ("it comes in from outside, where its sender is a member of no security group",)
     return msgspec.structs.replace(
         answer, entering=entering, reason=entering.reason, notes=notes, stored=stored
     )
@@ -309,13 +311,13 @@ def _stays_in_switch(leaving: Leaving, entering: Entering) -> bool:
 
 
 def _shares_group(sender: Port, entering: Entering, stored: Stored) -> bool:
-    """Whether a rule of the receiver names a group of the sender."""
+    """Whether a rule of the receiver names a security group of the sender."""
     groups = () if entering.port is None else entering.port.groups
     return any(rule.group in groups and rule.remote_group in sender.groups for rule in stored.rules.values())
 
 
 def _with_replaced(answer: Answer) -> Answer:
-    """Note where it leads to an address that the endpoint there does not have."""
+    """Add a note if the connection is forwarded to an address that the endpoint does not have."""
     stored = answer.stored
     subnets = {id: subnet.name for id, subnet in stored.subnets.items()}
     notes = [
@@ -421,7 +423,7 @@ def _answer(
             back = check.answer(answerers[0], attempt)
             reason = f"its answer does not come back: {back.why_not}" if not back.passes else ""
         elif not reason and not there.way.is_answered and there.leaving is None:
-            notes.append("it is handed on from there; what comes back is not known")
+            notes.append("it is forwarded from there; its answer is not known")
     return Answer(
         source=sender,
         target=receiver,

@@ -48,7 +48,7 @@ CHECKS: dict[str, Callable[[Facts], Results]] = {
     "leftovers": devices.leftovers,
     "status": verdict.status,
 }
-"""Causes come before their effects, so the first finding is the one to mend first."""
+"""Causes come before their effects, so the first finding is the one to fix first."""
 
 CHECK_S = 120.0
 """The time that a check may take."""
@@ -93,7 +93,7 @@ class _Outcome:
 async def examine(config: Config, checks: Collection[str] = (), *, hosts: Collection[str] = ()) -> Report:
     """Run these `CHECKS`, or all, for the agent with these options; probe these other hosts, or all.
 
-    Agent, switch and store may be away. Raises IntentError for a name that is no check or no living host.
+    Agent, switch and store may be down. Raises IntentError for a name that is no check or no living host.
     """
     return _report(config, await _run_all(config, checks, hosts))
 

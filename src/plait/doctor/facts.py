@@ -1,4 +1,4 @@
-"""The answers of store, agent and switch, read once for all checks. Any of the three may be away."""
+"""The answers of store, agent and switch, read once for all checks. Any of the three may be unavailable."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Collection, Iterable, Mapping, Sequence
@@ -52,7 +52,7 @@ class Facts:
     """Each answer, or the error that stands in its place.
 
     `address`: the underlay address; with encryption the one outside of the mesh. `agent`: its status.
-    `vswitchd`: its version. `living`: by the store, or else by the last view. `asked`: the hosts to probe, or
+    `vswitchd`: its version. `living`: by the store, else by the state cache. `asked`: the hosts to probe, or
     none for all. `ways`: the results of the probes, once a check has asked for them. `may_send`:
     whether checks may send packets.
     """
@@ -161,7 +161,7 @@ async def gather_local(config: Config, living: Iterable[LiveHost]) -> Facts:
 
 @asynccontextmanager
 async def opened_store(config: Config) -> AsyncIterator[Store]:
-    """Lend the store. Raises StoreError, also for a file that does not exist: opening would make it."""
+    """Lend the store. Raises StoreError, also for a file that does not exist: opening would create it."""
     refuse_missing(config.store)
     store = Unsealed(open_store(config.store))
     try:
@@ -216,7 +216,7 @@ async def _version(config: Config) -> str:
 
 
 def last_living(state_dir: Path) -> list[LiveHost]:
-    """Return the living hosts of the agent's last view; none without one."""
+    """Return the living hosts of the agent's state cache; none without one."""
     with suppress(OSError, CorruptView, Invalid):
         records, _ = replay((state_dir / "view").read_bytes())
         return [decode(LiveHost, value) for key, value in records.items() if key.startswith("host/")]

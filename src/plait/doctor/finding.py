@@ -46,6 +46,6 @@ def advice(problem: str, remedy: str) -> Finding:
 
 
 def error_of(message: str) -> Finding:
-    """Return the finding for one of Plait's messages, whose way out follows the last colon."""
+    """Return the finding for one of Plait's messages, whose remedy follows the last colon."""
     problem, _, remedy = message.rpartition(": ")
     return error(problem, remedy) if problem else error(message, "read the agent's log")

@@ -41,7 +41,7 @@ Direction = Literal["to", "from"]
 
 @dataclass(slots=True)
 class Way:
-    """The way between this host and another one. Without a transport that `works`, nothing else is known.
+    """The path between this host and another one. Without a transport that `works`, nothing else is known.
 
     `blocked`: the directions in which the other transports lose their packets. `carried_bytes`: the largest
     packet of the underlay that arrives, for the directions that carry less than they should. `ahead_s`: the

@@ -55,7 +55,7 @@ def test_ways_out_are_tested_as_the_cluster_has_them() -> None:
         internet = external(lab)
         code, out = plait(lab, "connectivity-test")
         assert code == 0
-        assert "ways out and in are skipped: no router leads to an external network" in out
+        assert "egress and ingress are skipped: no router has an external gateway" in out
         assert "h1, h2 skipped names: the option dns or host_services is off" in out
 
         plait(lab, "router", "create", "edge")

@@ -275,7 +275,7 @@ def another_machine_has_the_ipv6_address(lab: Lab) -> None:
     in_fabric(lab, "ip", "address", "add", "fd00:16::1/64", "dev", "fabric", "nodad")
 
 
-@mistake("tunnels", "leads by docker0", "give docker0 other addresses", is_alone=False)
+@mistake("tunnels", "uses device docker0", "give docker0 other addresses", is_alone=False)
 def docker_took_the_underlays_addresses(lab: Lab) -> None:
     sh(lab, "ip link add docker0 up type bridge; ip address add 172.16.0.3/31 dev docker0")
 
@@ -301,14 +301,14 @@ def the_agent_is_given_a_taken_port(lab: Lab) -> None:
 # -- firewalls
 
 
-@mistake("tunnels", "vxlan tunnels at UDP port 7948 are dropped on the way to h2", "allow UDP 7948")
+@mistake("tunnels", "vxlan tunnels at UDP port 7948 are dropped on the path to h2", "allow UDP 7948")
 def vxlan_is_dropped_on_the_way_out(lab: Lab) -> None:
     drop_between_hosts(lab, "iifname h1 udp dport 7948")
 
 
 @mistake(
     "tunnels",
-    "geneve tunnels at UDP port 7949 are dropped on the way from h3",
+    "geneve tunnels at UDP port 7949 are dropped on the path from h3",
     "allow UDP 7949",
     lab={"hosts": 3},
 )
@@ -319,7 +319,7 @@ def geneve_is_dropped_on_the_way_in(lab: Lab) -> None:
 
 @mistake(
     "tunnels",
-    "gre tunnels are dropped on the way to h2, but no network",
+    "gre tunnels are dropped on the path to h2, but no network",
     "leave gre out",
     lab={"v6_underlay": True},
 )
@@ -358,7 +358,7 @@ def the_other_host_drops_by_default(lab: Lab) -> None:
 
 @mistake(
     "gossip",
-    "gossip does not hear 1 host (h2); this",
+    "gossip gets no answer from 1 host (h2); this",
     "allow UDP 7947",
     is_alone=False,
     agents={"reach": "gossip"},
@@ -394,8 +394,8 @@ def the_underlay_shrank_below_a_networks_mtu(lab: Lab) -> None:
 
 @mistake(
     "mtu",
-    "more than 1400 bytes are lost on the way to h2",
-    "raise the MTU of that way to 1500",
+    "more than 1400 bytes are lost on the path to h2",
+    "raise the MTU of that path to 1500",
     is_alone=False,
 )
 def a_switch_has_a_smaller_mtu(lab: Lab) -> None:
@@ -403,7 +403,7 @@ def a_switch_has_a_smaller_mtu(lab: Lab) -> None:
 
 
 @mistake(
-    "mtu", "more than 1500 bytes are lost on the way from h2", "to 9000", lab={"underlay_mtu_bytes": 9000}
+    "mtu", "more than 1500 bytes are lost on the path from h2", "to 9000", lab={"underlay_mtu_bytes": 9000}
 )
 def jumbo_frames_are_lost_in_one_direction(lab: Lab) -> None:
     drop_between_hosts(lab, "iifname h2 ip length > 1500")
@@ -453,7 +453,7 @@ def a_claim_was_deleted_by_hand(lab: Lab) -> None:
     lab.frontend.run(lambda intent: intent.store.commit([], [Delete(key) for key in claims]))
 
 
-@mistake("records", "10.9.0.0/30 of project default has given 100%", "add a subnet")
+@mistake("records", "10.9.0.0/30 of project default has allocated 100%", "add a subnet")
 def a_subnet_is_full(lab: Lab) -> None:
     lab.network("tiny", "10.9.0.0/30")
     lab.endpoint("last", network="tiny", host="h1")
@@ -493,7 +493,7 @@ def all_users_can_read_a_key(lab: Lab) -> None:
 # -- endpoints and leftovers
 
 
-@mistake("hosts", "h2 has 1 port in error", "make the missing devices")
+@mistake("hosts", "h2 has 1 port in error", "create the missing devices")
 def a_port_names_no_device(lab: Lab) -> None:
     spec = PortSpec(name="slip", network="blue", host="h2", device="missing0")
     lab.frontend.run(lambda intent: intent.ports.create(spec))

@@ -18,7 +18,7 @@ def test_the_doctor_finds_nothing_then_four_mistakes_and_fixes_the_safe_one() ->
         assert [each["check"] for each in report["fixed"]] == ["leftovers"]
         assert [each["problem"] for each in report["findings"]] == [
             "the datapath caches at most 100 flows, and all other packets pass the tables",
-            "vxlan tunnels at UDP port 7948 are dropped on the way to h2",
-            "packets of more than 1321 bytes are lost on the way from h2",
+            "vxlan tunnels at UDP port 7948 are dropped on the path to h2",
+            "packets of more than 1321 bytes are lost on the path from h2",
         ]
         assert "gone0" not in lab.host("h1").switch.vsctl("show")

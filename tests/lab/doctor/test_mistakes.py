@@ -75,7 +75,7 @@ def test_tunnels_are_probed_while_the_agent_and_the_store_are_dead() -> None:
         drop_between_hosts(lab, "iifname h2 udp dport 7948")
         found = {each["check"]: each["problem"] for each in doctor(lab)["findings"]}
     assert list(found) == ["store", "agent", "tunnels"]
-    assert found["tunnels"] == "vxlan tunnels at UDP port 7948 are dropped on the way from h2"
+    assert found["tunnels"] == "vxlan tunnels at UDP port 7948 are dropped on the path from h2"
 
 
 @pytest.mark.parametrize(
@@ -105,4 +105,4 @@ def test_the_hosts_own_rule_is_quoted_when_it_drops_tunnels_of_the_kernel() -> N
         chain = "chain come { type filter hook input priority 0; udp dport 7948 drop; }"
         lab.host("h1").run("nft", f"table inet mistake {{ {chain}; }}")
         (found,) = doctor(lab)["findings"]
-    assert "on the way from h2; this host's firewall has 'udp dport 7948 drop'" in found["problem"]
+    assert "on the path from h2; this host's firewall has 'udp dport 7948 drop'" in found["problem"]

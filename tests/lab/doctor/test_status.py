@@ -166,8 +166,8 @@ LABS: dict[str, tuple[dict, list[Step]]] = {
             (m.the_tracker_is_full, "h1:  … of at most 20 connections"),
             (a_record_is_damaged, "h1: the record of subnet odd is refused"),
             (a_location_is_damaged, "h1:  … /odd/h2 is refused"),
-            (m.another_agent_is_stopped, "h2: its agent says nothing"),
-            (m.the_agent_is_stopped, "h1: its agent says nothing"),
+            (m.another_agent_is_stopped, "h2: its agent does not report"),
+            (m.the_agent_is_stopped, "h1: its agent does not report"),
         ],
     ),
     "a published port": (
@@ -199,7 +199,7 @@ LABS: dict[str, tuple[dict, list[Step]]] = {
         [
             (m.jumbo_frames_are_lost_in_one_direction, f"{PATH}vxlan tunnels lose packets of 8950 bytes"),
             (m.one_host_has_an_underlay_of_ipv6, f"{PATH}vxlan tunnels carry no packets"),
-            (m.the_host_was_renamed, "h1: its agent says nothing"),
+            (m.the_host_was_renamed, "h1: its agent does not report"),
         ],
     ),
     "gossip": (

@@ -91,7 +91,7 @@ def test_a_host_without_its_agent_is_withdrawn_only_while_its_switch_is_silent(c
         wait_forgotten(cluster, far)
         lost = status_of(cluster, "h3")
         assert (lost.condition, lost.unknown) == ("dead", 1)
-        assert "answers no probes of h1 and h2" in lost.problems[0]
+        assert "answers no probes from h1 and h2" in lost.problems[0]
         wait_until(
             lambda: cluster.frontend.run(lambda intent: intent.hosts.get("h3")).lost_by == ("h1", "h2"),
             "a read of this one host has the verdict, too",

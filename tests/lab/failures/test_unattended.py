@@ -42,7 +42,7 @@ def test_a_host_outlives_its_lease_while_its_switch_answers_unless_it_was_stoppe
     watch = FlowWatch.start(pair.host("h1"))
     host.kill_agent()
     end_lease(pair)
-    wait_until(lambda: "unattended" in status_of(pair, "h2").problems[0], "h1 keeps h2", timeout_s=PATIENCE_S)
+    wait_until(lambda: "agent down" in status_of(pair, "h2").problems[0], "h1 keeps h2", timeout_s=PATIENCE_S)
     assert pings.wait_answered(50)
     assert (watch.stop(), pings.stop(wait_s=10).lost) == ([], 0)
 

@@ -82,7 +82,9 @@ def test_a_host_that_calls_nobody_is_dead_for_the_others_until_it_calls_again() 
         one, far, switch = lab.find_endpoint("on-h1"), lab.find_endpoint("on-h3"), lab.host("h1").switch
         managers = switch.vsctl("get-manager").split()
         switch.vsctl("del-manager")
-        wait_until(lambda: "calls no controller since" in problems(lab, "h1"), "it is dead", timeout_s=30)
+        wait_until(
+            lambda: "not connected to a controller since" in problems(lab, "h1"), "it is dead", timeout_s=30
+        )
         wait_until(lambda: not far.reaches(one.v4), "the others forget it")
         switch.vsctl("set-manager", *managers)
         lab.pool.wait_settled(*DRIVEN)
@@ -92,7 +94,9 @@ def test_a_host_that_calls_nobody_is_dead_for_the_others_until_it_calls_again() 
 def test_a_host_that_falls_silent_is_dead_for_the_others() -> None:
     with mixed(grace_s=2) as lab:
         netns.ip_batch(["link set h1 nomaster"], namespace=lab.settings.fabric)
-        wait_until(lambda: "calls no controller since" in problems(lab, "h1"), "it is dead", timeout_s=45)
+        wait_until(
+            lambda: "not connected to a controller since" in problems(lab, "h1"), "it is dead", timeout_s=45
+        )
         assert problems(lab, "h2") == ""
 
 

@@ -44,4 +44,4 @@ def test_a_drained_backend_is_not_chosen_from(place: Place, service: MakeService
     }
     code, traced = plait(place.lab, "h1", "trace", place.near.name, made.name, "--tcp", "80")
     assert (code, traced["switch_agrees"]) == (0, True)
-    assert f"led to backend {drained.name!r}" not in traced["notes"][0]
+    assert f"sent to backend {drained.name!r}" not in traced["notes"][0]

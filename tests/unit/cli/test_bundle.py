@@ -138,7 +138,7 @@ def test_a_bundle_is_made_without_store_and_agent_and_says_so(
         "missing"
     ]
     assert {"store.json", "agent/flows.json", "host/log.txt"} <= missing.keys()
-    assert "(when it was made: there is no store at" in plait("--store", f"bundle:{file}", "status").err
+    assert "(when it was created: there is no store at" in plait("--store", f"bundle:{file}", "status").err
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ def test_a_bundle_is_made_without_store_and_agent_and_says_so(
     [
         ("network create new", "a bundle can't be changed"),
         ("observe", "a bundle can't be changed"),
-        ("flows", "the bundle has no agent/flows.json (when it was made: no agent listens"),
+        ("flows", "the bundle has no agent/flows.json (when it was created: no agent listens"),
     ],
 )
 def test_a_bundle_refuses_what_needs_its_cluster(made: Path, refused, line: str, says: str) -> None:

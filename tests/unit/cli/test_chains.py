@@ -81,7 +81,7 @@ def test_status_counts_chains_and_names_a_function_without_a_living_member(world
 
 
 def test_why_and_trace_follow_the_chain_and_its_health(world) -> None:
-    assert "chain 'inspect' leads it through 'fw'" in world.ok("why", "a", "b", "--port", "443").out
+    assert "chain 'inspect' steers it through 'fw'" in world.ok("why", "a", "b", "--port", "443").out
     assert "chain" not in world.ok("why", "a", "b", "--port", "80").out
     way = world.ok("trace", "a", "b", "--tcp", "443").out.partition("\n\n")[2]
     labels = [line.split()[0] for line in way.splitlines()]

@@ -147,7 +147,7 @@ def test_status_says_what_is_not_well_and_exits_accordingly(plait) -> None:
     row = plait.ok("status").out.splitlines()[3].split()
     assert row == ["h1", "ok", "netdev", "1", "ok", *"1000-"]
     say(plait, port, PortState.ERROR, "no device")
-    assert "h1: 1 port in error ('plait port list --host h1' says why)" in plait("status").out
+    assert "h1: 1 port in error ('plait port list --host h1' shows why)" in plait("status").out
     assert plait.ok("port", "list").out.splitlines()[1].endswith("  no device")
     say(plait, port, PortState.UP)
     live(plait, "h2", health="no connection")

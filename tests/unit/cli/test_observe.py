@@ -25,10 +25,10 @@ from .conftest import Cli
 @pytest.mark.parametrize(
     ("line", "code", "says"),
     [
-        ("observe --from nobody", 1, "has no port, group or network 'nobody'"),
+        ("observe --from nobody", 1, "has no port, security group or network 'nobody'"),
         ("observe --from web", 1, "'web' is a group and a network: write group:web or network:web"),
         ("observe --to port:web", 1, "port 'web'"),
-        ("observe --to theirs", 1, "has no port, group or network 'theirs'"),
+        ("observe --to theirs", 1, "has no port, security group or network 'theirs'"),
         ("observe --to 10.0.0.256", 1, "'10.0.0.256' is not an IPv4 or IPv6 address"),
         ("observe --to 10.0.0.5/24", 1, "did you mean 10.0.0.0/24?"),
         ("observe --port 70000", 1, "port 70000 does not exist"),

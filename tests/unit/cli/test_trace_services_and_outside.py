@@ -30,7 +30,7 @@ def texts(answer: dict[str, Any], packet: int) -> list[str]:
 def test_a_service_leads_to_a_backend_and_its_answer_comes_as_the_service_s(world) -> None:
     answer, text = arrives(world, "a", "shop", "--tcp", "80")
     assert (answer["service"], answer["address"], answer["answered"]) == ("shop", "10.0.0.4", True)
-    assert answer["notes"] == ["led to backend 'b' (10.0.0.3): a hash decides which one it is"]
+    assert answer["notes"] == ["sent to backend 'b' (10.0.0.3): a hash decides which one it is"]
     there, back = texts(answer, 1), texts(answer, -1)
     assert there[-1] == "translated: 10.0.0.2:49152 to 10.0.0.4:80 becomes 10.0.0.2:49152 to 10.0.0.3:8080"
     assert back[-1] == "translated: 10.0.0.3:8080 to 10.0.0.2:49152 becomes 10.0.0.4:80 to 10.0.0.2:49152"
@@ -51,7 +51,7 @@ def test_nothing_new_is_led_to_a_dead_or_draining_backend(world) -> None:
     say(world, "b", is_alive=False)
     world.ok("backend", "drain", "shop", "d")
     answer, _ = arrives(world, "a", "shop", "--tcp", "80")
-    assert answer["notes"][0].startswith("led to backend 'c' (10.0.1.2)")
+    assert answer["notes"][0].startswith("sent to backend 'c' (10.0.1.2)")
     assert any(text.startswith("routed by router 'r'") for text in texts(answer, 1))
     say(world, "c", is_alive=False)
     result = world("trace", "a", "shop", "--tcp", "80")
@@ -116,7 +116,7 @@ def test_trace_explains_why_a_packet_can_not_leave(world) -> None:
     world.ok("router", "set-gateway", "r", "wan", "--no-snat")
     result = world("trace", "a", CLIENT)
     assert result.code == 4
-    assert "does not translate: only what has a floating address leaves by it" in result.out
+    assert "has no SNAT: only ports with a floating IP have egress" in result.out
 
 
 # -- in
@@ -158,7 +158,7 @@ def test_a_published_service_leads_in_to_a_backend(world) -> None:
     for address in ("203.0.113.101", "203.0.113.102"):
         answer, _ = arrives(world, "--from-outside", CLIENT, address, "--tcp", "8080")
         assert answer["service"] == "shop"
-        assert answer["notes"][0].startswith("led to backend ")
+        assert answer["notes"][0].startswith("sent to backend ")
 
 
 def test_an_address_that_is_routed_outside_leads_in(world) -> None:
@@ -173,7 +173,7 @@ def test_trace_explains_why_a_packet_can_not_come_in(world) -> None:
     result = world("trace", "--from-outside", CLIENT, "203.0.113.20", "--tcp", "80")
     assert result.code == 4
     assert result.out.startswith(f"not delivered: {CLIENT} to 203.0.113.20 (d)")
-    assert "group 'servers' denies by default what goes into 'd'" in result.out
+    assert "security group 'servers' denies traffic into 'd' by default" in result.out
     assert "the defaults of 'servers' deny it into 'd'" in result.out
     (command,) = re.findall("remedy: 'plait (.*)' allows it", result.out)
     world.ok(*command.split())
@@ -188,7 +188,7 @@ def test_trace_explains_why_a_packet_can_not_come_in(world) -> None:
         (("a",), 2, "Missing argument 'TO'"),
         (("--from-outside", CLIENT, "a", "203.0.113.20"), 2, "--from-outside replaces FROM"),
         (("--from-outside", CLIENT, "web"), 1, "is not an IPv4 or IPv6 address"),
-        (("--from-outside", CLIENT, "2001:db8::1"), 1, "are of two families"),
+        (("--from-outside", CLIENT, "2001:db8::1"), 1, "have different IP versions"),
     ],
 )
 def test_a_trace_that_cannot_be_is_refused_in_one_line(world, args, code, says) -> None:
@@ -204,7 +204,7 @@ def test_a_floating_address_for_a_shared_one_leads_to_the_port_that_has_it(world
     options = ("--network", "wan", "--address", "203.0.113.20", "--port", "a", "--inside", shared)
     world.ok("floating", "create", "--name", "f", *options)
     nobody = world("why", "--from-outside", CLIENT, "203.0.113.20:443")
-    assert f"stands for {shared}, which no port says that it has" in nobody.out
+    assert f"is assigned to {shared}, which no port announces" in nobody.out
     port = port_of(world, "b")
     endpoint = msgspec.structs.replace(endpoint_of(port, "h2", ()), ips=(*port.ips, shared))
     world.put(Put(keys.reach(port.network, port.id, "h2"), encode(endpoint)))

@@ -99,7 +99,7 @@ def test_what_is_disabled_is_the_reason_with_the_way_out(world) -> None:
         world.put(Put(keys.host(host), encode(living)))
     world.ok("router", "set", "r", "--disabled")
     reason = ask(world, "a", "d", "--port", "443", passes=False)["reason"]
-    assert reason == "router 'r' is disabled: 'plait router set r --enabled' has it route again"
+    assert reason == "router 'r' is disabled: 'plait router set r --enabled' enables it"
     assert ask(world, "a", "b", passes=True)
     world.ok("router", "set", "r", "--enabled")
     assert ask(world, "a", "d", "--port", "443", passes=True)
@@ -124,7 +124,10 @@ def test_the_rule_that_lets_it_in_and_the_route_that_it_takes_are_named(world, v
 
 def test_the_default_that_denies_is_named_with_the_rules_that_do_not_help(world) -> None:
     answer = ask(world, "a", "d", "--port", "22", passes=False)
-    assert answer["reason"] == "group 'servers' denies by default what goes into 'd', and no rule allows it"
+    assert (
+        answer["reason"]
+        == "security group 'servers' denies traffic into 'd' by default, and no rule allows it"
+    )
     reasons = {each["rule"]: each["reason"] for each in answer["there"]["in"][0]["others"]}
     assert reasons == {"https": "it is for port 443", "names": "it is for udp"}
     answer = ask(world, "b", "d", "--port", "443", passes=False)
@@ -205,7 +208,7 @@ def test_an_address_outside_is_handed_to_the_next_hop_of_its_route(world) -> Non
     answer = ask(world, "a", "198.51.100.7", "--port", "443", passes=True)
     assert answer["there"]["next_hops"] == [hop]
     assert answer["there"]["in"][0]["port"] == "b"
-    assert answer["notes"] == ["it is handed on from there; what comes back is not known"]
+    assert answer["notes"] == ["it is forwarded from there; its answer is not known"]
 
 
 def test_the_gateway_itself_answers(world) -> None:
@@ -235,7 +238,7 @@ def test_people_read_the_verdict_first(world) -> None:
     assert "  into d: allowed by rule 'https' (priority 0) of group 'servers'" in lines
     lines = world("why", "a", "d", "--port", "22").out.splitlines()
     assert lines[0].startswith("does not pass: a to d, tcp 22")
-    assert lines[1].startswith("  because group 'servers' denies by default")
+    assert lines[1].startswith("  because security group 'servers' denies traffic")
     https = "    not by rule 'https' (allow, priority 0) of group 'servers': it is for port 443"
     assert https in lines
 
@@ -291,9 +294,9 @@ def test_a_trace_names_router_and_rules_both_ways(world, version: int) -> None:
     _, there, _, back = answer["packets"]
     prefix = ("10.0.1.0/24", "fd00:0:0:1::/64")[version]
     assert [each["text"] for each in there["decisions"]] == [
-        "no rule decides: the defaults of 'clients' let it out of 'a'",
+        "no rule decides: the defaults of 'clients' allow it out of 'a'",
         f"routed by router 'r': {prefix}",
-        "rule 'https' (priority 0) of group 'servers' lets it into 'd'",
+        "rule 'https' (priority 0) of group 'servers' allows it into 'd'",
     ]
     assert [(each["rule"], each["router"]) for each in back["decisions"]] == [
         ("https", None),
@@ -426,7 +429,7 @@ def test_an_address_that_a_guest_made_counts_as_its_port_s(world) -> None:
     world.ok("service", "create", "s", "--network", "vms", "--port", "443")
     world.ok("backend", "add", "s", "v")
     (own,) = port.ips
-    way_out = f"uses {made} instead of {own}, to which services, floating addresses and published ports lead"
+    way_out = f"uses {made} instead of {own}, to which services, floating IPs and published ports forward"
     for asked in (("v", "--to-address", own), ("s",)):
         (note,) = ask(world, "a", *asked, "--port", "443", passes=True)["notes"]
         assert way_out in note

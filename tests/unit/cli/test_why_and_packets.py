@@ -36,7 +36,7 @@ def test_rules_are_judged_when_ports_have_no_host(world) -> None:
     assert "into d: allowed by rule 'in'" in text
     assert "note: it passes once these ports are up: 'a', 'd'" in text
     answer, _ = fails(world, "b", port_of(world, "d").ips[0], "--port", "22")
-    assert answer["reason"].startswith("group 'servers' denies by default what goes into 'd'")
+    assert answer["reason"].startswith("security group 'servers' denies traffic into 'd' by default")
     assert "port 'b' is on no host" in answer["reason"]
     assert (answer["passes_when_up"], answer["way_out"][:23]) == (False, "'plait rule add servers")
     for target in ((CLIENT,), ("shop", "--port", "80")):
@@ -47,7 +47,7 @@ def test_rules_are_judged_from_outside_when_a_port_has_no_host(world) -> None:
     world.ok("floating", "create", "--network", "wan", "--port", "d")
     world.ok("port", "set", "d", "--no-host")
     asked = "--from-outside", CLIENT, "d", "--port", "80"
-    assert fails(world, *asked)[0]["reason"].startswith("group 'servers' denies by default")
+    assert fails(world, *asked)[0]["reason"].startswith("security group 'servers' denies traffic")
     world.ok("rule", "add", "servers", "--protocol", "tcp", "--port", "80")
     assert fails(world, *asked)[0]["passes_when_up"]
 
@@ -138,8 +138,8 @@ def provider(world):
 
 def test_rules_decide_between_provider_networks(provider) -> None:
     answer, _ = fails(provider, "p1", "p2", "--port", "80")
-    assert answer["reason"].startswith("group 'servers' denies by default")
-    assert answer["notes"] == ["it comes in from outside, where its sender is a member of no group"]
+    assert answer["reason"].startswith("security group 'servers' denies traffic")
+    assert answer["notes"] == ["it comes in from outside, where its sender is a member of no security group"]
     provider.ok("rule", "add", "servers", "--cidr", "10.161.0.0/24")
     answer, _ = may_pass(provider, "p1", "p2", "--port", "80")
     assert answer["conditions"] == ["routers outside join the networks 'vlan1' and 'vlan2'"]

@@ -84,7 +84,7 @@ def test_both_say_the_same(world, seed) -> None:
             answer = world("why", *ends, "--port", number, "-o", "json").json
             traced = world("trace", *ends, "--tcp", number)
             backends = chosen(answer)
-            if len(set(backends)) == 2 or "that is an address of ours" in traced.out:
+            if len(set(backends)) == 2 or "that address belongs to this cluster" in traced.out:
                 continue  # it depends on which one is chosen; it is followed no further
             delivered.append(traced.code == 0)
             assert answer["passes"] == (traced.code == 0), (done, ends, number, answer["reason"], traced.out)

@@ -153,13 +153,13 @@ def test_every_backend_is_weighed(world) -> None:
 def test_a_backend_that_lets_nobody_in_is_named(world) -> None:
     answer, text = fails(world, "b", "shop", "--port", "80")
     assert answer["reason"].startswith(
-        "1 of 3 backends fail, like backend 'd' of service 'shop': group 'serv"
+        "1 of 3 backends fail, like backend 'd' of service 'shop': security group"
     )
     assert backends(answer)["b"]["passes"]
     assert "  b  10.0.0.3:8080  passes: it is the sender itself" in text
     world.ok("backend", "remove", "shop", "b", "c")
     answer, _ = fails(world, "b", "shop", "--port", "80")
-    assert "(it is led to backend 'd' of service 'shop')" in answer["reason"]
+    assert "(it is sent to backend 'd' of service 'shop')" in answer["reason"]
 
 
 def test_dead_and_draining_backends_get_nothing(world) -> None:
@@ -340,7 +340,7 @@ def test_which_gateway_host_is_used_says_the_senders_own_host(world) -> None:
         for up, by, reason in (
             (("h2", "h3"), "h2", ""),
             (("h3",), "h3", ""),
-            ((), "", "host 'h1' hears of no"),
+            ((), "", "host 'h1' gets no BFD answer"),
         ):
             sure = asyncio.run(ask(client, {"h1": PeerStates(up)}))
             assert sure.there is not None
@@ -349,7 +349,7 @@ def test_which_gateway_host_is_used_says_the_senders_own_host(world) -> None:
             assert sure.reason.startswith(reason)
         for asked in ({}, {"h2": PeerStates()}):
             (note,) = asyncio.run(ask(client, asked)).notes
-            assert "is seen by host 'h1' alone" in note
+            assert "only host 'h1' knows" in note
 
 
 def test_rules_hold_what_would_leave(world) -> None:
@@ -369,7 +369,7 @@ def test_why_explains_why_a_connection_can_not_leave(world) -> None:
     assert answer["reason"] == f"router 'r' has no route to {CLIENT}"
     world.ok("router", "set-gateway", "r", "wan", "--no-snat")
     answer, _ = fails(world, "a", CLIENT)
-    assert "does not translate: only what has a floating address leaves by it" in answer["reason"]
+    assert "has no SNAT: only ports with a floating IP have egress" in answer["reason"]
     passes(world, "a", CLIENT6)
     world.ok("host", "create", "h3")
     world.put(Put(keys.host("h3"), encode(LiveHost(name="h3", vtep="172.16.0.3"))))
@@ -385,7 +385,7 @@ def test_why_follows_a_connection_to_an_outside_address_that_leads_inside(world)
     )
     answer, text = passes(world, "a", "203.0.113.20", "--port", "80")
     assert answer["from_outside"]["client"] == "203.0.113.101"
-    assert "  203.0.113.20:80: floating address 'f' -> 10.0.0.3:80 of port b" in text
+    assert "  203.0.113.20:80: floating IP 'f' -> 10.0.0.3:80 of port b" in text
     world.ok("floating", "release", "f")
     answer, _ = fails(world, "a", "203.0.113.20", "--port", "80")
     assert "'plait floating assign f PORT'" in answer["reason"]
@@ -397,10 +397,10 @@ def test_a_member_that_comes_in_from_outside_is_none(world) -> None:
     passes(world, "a", "d", "--port", "80")
     answer, _ = fails(world, "a", address, "--port", "80")
     assert answer["from_outside"]["client"] == "2001:db8::101", "the address of its host"
-    assert answer["reason"].startswith("group 'servers' denies by default")
+    assert answer["reason"].startswith("security group 'servers' denies traffic")
     own = next(each for each in port_of(world, "a").ips if ":" in each)
     answer, _ = fails(world, "--from-outside", own, f"[{address}]:80")
-    assert answer["reason"].startswith("group 'servers' denies by default")
+    assert answer["reason"].startswith("security group 'servers' denies traffic")
 
 
 # -- in
@@ -419,8 +419,8 @@ def test_a_floating_address_leads_to_its_port(world) -> None:
         443,
     )
     assert "in from network 'wan' by host 'h2', from 198.51.100.7" in text
-    assert "  203.0.113.20:443: floating address 'f' -> 10.0.0.3:443 of port b" in text
     assert "into b: allowed: it is in no security group" in text
+    assert "  203.0.113.20:443: floating IP 'f' -> 10.0.0.3:443 of port b" in text
     passes(world, "--from-outside", CLIENT, "203.0.113.20")
 
 
@@ -429,7 +429,7 @@ def test_rules_hold_what_comes_in_and_nobody_outside_is_a_member(world) -> None:
         "floating", "create", "--network", "wan", "--name", "f", "--address", "203.0.113.20", "--port", "d"
     )
     answer, _ = fails(world, "--from-outside", CLIENT, "203.0.113.20", "--port", "80")
-    assert answer["reason"].startswith("group 'servers' denies by default what goes into 'd'")
+    assert answer["reason"].startswith("security group 'servers' denies traffic into 'd' by default")
     (own,) = [each for each in port_of(world, "a").ips if "." in each]
     fails(world, "--from-outside", own, "203.0.113.20:80")
     world.ok("rule", "add", "servers", "--cidr", "198.51.100.0/24", "--protocol", "tcp", "--port", "80")
@@ -472,7 +472,7 @@ def test_a_published_service_whose_backends_have_no_way_back_is_not_reached(worl
     passes(world, "--from-outside", CLIENT, "203.0.113.101:8080")
     world.ok("router", "unset-gateway", "r")
     answer, _ = fails(world, "--from-outside", CLIENT, "203.0.113.101:8080")
-    assert answer["reason"].startswith("no router leads from 10.0.0.3 of port 'b' to network 'wan'")
+    assert answer["reason"].startswith("no router connects 10.0.0.3 of port 'b' to network 'wan'")
 
 
 def test_an_address_that_is_routed_outside_is_reached_from_there(world) -> None:
@@ -487,10 +487,10 @@ def test_an_address_that_is_routed_outside_is_reached_from_there(world) -> None:
 
 def test_why_explains_why_a_connection_can_not_come_in(world) -> None:
     answer, _ = fails(world, "--from-outside", CLIENT, "203.0.113.200:80")
-    assert answer["reason"] == "nobody has the address 203.0.113.200 of network 'wan'"
+    assert answer["reason"] == "no endpoint has the address 203.0.113.200 of network 'wan'"
     world.ok("floating", "create", "--network", "wan", "--name", "f", "--address", "203.0.113.20")
     answer, _ = fails(world, "--from-outside", CLIENT, "203.0.113.20:80")
-    assert "floating address 'f' stands for nobody" in answer["reason"]
+    assert "floating IP 'f' is not assigned to a port" in answer["reason"]
     world.ok("router", "unset-gateway", "r")
     world.ok("router", "set-gateway", "r", "wan", "--via-host", "h1")
     address = next(
@@ -499,7 +499,7 @@ def test_why_explains_why_a_connection_can_not_come_in(world) -> None:
         if "." in each
     )
     answer, _ = fails(world, "--from-outside", CLIENT, f"{address}:80")
-    assert "of router 'r'" in answer["reason"]
+    assert "belongs to router 'r'" in answer["reason"]
 
 
 @pytest.mark.parametrize(
@@ -511,7 +511,7 @@ def test_why_explains_why_a_connection_can_not_come_in(world) -> None:
         (("--from-outside", CLIENT, "203.0.113.20:99999"), 2, "'99999' is not a port number"),
         (("--from-outside", CLIENT, "web"), 1, "there is no port 'web'"),
         (("--from-outside", "x", "203.0.113.20"), 1, "address 'x' is not an IPv4 or IPv6 address"),
-        (("--from-outside", CLIENT, "[2001:db8::1]:80"), 1, "are of two families"),
+        (("--from-outside", CLIENT, "[2001:db8::1]:80"), 1, "have different IP versions"),
         (("a", "shop", "--to-address", "10.0.0.9"), 1, "service 'shop' does not have 10.0.0.9"),
     ],
 )

@@ -1,6 +1,6 @@
 """A bundle's file: a zip archive of JSON documents and texts.
 
-    bundle.json        when and where it was made, and the parts that are missing
+    bundle.json        when and where it was created, and the parts that are missing
     store.json         the store's records at one revision
     agent/<call>.json  the answers of that host's agent
     host/…             the output of commands there

@@ -1,4 +1,4 @@
-"""An opened bundle, in place of the store and of the agent of the host that made it."""
+"""An opened bundle, in place of the store and of the agent of the host that created it."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -34,7 +34,7 @@ class Recording:
 
     def _lack(self, member: str) -> str:
         reason = self.header.missing.get(member)
-        return f"the bundle has no {member}" + (f" (when it was made: {reason[:500]})" if reason else "")
+        return f"the bundle has no {member}" + (f" (when it was created: {reason[:500]})" if reason else "")
 
 
 class _RecordedStore(MemoryStore):

@@ -1,6 +1,6 @@
 """Secrets removed from a store's records, and from the output of programs. Pure.
 
-Rule 1: only listed kinds of records leave the cluster, so a new kind stays out until somebody has judged it.
+Rule 1: only listed kinds of records leave the cluster, so a new kind stays out until it is reviewed.
 Rule 2: text loses the secrets that this host knows, and everything that has the form of one.
 """
 

@@ -1,4 +1,4 @@
-"""`plait connectivity-test`: real packets between endpoints that all hosts make for the purpose.
+"""`plait connectivity-test`: real packets between endpoints that all hosts create for the purpose.
 
 conduct.py   asks the hosts, stage by stage, and removes the test
 way_out.py   chooses the external network

@@ -1,6 +1,6 @@
 """One connectivity test, from its request to its removal.
 
-    request --> networks --> PLUG --hosts report--> services, ways in --> PROBE --hosts report--> removal
+    request --> networks --> PLUG --hosts report--> services, ingress --> PROBE --hosts report--> removal
 
 Rule 1: every write is fenced by the request, so a command that wakes up after its lease adds nothing.
 Rule 2: a host that gives no report is named, with the reason; it never counts as one that passed.
@@ -88,7 +88,7 @@ async def conduct(intent: Intent, scope: Scope, on_activity: Callable[[str], Non
     done = await _survey(store, scope)
     way = None
     if scope.is_inside_only:
-        done.notes.append("ways out and in are skipped: --inside-only")
+        done.notes.append("egress and ingress are skipped: --inside-only")
     else:
         way, notes = await choose_way(intent, scope.external, list(done.hosts))
         done.notes += notes
@@ -102,7 +102,7 @@ async def conduct(intent: Intent, scope: Scope, on_activity: Callable[[str], Non
         test = _Test(held, intent.on(held).within(project_of(held.request.id)), done)
         await test.run(way, on_activity)
     except LeaseLost:
-        problem = f"the hosts have ended the test, because this command did not go on for {LEASE_S:g} s"
+        problem = f"the hosts have ended the test, because this command stalled for {LEASE_S:g} s"
         raise IntentError(problem, "run it again") from None
     finally:
         on_activity("removing the test")
@@ -199,7 +199,7 @@ class _Test:
             try:
                 await connectivity.lead_out(self.intent, way.name, way.gateway)
             except (IntentError, Invalid) as error:
-                self.done.notes.append(f"ways out and in are skipped: {error}")
+                self.done.notes.append(f"egress and ingress are skipped: {error}")
                 way = None
         await self.held.ask(Stage.PLUG)
         for host in await self._reports(Stage.PLUG):
@@ -219,7 +219,7 @@ class _Test:
         return [host for host in self.done.hosts if host not in self.done.lost]
 
     async def _lead_in(self, way: WayOut) -> None:
-        """Publish a port at each host that has an uplink; one of them gets floating addresses."""
+        """Publish a port at each host that has an uplink; one of them gets floating IPs."""
         number, network = self.held.request.number, way.name
         hosts = [host for host in self._remaining if host in way.uplinked]
         deadline = monotonic() + _CLAIMS_S
@@ -233,7 +233,7 @@ class _Test:
         else:
             self.done.notes.append("published ports are skipped: routers there use no addresses of hosts")
         if hosts:
-            with self._or_skipped("floating addresses are"):
+            with self._or_skipped("floating IPs are"):
                 await connectivity.add_floating(self.intent, network, number(hosts[0]))
 
     @contextmanager
@@ -244,7 +244,7 @@ class _Test:
             self.done.notes.append(f"{subject} skipped: {error}")
 
     async def _reports(self, stage: Stage) -> dict[str, Report]:
-        """Return the reports of the remaining hosts on a stage; hosts that give none are lost."""
+        """Return the reports of the remaining hosts on a stage; hosts without one are dropped."""
         reports: dict[str, Report] = {}
         deadline = monotonic() + PATIENCE_S
         while awaited := [host for host in self._remaining if host not in reports]:
@@ -259,7 +259,7 @@ class _Test:
                 elif report is not None and report.stage is stage:
                     reports[host] = report
                 elif keys.health(host) not in alive or (report is None and stage is Stage.PROBE):
-                    self.done.lost[host] = "its agent has ended, or has lost the store"
+                    self.done.lost[host] = "its agent has stopped, or can't reach the store"
                 elif monotonic() > deadline:
                     self.done.lost[host] = f"its agent gave no answer in {PATIENCE_S:g} s"
         return reports

@@ -13,10 +13,10 @@ _PAIRS_SHOWN = 6
 _SUBJECTS = {
     Check.NETWORK: "no connection within a network",
     Check.ROUTER: "no connection through a router",
-    Check.GROUPS: "groups do not filter",
+    Check.GROUPS: "security groups do not filter",
     Check.LARGE: "large packets are lost",
     Check.DHCP: "DHCP fails",
-    Check.NAMES: "names are not answered",
+    Check.NAMES: "DNS queries are not answered",
     Check.SERVICE: "no connection to a service",
     Check.OUT: "no ping of the gateway outside",
     Check.IN: "no connection from outside",
@@ -51,7 +51,7 @@ class _Failure(NamedTuple):
 
 
 def findings(done: Conducted) -> list[Finding]:
-    """Return a finding for each host that was lost, and for each check that failed in one way."""
+    """Return a finding for each host that did not finish, and for each kind of failure of a check."""
     found = [
         Finding((host,), f"{host} did not finish: {reason}", f"'plait status', and the log of {host}'s agent")
         for host, reason in sorted(done.lost.items())

@@ -1,7 +1,7 @@
 """The external network of a connectivity test.
 
-Rule 1: hosts keep the addresses that they claim outside (`agent/report/exits.py`). So a test uses only a way
-for which all its hosts have them already, unless the user names the network.
+Rule 1: hosts keep the addresses that they claim outside (`agent/report/exits.py`). So a test uses only an
+external network on which all its hosts have them already, unless the user names the network.
 """
 
 from collections.abc import Sequence
@@ -30,7 +30,7 @@ class WayOut(NamedTuple):
     versions: frozenset[int]
 
     async def lacking_exits(self, store: Store, hosts: Sequence[str]) -> list[str]:
-        """Return those of `hosts` that will claim something for this way."""
+        """Return those of `hosts` that will claim an address on this network."""
         exits = await exits_of(store, self.gateway.network)
         complete = {each.host for each, _ in exits if all(map(each.address, self.versions))}
         return [host for host in hosts if host in self.uplinked and host not in complete]
@@ -39,7 +39,7 @@ class WayOut(NamedTuple):
 async def choose_way(
     intent: Intent, named: str | None, hosts: Sequence[str]
 ) -> tuple[WayOut | None, list[str]]:
-    """Return the way for a test of `hosts`, if there is one, and notes for the user. Raises IntentError."""
+    """Return the external network to test for `hosts`, if any, and notes for the user. Raises IntentError."""
     gateways = await _gateways_in_use(intent.store)
     networks = await listing.networks(intent.store, None)
     refs = (
@@ -49,15 +49,15 @@ async def choose_way(
     )
     ways = [await _way(intent, each, gateways) for each in refs]
     if not ways:
-        return None, ["ways out and in are skipped: no router leads to an external network"]
+        return None, ["egress and ingress are skipped: no router has an external gateway"]
     chosen, notes = None, []
     for way in sorted(ways, key=lambda each: each.name):
         lacking, option = await way.lacking_exits(intent.store, hosts), f"--external {way.name}"
         if lacking and named is None:
             claim = f"{some('host', lacking)} would claim addresses there, and keep them"
-            notes.append(f"ways out and in by {way.name} are skipped: {claim}; {option} allows that")
+            notes.append(f"egress and ingress by {way.name} are skipped: {claim}; {option} allows that")
         elif chosen is not None:
-            notes.append(f"routers also lead to {way.name}: test it with {option}")
+            notes.append(f"routers also have a gateway on {way.name}: test it with {option}")
         else:
             chosen = way
     return chosen, notes
@@ -75,7 +75,7 @@ async def _gateways_in_use(store: Store) -> dict[str, RouterGateway]:
 async def _way(intent: Intent, ref: str, gateways: dict[str, RouterGateway]) -> WayOut:
     external = await load_external(intent.store, intent.project, ref)
     network = external.network
-    refuse_host_uplink(network, "a test's floating addresses", "name an uplink with a pool, or none")
+    refuse_host_uplink(network, "a test's floating IPs", "name an uplink with a pool, or none")
     gateway = gateways.get(network.id) or RouterGateway(network=network.id)
     physicals = set(map(physical_of, network.segments))
     living = (each.live for each in await host_states(intent.store) if each.live is not None)

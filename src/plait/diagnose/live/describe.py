@@ -111,7 +111,7 @@ def _port_key(id: str) -> str:
 
 
 def _group_key(id: str) -> str:
-    """A port's own group has the port's name."""
+    """A port's own security group has the port's name."""
     return names.own_group_port_key(id) if id.startswith(PERSONAL) else keys.group(id)
 
 
@@ -143,7 +143,7 @@ def _port(lens: Lens, port: Port) -> summaries.PortSummary:
     groups = [_name(lens, keys.group(id), port.project) for id in port.groups if not id.startswith(PERSONAL)]
     state, reason = _condition(lens, port)
     if CLOSED in groups and reason is None:
-        reason = "closed, because its container's labels can't be followed: 'plait status' says why"
+        reason = "closed, because its container's labels can't be followed: 'plait status' shows why"
     return summaries.PortSummary(
         **_identity(port),
         title=port.title or None,

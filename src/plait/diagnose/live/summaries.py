@@ -102,7 +102,7 @@ class PeeringSummary(_Summary, frozen=True, kw_only=True, tag="peering"):
 
 
 class GroupSummary(_Summary, frozen=True, kw_only=True, tag="group"):
-    """A group and its defaults."""
+    """A security group and its defaults."""
 
     title: str | None
     ingress: str
@@ -163,7 +163,7 @@ class FunctionSummary(_Summary, frozen=True, kw_only=True, tag="function"):
 
 
 class ChainSummary(_Summary, frozen=True, kw_only=True, tag="chain"):
-    """A service chain between groups."""
+    """A service chain between security groups."""
 
     sources: tuple[str, ...]
     targets: tuple[str, ...]
@@ -172,7 +172,7 @@ class ChainSummary(_Summary, frozen=True, kw_only=True, tag="chain"):
 
 
 class FloatingSummary(_Summary, frozen=True, kw_only=True, tag="floating"):
-    """A floating address, and the port that it leads to."""
+    """A floating IP, and the port to which it is assigned."""
 
     network: str
     address: str
@@ -180,7 +180,7 @@ class FloatingSummary(_Summary, frozen=True, kw_only=True, tag="floating"):
 
 
 class PublishedSummary(_Summary, frozen=True, kw_only=True, tag="published"):
-    """A published port like `8080/tcp`, and the port or service that it leads to."""
+    """A published port like `8080/tcp`, and the port or service to which it is forwarded."""
 
     network: str
     published: str
@@ -190,7 +190,7 @@ class PublishedSummary(_Summary, frozen=True, kw_only=True, tag="published"):
 
 
 class MirrorSummary(_Summary, frozen=True, kw_only=True, tag="mirror"):
-    """A mirror: the ports and networks that it copies, and the port or collector that it leads to."""
+    """A mirror: the ports and networks that it copies, and the port or collector that gets the copies."""
 
     sources: tuple[str, ...]
     direction: str

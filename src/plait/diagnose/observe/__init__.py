@@ -3,5 +3,5 @@
 inquiry.py     a question under a lease, the hosts' reports, and the hosts that give none
 selectors.py   the ends that a user names, as ids and prefixes
 naming.py      ids in reports as names, of one project only
-live.py        the way of one real packet and of its answer
+live.py        the path of one real packet and of its answer
 """

@@ -186,7 +186,7 @@ async def inquire(store: Store, project: str, about: Filter | LiveProbe) -> Asyn
             await inquiry.reach(Stage.WATCH)
             yield inquiry
     except LeaseLost:
-        problem = f"the hosts have stopped observing, because this command did not go on for {LEASE_S:g} s"
+        problem = f"the hosts have stopped observing, because this command stalled for {LEASE_S:g} s"
         raise IntentError(problem, "run it again, and keep reading its output") from None
     finally:
         with suppress(StoreError):  # The lease expires by itself.

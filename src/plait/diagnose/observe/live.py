@@ -1,4 +1,4 @@
-"""The way of one real packet and of its answer, as the switches on that way report it.
+"""The path of one real packet and of its answer, as the switches on that path report it.
 
 The computed trace supplies only the packet: its addresses and the MAC of its first hop.
 """
@@ -107,7 +107,7 @@ def _on_wire(computed: Computed) -> str:
     if source is not None and target is not None and source.network == target.network:
         return target.mac
     raise IntentError(
-        f"only the endpoint knows the MAC that leads to {computed.address} on its physical network",
+        f"only the endpoint knows the MAC of the next hop to {computed.address} on its physical network",
         "send from the endpoint itself while 'plait observe' runs",
     )
 

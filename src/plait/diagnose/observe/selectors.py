@@ -1,4 +1,4 @@
-"""The ends that a user names: ports, groups and networks of the project, addresses and prefixes."""
+"""The ends that a user names: ports, security groups and networks of the project, addresses and prefixes."""
 
 import re
 from collections.abc import Iterable
@@ -45,7 +45,7 @@ async def _resolve(store: Reader, project: str, text: str) -> tuple[str, str]:
             found[kind] = await _id(store, project, kind, text)
     if not found:
         way_out = "name one that 'plait port list', 'group list' or 'network list' shows, or an address"
-        raise NotFound(f"project {project!r} has no port, group or network {text!r}", way_out)
+        raise NotFound(f"project {project!r} has no port, security group or network {text!r}", way_out)
     if len(found) > 1:
         choices = " or ".join(f"{kind}:{text}" for kind in found)
         raise Ambiguous(f"{text!r} is a {' and a '.join(found)}", f"write {choices}")

@@ -1,8 +1,8 @@
 """Who may reach a port? The question of `why`, for all senders and all kinds of traffic at once.
 
-traffic.py  the kinds of traffic that rules tell apart: one attempt stands for each
+traffic.py  the kinds of traffic that rules distinguish: one attempt stands for each
 inside.py   ports in its network, and in those that routers join with it
-outside.py  clients that come by floating addresses, published ports and routed IPv6
+outside.py  clients that come by floating IPs, published ports and routed IPv6
 """
 
 import msgspec
@@ -46,7 +46,7 @@ async def who(store: Store, project: str, ref: str, only: Only) -> Reachers:
     check = ConnectionCheck(stored, unready)
     notes = []
     if down := sum(each.id in unready and each.project == project for each in senders):
-        notes.append(f"{counted(down, 'port')} left out, because not up: see 'plait port list'")
+        notes.append(f"{counted(down, 'port')} left out, because they are not up: see 'plait port list'")
     network = stored.networks.get(port.network)
     if network is not None and network.physical is not None:
         notes.append("machines on its physical network are left out, because Plait does not know them")

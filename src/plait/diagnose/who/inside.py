@@ -1,6 +1,6 @@
 """The ports that may reach a port. Pure.
 
-Senders that neither rules nor routes tell apart get one answer, so ten thousand cost little more than ten.
+Senders that neither rules nor routes distinguish get one answer, so ten thousand cost little more than ten.
 """
 
 from collections import Counter

@@ -1,4 +1,4 @@
-"""The clients outside that may reach a port: for each way in, the prefixes that its rules let in."""
+"""The clients outside that may reach a port: for each ingress path, the prefixes that its rules allow."""
 
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from functools import partial
@@ -40,7 +40,7 @@ class Clients(NamedTuple):
 
 
 class _Entrance(NamedTuple):
-    """Outside addresses of one IP version that lead the same way; of a published port, for its `number`."""
+    """External addresses of one IP version with the same path; of a published port, for its `number`."""
 
     addresses: Sequence[str]
     protocol: Protocol = Protocol.ICMP
@@ -50,7 +50,7 @@ class _Entrance(NamedTuple):
 async def clients(
     store: Store, stored: Stored, check: ConnectionCheck, port: Port, only: Only
 ) -> list[Clients]:
-    """Return the clients of every way in. `only` is about the port's own numbers, not the published ones."""
+    """Return the clients of every ingress path. `only` has the port's own numbers, not published ones."""
     rules = [rule for rule in stored.rules.values() if rule.group in port.groups]
     sets = {rule.address_group for rule in rules}
     named = [
@@ -81,7 +81,7 @@ async def clients(
 
 
 async def _entrances(store: Store, stored: Stored, port: Port) -> AsyncIterator[_Entrance]:
-    """Yield the ways in that may lead to the port, also by a service."""
+    """Yield the ingress paths that may reach the port, also by a service."""
     own = addresses_of(stored)[port.id]
     floating = [each.address for each in stored.floating.values() if each.inside in own]
     is_physical = stored.networks[port.network].physical is not None
@@ -117,9 +117,9 @@ async def _entrances(store: Store, stored: Stored, port: Port) -> AsyncIterator[
 async def _opening(
     store: Store, records: QuestionRecords, port: Port, entrance: _Entrance
 ) -> tuple[str, Attempt] | None:
-    """Return the first address that leads as far as the port's rules, and the packet as the port sees it."""
+    """Return the first address whose packets reach the port's rules, and the packet as the port sees it."""
     for address in entrance.addresses:
-        # The way in is the same for every client.
+        # The ingress path is the same for every client.
         asked = Asked(client=address, address=address, protocol=entrance.protocol, number=entrance.number)
         entering = await enter(store, records, asked)
         for end in (entering,) if entering.served is None else entering.served.choices:

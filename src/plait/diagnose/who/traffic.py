@@ -1,4 +1,4 @@
-"""The kinds of traffic that some rules tell apart. Pure.
+"""The kinds of traffic that some rules distinguish. Pure.
 
 Rules treat all packets of one kind alike, so one attempt answers for a whole range of ports.
 """

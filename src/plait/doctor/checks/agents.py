@@ -18,10 +18,10 @@ from plait.intent.errors import counted, some
 _LOG = "journalctl -u plait-agent"
 _REMEDIES = {
     "store": "start the store, or correct option store",
-    "view": "mend the store or the switch, for which the agent waits",
-    "disk": "make room for state_dir",
-    "switch database": f"see that Open vSwitch runs, and read the agent's log ({_LOG})",
-    "switch flows": f"see that ovs-vswitchd runs, restart the agent, and read its log ({_LOG})",
+    "view": "fix the store or the switch, for which the agent waits",
+    "disk": "free disk space for state_dir",
+    "switch database": f"check that Open vSwitch runs, and read the agent's log ({_LOG})",
+    "switch flows": f"check that ovs-vswitchd runs, restart the agent, and read its log ({_LOG})",
     "reach by watch": "start the store, or correct option store",
     "reach by gossip": "free the port of gossip, or choose another on all hosts (option gossip_port)",
     "reach by evpn": "start GoBGP, or correct option gobgp",
@@ -30,7 +30,7 @@ _END_IN_REMEDY = (
     *("tunnels", "uplinks", "encryption", "kernel datapath", "host name", "direct", "mesh"),
     *("addresses outside", "mtu", "container names"),
 )
-"""Components whose state names the way out."""
+"""Components whose state names the remedy."""
 _LEAST_FREE_BYTES = 16 << 20
 
 
@@ -42,7 +42,7 @@ async def agent(facts: Facts) -> Results:
         remedy = f"systemctl start plait-agent; if it ends again, read its log ({_LOG}){as_root}"
         yield error(f"no agent listens at {config.socket}", remedy)
     elif isinstance(status, Exception):
-        yield error(f"the agent hangs ({status})", "systemctl restart plait-agent; traffic flows on")
+        yield error(f"the agent hangs ({status})", "systemctl restart plait-agent; traffic continues")
     elif status["host"] != config.host:
         problem = f"the agent runs as host {status['host']}, but the options name {config.host}"
         yield error(problem, "name the agent's file by --config, or restart the agent with these options")
@@ -59,14 +59,14 @@ async def agent(facts: Facts) -> Results:
 
 
 async def disk(facts: Facts) -> Results:
-    """The agent can write its last view and its socket."""
+    """The agent can write its state cache and its socket."""
     state_dir = Path(facts.config.state_dir)
     for folder in (state_dir, Path(facts.config.socket).parent):
         if problem := unwritable(folder):
             yield error_of(problem)
     if state_dir.is_dir() and (free := shutil.disk_usage(state_dir).free) < _LEAST_FREE_BYTES:
-        problem = f"the disk of {state_dir} has {free >> 10} KiB left, so the last view may not be saved"
-        yield warning(problem, "make room there")
+        problem = f"the disk of {state_dir} has {free >> 10} KiB left, so the state cache may not be saved"
+        yield warning(problem, "free disk space there")
 
 
 async def hosts(facts: Facts) -> Results:
@@ -101,7 +101,7 @@ def _host(host: HostOverview, *, is_here: bool) -> Iterator[Finding]:
     listing = f"'plait port list --all-projects --host {name}' has the reasons"
     counts = Counter(each.state for each in host.faulty)
     if counts["error"]:
-        remedy = f"make the missing devices, or delete the ports; {listing}"
+        remedy = f"create the missing devices, or delete the ports; {listing}"
         yield error(f"{name} has {counted(counts['error'], 'port')} in error", remedy)
     if counts["down"]:
         remedy = f"start the endpoints, or delete the ports; {listing}"

@@ -22,7 +22,7 @@ from plait.input_file import load_key_pair, read_key_pair
 
 _WARN_DAYS = 21
 """Members renew with 30 days left. A certificate of a shorter life is reported in its last quarter."""
-_RENEW = "'plait cluster renew', and see that plait-renew.timer runs"
+_RENEW = "'plait cluster renew', and check that plait-renew.timer runs"
 _JOIN_AGAIN = "'plait cluster leave --force', delete this host on a manager, and join again"
 
 
@@ -68,7 +68,7 @@ def judge(pair: Paths, files: Files | None, *, now: float) -> Iterator[Finding]:
     elif ends.timestamp() - now < min(_WARN_DAYS * DAY_S, (ends - begins).total_seconds() / 4):
         yield warning(f"{name} expires at {_text(ends)}", _RENEW if files else replace)
     if files and not any(is_signed_by(pem, each.encode()) for each in authorities):
-        yield error(f"no authority in {files.authorities} has signed {name}", replace)
+        yield error(f"no CA in {files.authorities} has signed {name}", replace)
     if (mode := stat.S_IMODE(pair.key.stat().st_mode)) & stat.S_IROTH:
         # Other programs may read a key that is not the cluster's.
         close = partial(to_thread, pair.key.chmod, mode & ~stat.S_IRWXO) if files else None

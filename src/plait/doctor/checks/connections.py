@@ -18,7 +18,7 @@ _AT_ONCE = 256
 
 
 async def gossip(facts: Facts) -> Results:
-    """The hosts that gossip hear each other by UDP, and take connections by TCP."""
+    """The hosts that gossip reach each other by UDP, and accept connections by TCP."""
     if Plane.GOSSIP not in facts.config.reach:
         yield "not in use"
         return
@@ -28,7 +28,7 @@ async def gossip(facts: Facts) -> Results:
     if not isinstance(facts.agent, Exception):
         members = (await call(facts.config.socket, "gossip"))["members"]
         if silent := hosts.keys() - {each["name"] for each in members if each["state"] != "dead"}:
-            problem = f"gossip does not hear {some('host', sorted(silent))}"
+            problem = f"gossip gets no answer from {some('host', sorted(silent))}"
             yield await _closed_gossip(facts, problem, Opening("udp", port), min(silent))
     if closed := await _closed(hosts, port):
         problem = f"TCP {port} is closed at {some('host', closed)}"
@@ -37,7 +37,7 @@ async def gossip(facts: Facts) -> Results:
 
 async def _closed_gossip(facts: Facts, problem: str, port: Opening, host: str) -> Finding:
     # Inside the mesh only the firewalls of the two hosts see the port.
-    where = "" if facts.is_encrypted else f"allow {port} both ways, "
+    where = "" if facts.is_encrypted else f"allow {port} in both directions, "
     remedy = f"{where}give all hosts the same gossip_port, and on {host} run: {firewall.OPEN}"
     return await firewall.between_hosts(facts, problem, remedy, port)
 

@@ -55,7 +55,7 @@ async def leftovers(facts: Facts) -> Results:
     """No file, port, bridge or namespace remains from a device or an agent that is gone."""
     config = facts.config
     if (corrupt := Path(config.state_dir, "view.corrupt")).exists():
-        problem = f"{corrupt} is a last view that the agent could not read"
+        problem = f"{corrupt} is a state cache that the agent could not read"
         yield warning(problem, "check the disk, and remove the file", partial(to_thread, corrupt.unlink))
     index = facts.need_database()
     for each in index.interfaces.values():

@@ -36,9 +36,11 @@ async def datapath(facts: Facts) -> Results:
             remedy = "modprobe openvswitch for the kernel's datapath, or set option fast_path = 'off'"
             yield warning(f"the fast path is {here.fast_path}", remedy)
     if here is not None and here.budgets:
-        yield f"budgets {here.budgets}"
+        yield f"per-port frame limits {here.budgets}"
         if here.budgets not in ("on", "off"):
-            yield warning(f"a flood can slow other ports: budgets of frames are {here.budgets}", _FOR_BUDGETS)
+            yield warning(
+                f"a flood can slow other ports: the per-port frame limits are {here.budgets}", _FOR_BUDGETS
+            )
 
 
 async def kernel(facts: Facts) -> Results:
@@ -67,5 +69,5 @@ def _neighbours(facts: Facts) -> Iterator[Finding]:
     version = 6 if ":" in str(facts.address) else 4
     limit, hosts = Path(_NEIGHBOURS.format(version)), len(facts.living)
     if limit.exists() and 2 * hosts > int(limit.read_text()):
-        problem = f"{hosts} hosts may fill more than half of the kernel's table of neighbours"
+        problem = f"{hosts} hosts may fill more than half of the kernel's neighbour table"
         yield warning(problem, f"sysctl net.ipv{version}.neigh.default.gc_thresh3={8 * hosts}")

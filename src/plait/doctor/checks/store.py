@@ -1,4 +1,4 @@
-"""The store: it answers, has room, and its records agree with each other."""
+"""The store: it answers, has free space, and its records agree with each other."""
 
 from urllib.parse import urlsplit
 
@@ -24,7 +24,7 @@ async def store(facts: Facts) -> Results:
         remedy = "start the store, or correct option store"
         if member_files(facts.config):
             remedy = (
-                "run 'systemctl start etcd' on the managers; 'journalctl -u etcd' there says why it ended"
+                "run 'systemctl start etcd' on the managers; 'journalctl -u etcd' there shows why it stopped"
             )
         yield (
             await firewall.to_server(facts, problem, remedy, int(port))
@@ -47,11 +47,12 @@ async def records(facts: Facts) -> Results:
         usage = await address_usage(opened)
         subnets = await listing.subnets(opened, None)
     for fault in faults[:_FAULTS_SHOWN]:
-        remedy = "make the object anew, or restore a backup; 'plait audit' lists all such faults"
+        remedy = "recreate the object, or restore a backup; 'plait audit' lists all such faults"
         yield error(fault, remedy)
     for subnet in subnets:
         if (share := usage.get(subnet.id, 0)) >= _NEARLY_FULL:
             yield warning(
-                f"subnet {subnet.prefix} of project {subnet.project} has given {share:.0%} of its addresses",
+                f"subnet {subnet.prefix} of project {subnet.project} has allocated {share:.0%} "
+                "of its addresses",
                 "add a subnet ('plait subnet create'), widen its pool, or delete ports",
             )

@@ -1,4 +1,4 @@
-"""Open vSwitch: its daemons, its version, its settings, and the room in its connection tracker."""
+"""Open vSwitch: its daemons, its version, its settings, and the capacity of its connection tracker."""
 
 import re
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ _USUAL_CONNECTIONS = 3_000_000
 
 
 async def switch(facts: Facts) -> Results:
-    """Both daemons answer, and no setting or other controller is in the way."""
+    """Both daemons answer, and no setting or other controller interferes."""
     config, version = facts.config, facts.vswitchd
     if isinstance(facts.database, Exception):
         yield error(f"ovsdb-server gives no answer ({facts.database})", f"{_RESTART}, or correct ovs_rundir")
@@ -44,7 +44,7 @@ async def switch(facts: Facts) -> Results:
 
 
 async def conntrack(facts: Facts) -> Results:
-    """The connection tracker has room for new connections."""
+    """The connection tracker has capacity for new connections."""
     rundir, is_userspace = str(facts.config.ovs_rundir), facts.is_userspace()
     if not facts.is_switch_local:
         yield "on another machine"
@@ -57,7 +57,7 @@ async def conntrack(facts: Facts) -> Results:
     if count < _NEARLY_FULL * limit or not limit:
         return
     finding = error if count >= limit else warning
-    problem = f"the tracker has {count:,} of at most {limit:,} connections, and then drops new ones"
+    problem = f"the conntrack table has {count:,} of at most {limit:,} connections, and then drops new ones"
     if is_userspace:
         command = "dpctl/ct-set-maxconns", str(max(2 * limit, _USUAL_CONNECTIONS))
         # More than Open vSwitch takes by itself may be more than the machine's memory.
@@ -93,7 +93,9 @@ def _bridges(facts: Facts, index: SwitchIndex) -> Iterator[Finding]:
     name = facts.config.bridge
     for each in facts.config.bridge_mappings:
         if each.bridge not in index.bridges:
-            problem = f"there is no bridge {each.bridge}, which is to lead to {each.physical!r}"
+            problem = (
+                f"there is no bridge {each.bridge}, which is mapped to physical network {each.physical!r}"
+            )
             yield error(problem, f"ovs-vsctl add-br {each.bridge}, or correct option bridge_mappings")
     if name not in index.bridges:
         return

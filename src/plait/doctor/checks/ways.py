@@ -1,4 +1,4 @@
-"""The ways to other hosts, as probes find them: tunnels in both directions, the MTU, and the clocks."""
+"""The paths to other hosts, as probes find them: tunnels in both directions, the MTU, and the clocks."""
 
 from collections.abc import Iterator
 
@@ -59,9 +59,9 @@ async def mtu(facts: Facts) -> Results:
             narrow.setdefault(carried, []).append(way.host.name)
     for (direction, size), names in narrow.items():
         yield error(
-            f"packets of more than {size} bytes are lost on the way {direction} {_named(names)}",
-            f"raise the MTU of that way to {_mtu_bytes(facts)}, or set the hosts' underlay devices to {size} "
-            "and restart their agents",
+            f"packets of more than {size} bytes are lost on the path {direction} {_named(names)}",
+            f"raise the MTU of that path to {_mtu_bytes(facts)}, or set the hosts' underlay devices to "
+            f"{size} and restart their agents",
         )
 
 
@@ -140,7 +140,9 @@ async def _silence(facts: Facts, silent: list[LiveHost]) -> Finding:
     problem = f"no tunnel carries a probe to {_named([each.name for each in silent])} and back"
     there = f"run plait doctor on {first.name}"
     if facts.is_encrypted:
-        remedy = f"allow UDP {facts.config.mesh_port} both ways, and on {first.name} run: {firewall.OPEN}"
+        remedy = (
+            f"allow UDP {facts.config.mesh_port} in both directions, and on {first.name} run: {firewall.OPEN}"
+        )
         return await firewall.between_hosts(facts, problem, remedy)
     if facts.is_switch_local and isinstance(facts.address, str):
         routes, device = await ip("route", "get", first.vtep), device_with_address(facts.address)
@@ -150,16 +152,16 @@ async def _silence(facts: Facts, silent: list[LiveHost]) -> Finding:
             return error(f"{problem}; this host has no route to {first.vtep}", f"add one by {device}")
         if (other := routes[0].get("dev")) != device:
             remedy = f"give {other} other addresses, or route {first.vtep} by {device}"
-            return error(f"{problem}; the route to {first.vtep} leads by {other}", remedy)
+            return error(f"{problem}; the route to {first.vtep} uses device {other}", remedy)
     offered = [Tunnel(each, first.port(each)) for each in first.transports]
     ports = ", ".join(str(of_tunnel(each)) for each in offered)
-    remedy = f"allow {ports} both ways; if its agent or link is down, {there}"
+    remedy = f"allow {ports} in both directions; if its agent or link is down, {there}"
     return await _dropped(facts, problem, remedy, *offered)
 
 
 async def _blockage(facts: Facts, tunnel: Tunnel, way: str) -> Finding:
-    problem = f"{tunnel} are dropped on the way {way}"
-    remedy = f"allow {of_tunnel(tunnel)} in all firewalls on that way"
+    problem = f"{tunnel} are dropped on the path {way}"
+    remedy = f"allow {of_tunnel(tunnel)} in all firewalls on that path"
     if facts.is_encrypted:  # Only the firewalls of the two hosts see inside the mesh.
         remedy = f"on both hosts run: {firewall.OPEN}"
     networks = _tunnelled(facts)
