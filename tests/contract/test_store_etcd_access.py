@@ -98,7 +98,7 @@ async def test_errors_distinguish_a_wrong_password_and_a_missing_or_unknown_user
     for login, expected in (
         (Login("plait", "wrong secret"), "refuses user 'plait': wrong name or password"),
         (Login("nobody", "wrong secret"), "refuses user 'nobody': wrong name or password"),
-        (None, "wants a login: name a user"),
+        (None, "requires a login: name a user"),
     ):
         error = await error_of(opened(EtcdStore([server.endpoint], login=login)))
         assert not isinstance(error, StoreUnavailable)

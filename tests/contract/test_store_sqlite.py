@@ -56,7 +56,7 @@ async def test_a_directory_is_no_store(tmp_path):
 
 async def test_a_file_that_is_no_database_is_refused_and_left_alone(path):
     path.write_text("precious notes " * 100)
-    assert f"{path} is no SQLite database" in await error_of(SqliteStore(path))
+    assert f"{path} is not an SQLite database" in await error_of(SqliteStore(path))
     assert path.read_text() == "precious notes " * 100
 
 

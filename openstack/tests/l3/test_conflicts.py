@@ -131,7 +131,9 @@ class TestConflicts(Followed):
         two = routes(("198.51.100.0/24", "203.0.113.1"), ("198.51.100.0/24", "203.0.113.2"))
         refused(cloud.update("router", router, routes=two), "can't share the load")
         refused(cloud.update("router", router, routes=routes(("10.0.0.0/24", "10.0.0.9"))), "itself")
-        refused(cloud.update("router", router, routes=routes(("fd00::/64", "10.0.0.9"))), "two families")
+        refused(
+            cloud.update("router", router, routes=routes(("fd00::/64", "10.0.0.9"))), "different IP versions"
+        )
         assert self.l3.get_router(get_admin_context(), router)["routes"] == []
         refused(cloud.create("subnet", network_id=self.outside, ip_version=4, cidr="10.0.0.0/16"), "overlaps")
         at_gateway = {"fixed_ips": [{"ip_address": "203.0.113.1"}], "binding:host_id": "host1"}

@@ -69,7 +69,7 @@ def check_choice(subnet: Subnet, address: IPAddress) -> str:
             f"address {address} is the resolver of {subnet.prefix}: choose another, or change the resolver"
         )
     if address.is_multicast or address.is_unspecified or address.is_loopback:
-        raise Invalid(f"address {address} is no unicast address: choose one that a single station can have")
+        raise Invalid(f"address {address} is not a unicast address: choose the address of a single machine")
     if int(address) not in usable(subnet):
         what = "subnet-router anycast" if address.version == 6 else "network or broadcast"
         raise Invalid(f"address {address} is the {what} address of {subnet.prefix}: choose another")
@@ -102,8 +102,8 @@ def check_autonomous(subnet: Subnet, address: str, mac: str) -> None:
     own = autonomous(subnet, mac)
     if address != own:
         raise Invalid(
-            f"address {address} is not what {mac} gives itself in {subnet.prefix}, whose ipv6 mode is "
-            f"{subnet.ipv6_mode}: leave it out to have {own}, or set the mode to {Ipv6Mode.STATEFUL}"
+            f"address {address} is not the SLAAC address of {mac} in {subnet.prefix}, whose ipv6 mode is "
+            f"{subnet.ipv6_mode}: leave it out to get {own}, or set the mode to {Ipv6Mode.STATEFUL}"
         )
 
 

@@ -121,7 +121,7 @@ class PortRange(msgspec.Struct, frozen=True, gc=False):
         if not self.protocol.has_ports:
             raise Invalid(f"{self.protocol} has no ports: choose tcp, udp or sctp")
         if not 0 <= self.first <= self.last <= 65535:
-            raise Invalid(f"ports {self.first}-{self.last} are no range: choose FIRST-LAST within 0-65535")
+            raise Invalid(f"ports {self.first}-{self.last} are not a range: choose FIRST-LAST within 0-65535")
 
     def __str__(self) -> str:
         last = "" if self.last == self.first else f"-{self.last}"
@@ -154,8 +154,8 @@ class Chain(Entity, frozen=True, kw_only=True, gc=False):
         checks.name(self.name, "chain")
         checks.name(self.project, "project")
         for what, some, least, most in (
-            ("groups to come from", self.sources, 1, MAX_GROUPS),
-            ("groups to go to", self.targets, 1, MAX_GROUPS),
+            ("source security groups", self.sources, 1, MAX_GROUPS),
+            ("target security groups", self.targets, 1, MAX_GROUPS),
             ("functions", self.functions, 1, MAX_STEPS),
             ("ranges of ports", self.ports, 0, MAX_PORT_RANGES),
         ):
@@ -218,7 +218,7 @@ def member_ports(text: str) -> tuple[str, str]:
     """Parse `INGRESS:EGRESS` into the names of two ports. Raises Invalid."""
     ingress, colon, egress = text.strip().partition(":")
     if not (ingress and colon and egress):
-        raise Invalid(f"member {text!r} is no pair of ports: write it like fw-in:fw-out")
+        raise Invalid(f"member {text!r} is not a pair of ports: write it like fw-in:fw-out")
     return checks.name(ingress, "port"), checks.name(egress, "port")
 
 
@@ -227,6 +227,8 @@ def controller(text: str) -> str:
     found = _CONTROLLER.fullmatch(text.strip())
     number = 0 if found is None else int(found[4] or _OPENFLOW_PORT)
     if found is None or not 1 <= number <= 65535:
-        raise Invalid(f"controller {text!r} is no address: write it like tcp:192.0.2.7:6653 or ssl:[fd00::7]")
+        raise Invalid(
+            f"controller {text!r} is not an address: write it like tcp:192.0.2.7:6653 or ssl:[fd00::7]"
+        )
     address = spelling.address(found[2] or found[3], "controller")
     return f"{found[1]}:[{address}]:{number}" if address.version == 6 else f"{found[1]}:{address}:{number}"

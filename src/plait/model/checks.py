@@ -91,7 +91,7 @@ def mac(value: str) -> str:
     if int(text[:2], 16) & 1:
         raise Invalid(f"MAC {value!r} is a multicast address: clear the lowest bit of its first byte")
     if text == "00:00:00:00:00:00":
-        raise Invalid(f"MAC {value!r} is no station's address: choose another or leave it out")
+        raise Invalid(f"MAC {value!r} is not a valid interface address: choose another or leave it out")
     return text
 
 
@@ -116,7 +116,7 @@ def next_hop(value: str, prefix: IPNetwork, what: str) -> IPAddress:
     if hop.version != prefix.version:
         raise Invalid(f"{what} {hop} is not of the family of {prefix}: choose an IPv{prefix.version} address")
     if hop.is_multicast or hop.is_unspecified or hop.is_loopback:
-        raise Invalid(f"{what} {hop} is no unicast address: choose one that a single station can have")
+        raise Invalid(f"{what} {hop} is not a unicast address: choose the address of a single machine")
     if hop.version == 6 and hop.is_link_local:
         raise Invalid(f"{what} {hop} is link-local: leave it out, because routers advertise such addresses")
     return hop
@@ -149,7 +149,7 @@ def route_target(value: str) -> str:
         or int(number) > most
         or value != f"{admin if by_address else int(admin)}:{int(number)}"
     ):
-        raise Invalid(f"route target {value!r} is none: write it like 65000:5000 or 192.0.2.1:7")
+        raise Invalid(f"route target {value!r} is not valid: write it like 65000:5000 or 192.0.2.1:7")
     return value
 
 
@@ -172,7 +172,7 @@ def pool(first: str, last: str, *, within: IPNetwork) -> tuple[IPAddress, IPAddr
     if low not in within or high not in within:
         raise Invalid(f"pool {first}-{last} lies outside {within}: choose addresses inside")
     if int(low) > int(high):
-        raise Invalid(f"pool {first}-{last} begins behind its end: did you mean {last}-{first}?")
+        raise Invalid(f"pool {first}-{last} starts after its end: did you mean {last}-{first}?")
     return low, high
 
 

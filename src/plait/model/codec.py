@@ -58,7 +58,7 @@ def _decode_newer(kind: type[E], data: bytes, why: Exception) -> E:
         fields = msgspec.json.decode(data, type=dict[str, msgspec.Raw])
         schema = msgspec.json.decode(fields.get("schema", b"1"), type=int)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise Invalid(f"{kind.kind} is not a JSON object of ours: {why}") from None
+        raise Invalid(f"{kind.kind} is not a valid Plait record: {why}") from None
     if schema > SCHEMA:
         way_out = f"this version of Plait knows up to {SCHEMA}: upgrade this host"
         raise SchemaTooNew(f"{kind.kind} has schema {schema}, {way_out}")

@@ -152,13 +152,16 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
         if self.physical is not None:
             checks.name(self.physical, "physical network")
             if self.is_internal:
-                raise Invalid("an external network can't be internal: choose one of both")
+                raise Invalid("an external network can't be internal: choose one of the two")
             if self.is_direct:
                 raise Invalid(f"a network on {self.physical!r} has no tunnels: leave out transport direct")
             if self.reach is ReachMode.ASK:
-                raise Invalid("endpoints of a physical network are found on the wire: leave out reach ask")
+                raise Invalid("endpoints of a physical network are found by ARP and ND: leave out reach ask")
         if self.is_direct and self.reach is ReachMode.ASK:
-            raise Invalid("transport direct needs all senders known: choose reach all, or another transport")
+            raise Invalid(
+                "transport direct requires that hosts know all senders: choose reach all, or another "
+                "transport"
+            )
         if self.vlan is not None:
             if self.physical is None:
                 raise Invalid(f"VLAN {self.vlan} is on no physical network: name one (--physical)")
@@ -199,7 +202,7 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     def _check_segments(self) -> None:
         if self.physical is None:
             segment = self.other_segments[0]
-            raise Invalid(f"a network in tunnels can't be on segment {segment}, too: make a network for each")
+            raise Invalid(f"an overlay network can't be on segment {segment}, too: make a network for each")
         places = [place_of(each)[0] for each in self.segments]
         twice = next((each for each in places if places.count(each) > 1), None)
         if twice is not None:
@@ -255,7 +258,7 @@ class HostRoute(msgspec.Struct, frozen=True, gc=False):
 
     def __post_init__(self) -> None:
         if checks.prefix(self.destination).version != checks.ip(self.next_hop, "next hop").version:
-            raise Invalid(f"next hop {self.next_hop} and route {self.destination} are of two families")
+            raise Invalid(f"next hop {self.next_hop} and route {self.destination} have different IP versions")
 
 
 class Subnet(Titled, frozen=True, kw_only=True, gc=False):
@@ -304,11 +307,13 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
         if self.gateway is not None:
             checks.next_hop(self.gateway, prefix, "gateway")
         if self.resolver is not None and checks.ip(self.resolver, "resolver") not in prefix:
-            way_out = "choose one inside, or leave it out to have names answered at the gateway"
+            way_out = "choose one inside, or leave it out to answer DNS queries at the gateway"
             raise Invalid(f"resolver {self.resolver} lies outside {self.prefix}: {way_out}")
         if self.version == 6 and self.ipv6_mode.is_autonomous and prefix.prefixlen != 64:
             way_out = f"choose a /64, or ipv6 mode {Ipv6Mode.STATEFUL}"
-            raise Invalid(f"prefix {self.prefix} is no /64, which SLAAC needs (RFC 4862, 5.5.3): {way_out}")
+            raise Invalid(
+                f"prefix {self.prefix} is not a /64, which SLAAC needs (RFC 4862, 5.5.3): {way_out}"
+            )
         if not MIN_LEASE_S <= self.lease_s <= MAX_LEASE_S:
             raise Invalid(f"lease {self.lease_s} s is out of range: choose {MIN_LEASE_S} to {MAX_LEASE_S}")
         if self.pool is not None:

@@ -128,18 +128,20 @@ class FloatingAddress(Entity, frozen=True, kw_only=True, gc=False):
     router: str | None = None
 
     def __post_init__(self) -> None:
-        checks.name(self.id, "floating address id")
-        checks.name(self.name, "floating address")
+        checks.name(self.id, "floating IP id")
+        checks.name(self.name, "floating IP")
         version = checks.ip(self.address).version
         if checks.mac(self.mac) != self.mac:
             raise Invalid(f"MAC {self.mac!r} is not in canonical form: write {checks.mac(self.mac)}")
         if len({self.port is None, self.port_network is None, self.inside is None}) != 1:
-            raise Invalid(f"floating address {self.address} needs a port, its network and an address of it")
+            raise Invalid(f"floating IP {self.address} needs a port, its network and one of its addresses")
         if self.port is not None and self.router is not None:
-            raise Invalid(f"floating address {self.address} leads to a port or to published ones: choose one")
+            raise Invalid(
+                f"floating IP {self.address} maps either to one port or to published ports: choose one"
+            )
         if self.inside is not None and checks.ip(self.inside).version != version:
             raise Invalid(
-                f"{self.inside} and {self.address} are of two families: choose IPv{version} for both"
+                f"{self.inside} and {self.address} have different IP versions: choose IPv{version} for both"
             )
 
 
@@ -187,9 +189,9 @@ class Publication(Entity, frozen=True, kw_only=True, gc=False):
             if not 1 <= number <= 65535:
                 raise Invalid(f"port {number} is out of range: choose 1 to 65535")
         if (self.port is None) == (self.service is None):
-            raise Invalid(f"published port {self.number} leads to either a port or a service")
+            raise Invalid(f"published port {self.number} must forward to either a port or a service")
         if self.floating is not None and self.host is not None:
-            raise Invalid("a floating address is at no host of one's choice: leave out the host")
+            raise Invalid("a port of a floating IP can't be tied to a host: leave out the host")
         for address in self.inside:
             checks.address(address)
         for address in self.listen:

@@ -115,10 +115,12 @@ def endpoint(value: str) -> tuple[str, int]:
     host, _, port = value.rpartition(":")
     address = host[1:-1] if host.startswith("[") and host.endswith("]") else host
     if not port.isdecimal() or not 1 <= int(port) <= MAX_UDP_PORT or (":" in address) != (address != host):
-        raise Invalid(f"endpoint {value!r} is none: write it like 192.0.2.11:51820 or [2001:db8::1]:51820")
+        raise Invalid(
+            f"endpoint {value!r} is not valid: write it like 192.0.2.11:51820 or [2001:db8::1]:51820"
+        )
     found = checks.ip(address, "endpoint")
     if found.is_unspecified or found.is_multicast:
-        raise Invalid(f"endpoint {value!r} has no host's address: write it like 192.0.2.11:51820")
+        raise Invalid(f"endpoint {value!r} is not the address of a host: write it like 192.0.2.11:51820")
     return str(found), int(port)
 
 

@@ -46,7 +46,7 @@ class Metadata(Entity, frozen=True, kw_only=True, gc=False):
         for value, what in ((self.instance, "instance id"), (self.tenant, "tenant id")):
             if value is not None and not _FOREIGN_ID.fullmatch(value):
                 way_out = "use 1 to 255 letters, digits, '.', ':', '_' or '-'"
-                raise Invalid(f"{what} {value!r} can't be one: {way_out}")
+                raise Invalid(f"{what} {value!r} is not valid: {way_out}")
 
     @property
     def id(self) -> str:
@@ -66,5 +66,5 @@ def ssh_key(value: str) -> str:
     """Return a public key as it is. Raises Invalid."""
     if len(value) > MAX_SSH_KEY_CHARACTERS or not value.isprintable() or not _SSH_KEY.fullmatch(value):
         shown = value if len(value) <= 40 else f"{value[:40]}…"
-        raise Invalid(f"{shown!r} is no public SSH key: write it like 'ssh-ed25519 AAAA… name'")
+        raise Invalid(f"{shown!r} is not a public SSH key: write it like 'ssh-ed25519 AAAA… name'")
     return value

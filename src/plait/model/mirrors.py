@@ -78,7 +78,9 @@ def collector(url: str, vni: int = 0) -> Collector:
     kind, ip = Encapsulation(found[1]), checks.ip(found[2] or found[3], "collector")
     port, session = found[4], found[5]
     if ip.is_multicast or ip.is_unspecified or ip.is_loopback or ip.is_link_local or ip.is_reserved:
-        raise Invalid(f"collector {ip} is no address of another machine: choose one that the hosts reach")
+        raise Invalid(
+            f"collector {ip} is not the address of another machine: choose one that the hosts can reach"
+        )
     if (port and kind is not Encapsulation.VXLAN) or (session and kind is not Encapsulation.ERSPAN):
         raise Invalid(f"collector {url!r} has a number that {kind} does not take: write {_FORMS}")
     if port and not 1 <= int(port) <= MAX_UDP_PORT:
@@ -129,7 +131,9 @@ class _Copying(Entity, frozen=True, kw_only=True, gc=False):
         if not 1 <= self.vni <= MAX_VNI:
             raise Invalid(f"VNI {self.vni} is out of range: choose 1 to {MAX_VNI}, or leave it out")
         if self.target is not None and self.collector is not None:
-            raise Invalid("a mirror leads to a port or to a collector: choose one, or make two mirrors")
+            raise Invalid(
+                "a mirror sends copies to a port or to a collector: choose one, or create two mirrors"
+            )
         if self.target in self.sources:
             raise Invalid("the target of a mirror can't be one of its sources: choose another port")
         if self.collector is not None:
@@ -174,7 +178,7 @@ class Mirror(_Copying, frozen=True, kw_only=True, gc=False):
             way_out = f"at most {MAX_SOURCES}; name their network instead"
             raise Invalid(f"mirror {self.name} has {len(self.sources)} sources: {way_out}")
         if (count := len({each.network for each in self.sources})) > MAX_NETWORKS:
-            way_out = f"at most {MAX_NETWORKS}; make another mirror"
+            way_out = f"at most {MAX_NETWORKS}; create another mirror"
             raise Invalid(f"mirror {self.name} has sources in {count} networks: {way_out}")
         super().__post_init__()
 

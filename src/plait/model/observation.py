@@ -85,7 +85,10 @@ class Selector(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
 
     def __post_init__(self) -> None:
         if len(self) > MAX_SELECTED:
-            raise Invalid(f"{len(self)} ends are too many: name up to {MAX_SELECTED}, or a group")
+            raise Invalid(
+                f"{len(self)} sources or destinations are too many: name up to {MAX_SELECTED}, or a "
+                "security group"
+            )
         for prefix in self.prefixes:
             if str(checks.prefix(prefix)) != prefix:
                 raise Invalid(f"prefix {prefix!r} is not in canonical form: write {checks.prefix(prefix)}")
@@ -142,7 +145,7 @@ class LiveProbe(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     def __post_init__(self) -> None:
         checks.mac(self.next_hop)
         if checks.ip(self.source).version != checks.ip(self.destination).version:
-            raise Invalid(f"{self.source} and {self.destination} are of two families")
+            raise Invalid(f"{self.source} and {self.destination} have different IP versions")
         if self.protocol not in (Protocol.ICMP, Protocol.TCP, Protocol.UDP):
             raise Invalid(f"a live trace can't send {self.protocol}: choose --icmp, --tcp or --udp")
         if not 0 <= self.size_bytes <= MAX_PROBE_BYTES:

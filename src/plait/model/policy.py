@@ -271,7 +271,7 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
             way_out = "leave them out, or choose tcp, udp or sctp"
             raise Invalid(f"protocol {self.exact_protocol} has no ports: {way_out}")
         if not 0 <= first <= last <= 65535:
-            raise Invalid(f"ports {first}-{last} are no range: choose FIRST-LAST within 0-65535")
+            raise Invalid(f"ports {first}-{last} are not a range: choose FIRST-LAST within 0-65535")
 
     def _check_icmp(self) -> None:
         if self.icmp_type is None and self.icmp_code is None and self.icmpv6_type is None:
@@ -295,7 +295,9 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
 
     def _check_remote(self) -> None:
         if sum(each is not None for each in (self.cidr, self.remote_group, self.address_group)) > 1:
-            raise Invalid("a rule has one other side: choose a CIDR, a group or an address group")
+            raise Invalid(
+                "a rule has only one remote side: choose a CIDR, a security group or an address group"
+            )
         if self.cidr is not None:
             version = checks.prefix(self.cidr).version
             if self.family not in (None, version):

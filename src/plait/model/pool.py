@@ -15,13 +15,13 @@ _UNDERLAY_MTUS = range(1280, 65536)
 _LACKS = (
     "health checks (its backends count as alive)",
     "metadata for guests",
-    "names over TCP",
+    "DNS over TCP",
     "encryption",
     "metrics for Prometheus",
     "confirmation by the switch's cache (--wait may return a moment early)",
 )
 _USERSPACE_LACKS = (
-    "sealed devices (endpoints can reach its kernel, unless Docker's relay or you sealed theirs)",
+    "isolated devices (endpoints can reach its kernel, unless Docker's relay or you isolated theirs)",
     "flushes of cached flows (one may outlive a removed rule, as seen in Open vSwitch 3.1)",
     "the fast path",
 )
@@ -89,7 +89,7 @@ class Controller(Entity, frozen=True, kw_only=True, gc=False):
             if not 1 <= port <= MAX_UDP_PORT:
                 raise Invalid(f"port {port} is out of range: choose 1 to {MAX_UDP_PORT}")
         if self.openflow_port == self.ovsdb_port:
-            raise Invalid(f"OpenFlow and OVSDB both have port {self.ovsdb_port}: choose another one for one")
+            raise Invalid(f"OpenFlow and OVSDB both have port {self.ovsdb_port}: change one of them")
 
     @property
     def openflow_target(self) -> str:

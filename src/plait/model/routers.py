@@ -36,7 +36,7 @@ class StaticRoute(msgspec.Struct, frozen=True, gc=False):
         if prefix.is_multicast or (prefix.is_link_local and prefix.prefixlen > 0):
             raise Invalid(f"route {self.destination}: choose a prefix of addresses that can be routed")
         if (self.router is None) == (not self.next_hops):
-            raise Invalid(f"route {self.destination} needs either next hops or a router that it leads to")
+            raise Invalid(f"route {self.destination} needs either next hops or a next router")
         if len(self.next_hops) > MAX_NEXT_HOPS:
             raise Invalid(
                 f"route {self.destination} has {len(self.next_hops)} next hops: at most {MAX_NEXT_HOPS}"
@@ -46,8 +46,8 @@ class StaticRoute(msgspec.Struct, frozen=True, gc=False):
         for hop in self.next_hops:
             if checks.ip(hop, "next hop").version != prefix.version:
                 raise Invalid(
-                    f"next hop {hop} and route {self.destination} are of two families: "
-                    f"choose an IPv{prefix.version} address"
+                    f"next hop {hop} and route {self.destination} have different IP versions: choose an "
+                    f"IPv{prefix.version} address"
                 )
 
 

@@ -66,7 +66,7 @@ class DirectRange(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
         if 1 < prefix.num_addresses < LEAST_ADDRESSES:
             longest = prefix.max_prefixlen - 3
             raise Invalid(
-                f"range {self.prefix} has no room for endpoints: choose a /{longest} or more, or one address"
+                f"range {self.prefix} is too small for endpoints: choose a /{longest} or more, or one address"
             )
         if self.gateway and checks.next_hop(self.gateway, prefix, "gateway") in prefix:
             raise Invalid(f"gateway {self.gateway} lies in range {self.prefix}: choose a range without it")
@@ -141,7 +141,7 @@ class DirectLink(msgspec.Struct, frozen=True, gc=False):
             raise Invalid(f"MAC {self.mac!r} is not in canonical form: write {checks.mac(self.mac)}")
         if len({each.version for each in self.ranges}) != len(self.ranges):
             named = " and ".join(each.prefix for each in self.ranges)
-            raise Invalid(f"of the ranges {named} two are of one family: leave one out")
+            raise Invalid(f"two of the ranges {named} have the same IP version: leave one out")
 
     def range(self, version: int) -> DirectRange | None:
         """Return the range of a family (4, 6)."""

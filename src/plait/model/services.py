@@ -85,8 +85,8 @@ class ServicePort(msgspec.Struct, frozen=True, gc=False):
         # Open vSwitch's own datapath translates addresses of SCTP, never ports.
         if self.protocol is Protocol.SCTP and self.target != self.number:
             raise Invalid(
-                f"port {self.number}/sctp can't lead to another one, {self.target}: ports of SCTP are not "
-                "translated; let the backends listen at the same port"
+                f"port {self.number}/sctp can't forward to port {self.target}: SCTP ports are not "
+                "translated; let the backends listen on the same port"
             )
 
 

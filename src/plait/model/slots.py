@@ -67,7 +67,7 @@ def port_prefixes(first: int, last: int) -> tuple[Masked | None, ...]:
     Raises ValueError for an invalid range.
     """
     if not 0 <= first <= last < 1 << PORT_BITS:
-        raise ValueError(f"ports {first}-{last} are no range within 0-{(1 << PORT_BITS) - 1}")
+        raise ValueError(f"ports {first}-{last} are not a range within 0-{(1 << PORT_BITS) - 1}")
     if (first, last) == (0, (1 << PORT_BITS) - 1):
         return (None,)
     return tuple(_prefixes(first, last))

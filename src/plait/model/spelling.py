@@ -48,7 +48,7 @@ def address(text: str, what: str = "address") -> IPAddress:
     bare, slash, length = text.strip().partition("/")
     found = checks.ip(bare.removeprefix("[").removesuffix("]"), what)
     if slash and not (_is_number(length) and int(length) <= found.max_prefixlen):
-        raise Invalid(f"{what} {text!r} has no prefix length behind its '/': write it like {found}")
+        raise Invalid(f"{what} {text!r} has no prefix length after its '/': write it like {found}")
     return found
 
 
@@ -260,7 +260,7 @@ def _kbit(text: str, whole: str) -> int:
         )
     kbit = Decimal(number) * _UNITS[name]
     if kbit != kbit.to_integral_value() or kbit < 1:
-        raise Invalid(f"rate {whole!r} is no whole number of kbit: {_LIKE}")
+        raise Invalid(f"rate {whole!r} is not a whole number of kbit: {_LIKE}")
     return int(kbit)
 
 
@@ -287,7 +287,7 @@ def dscp(text: str) -> int:
     if mark in _DSCP:
         return _DSCP[mark]
     if not _is_number(mark) or int(mark) > MAX_DSCP:
-        raise Invalid(f"DSCP {text!r} is none: choose 0 to {MAX_DSCP}, or a name like ef, af41 or cs1")
+        raise Invalid(f"DSCP {text!r} is not valid: choose 0 to {MAX_DSCP}, or a name like ef, af41 or cs1")
     return int(mark)
 
 

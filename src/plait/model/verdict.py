@@ -35,7 +35,9 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if ip(self.source).version != ip(self.target).version:
-            raise Invalid(f"{self.source} and {self.target} are of two families: choose two of one")
+            raise Invalid(
+                f"{self.source} and {self.target} have different IP versions: choose two of the same version"
+            )
         if self.protocol is Protocol.ANY:
             raise Invalid("an attempt has one protocol: choose its name or number")
         if not 0 <= self.number <= MAX_NUMBER:
@@ -174,7 +176,7 @@ def _not_the_other_side(rule: Rule, other: str, sets: Sets) -> str:
     if rule.cidr is not None and not span(rule.cidr).covers(span(other)):
         return f"{other} is not in {rule.cidr}"
     if rule.remote_group is not None and rule.remote_group not in sets.members.get(other, frozenset()):
-        return f"{other} is no member of group {sets.name(rule.remote_group)!r}"
+        return f"{other} is not a member of group {sets.name(rule.remote_group)!r}"
     if rule.address_group is not None:
         prefixes = sets.prefixes.get(rule.address_group, frozenset())
         if not prefixes & _prefixes_with(other):
@@ -195,4 +197,4 @@ def _outranked(rule: Rule, decisive: Rule | None) -> str:
         return f"its priority is {rule.priority}, and {decisive.priority} comes first"
     if rule.action is not decisive.action:
         return "of equal priority, and deny comes first"
-    return "it says the same, and one is enough"
+    return "it has the same action, and one rule is enough"

@@ -154,7 +154,7 @@ def _records(change: Full | Changes, refusals: Refusals) -> Iterator[tuple[str, 
         name = key.removeprefix(keys.HOSTS)
         record = refusals.decode(LiveHost, key, value)
         if record is not None and record.name != name:
-            refusals.refuse(key, f"it speaks of host {record.name!r}")
+            refusals.refuse(key, f"it describes host {record.name!r}")
             record = None
         yield name, record
 

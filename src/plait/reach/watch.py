@@ -167,7 +167,7 @@ class WatchReach:
                 return
             existing = (await self._store.get([put.key for put in wanted])).items
         raise ReachUnavailable(
-            f"somebody else writes endpoints for host {self.host!r}: give every agent a name of its own"
+            f"another agent writes endpoints for host {self.host!r}: give every agent a unique name"
         )
 
     async def _withdraw(self, places: Sequence[Place], layout: _Layout) -> None:

@@ -184,6 +184,6 @@ def endpoint_at(key: str, value: bytes | None, refusals: Refusals) -> Endpoint |
     """Return the record under a key of `reach/`; None if it is removed or refused."""
     endpoint = refusals.decode(Endpoint, key, value)
     if endpoint is not None and keys.reach(endpoint.network, endpoint.port, endpoint.host) != key:
-        refusals.refuse(key, "it speaks of another endpoint or host than its key")
+        refusals.refuse(key, "it describes another endpoint or host than its key names")
         return None
     return endpoint

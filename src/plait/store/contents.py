@@ -77,7 +77,9 @@ class Contents:
     def history(self, prefix: str, first: Revision) -> History:
         """Return whole commits from `first` on, about `_BATCH_CHANGES` changes at most. Raises Compacted."""
         if first <= self._compacted:
-            raise Compacted(f"revision {first} is forgotten, up to {self._compacted}: take a new snapshot")
+            raise Compacted(
+                f"revision {first} has been compacted, up to {self._compacted}: take a new snapshot"
+            )
         found: list[Change] = []
         at = first - 1
         while at < self.revision and len(found) < _BATCH_CHANGES:

@@ -426,7 +426,7 @@ def _tls_context(tls: Tls) -> ssl.SSLContext:
             load_key_pair(context, tls.cert, tls.key)
     except ssl.SSLError as error:
         raise StoreError(
-            f"etcd with TLS: {at} (or its key) is no PEM file that fits: {error.reason}"
+            f"etcd with TLS: {at} (or its key) is not a matching PEM file: {error.reason}"
         ) from error
     except OSError as error:
         raise StoreError(

@@ -23,12 +23,12 @@ _REASONS = (
     (r"CERTIFICATE_VERIFY_FAILED", "its certificate is not signed by the given CA"),
     (r"Hostname Verification", "its certificate is for another name"),
     (r"Unwrap failed|DATA_CORRUPTED|alert", "it refuses our certificate, or wants one: check cert and key"),
-    (r"Handshake read failed|WRONG_VERSION", "it knows no TLS: use etcd:// instead of etcds://"),
+    (r"Handshake read failed|WRONG_VERSION", "it does not use TLS: use etcd:// instead of etcds://"),
     (r"(?i)handshake|ssl|tls", "the TLS handshake failed: check ca, cert and key"),
     (r"Connection refused", "connection refused"),
     (r"No route to host|Network is unreachable", "no route to it"),
     (r"(?i)errors resolving|dns|getaddrinfo|Domain name not found", "its name can't be resolved"),
-    (r"(?i)http1|http/1|HTTP2 client preface", "it is no etcd"),
+    (r"(?i)http1|http/1|HTTP2 client preface", "it is not an etcd server"),
     (r"Socket closed", "it hangs up: with TLS use etcds:// instead of etcd://"),
     (r"(?i)connection reset|EOF|GOAWAY|closed", "the connection was lost"),
 )
@@ -87,7 +87,7 @@ def explain(error: grpc.aio.AioRpcError, endpoint: str, user: str | None) -> Sto
         )
     if "user name is empty" in details:
         return StoreError(
-            f"etcd {endpoint} wants a login: name a user (etcd://user:password@…) and its password"
+            f"etcd {endpoint} requires a login: name a user (etcd://user:password@…) and its password"
         )
     if "permission denied" in details or error.code() is grpc.StatusCode.PERMISSION_DENIED:
         # Without a login the user is the one that the client's certificate names.

@@ -298,8 +298,8 @@ class EtcdWatches:
                 self._end(watch)
                 watch.fail(
                     Compacted(
-                        f"etcd stands at revision {self._latest} and {watch.prefix!r} at "
-                        f"{watch.after}: it came back from a backup, take a new snapshot"
+                        f"etcd is at revision {self._latest} and {watch.prefix!r} at {watch.after}: it was "
+                        "restored from a backup, take a new snapshot"
                     )
                 )
                 return True
@@ -321,8 +321,8 @@ class EtcdWatches:
         reason = response.cancel_reason
         if response.compact_revision:
             error: StoreError = Compacted(
-                f"etcd has forgotten what was before revision {response.compact_revision}, "
-                f"{watch.prefix!r} stands at {watch.after}: take a new snapshot"
+                f"etcd has compacted its history before revision {response.compact_revision}, "
+                f"{watch.prefix!r} is at {watch.after}: take a new snapshot"
             )
         elif self._client.user and not watch.refused_login:
             # Etcd 3.4 returns "permission denied" for an expired token too, so one new login decides.

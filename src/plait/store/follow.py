@@ -97,7 +97,9 @@ async def follow(
             missed = await follower.catch_up()
             if follower.revision < knew and not lost:
                 lost = True
-                yield Unavailable("the store came back from a backup: agents write the missing records again")
+                yield Unavailable(
+                    "the store was restored from a backup: agents write the missing records again"
+                )
             if lost:
                 lost = False
                 yield Available()

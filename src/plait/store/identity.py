@@ -104,17 +104,17 @@ def difference(known: Known, found: Snapshot) -> Difference | None:
         return Difference("there is no store" if not found.revision else "it is new, or was emptied")
     if identity.id != known.id:
         return Difference(
-            "it came back from an older backup" if identity.restored == known.id else "it is another store"
+            "it was restored from an older backup" if identity.restored == known.id else "it is another store"
         )
     last_write = found.items.get(keys.written(known.host))
     if last_write is None and known.written:
-        return Difference("it came back from a backup from before this host was there")
+        return Difference("it was restored from a backup that was made before this host joined")
     if last_write is not None and last_write.revision < known.written:
         return Difference(
-            "it came back from a backup that lacks what this host wrote since", is_rollback=True
+            "it was restored from a backup that lacks this host's later writes", is_rollback=True
         )
     if found.revision < known.seen:
-        return Difference("it came back from a backup that lacks the last changes", is_rollback=True)
+        return Difference("it was restored from a backup that lacks the last changes", is_rollback=True)
     return sealed(identity)
 
 

@@ -82,8 +82,8 @@ def refuse_missing(url: str) -> None:
     path = Path(unquote(parts.path))
     if parts.scheme == "sqlite" and not path.exists():
         raise StoreUnavailable(
-            f"there is no store at {path}: correct --store, PLAIT_STORE or option store, or create something "
-            "there, which makes one"
+            f"there is no store at {path}: correct --store, PLAIT_STORE or option store, or create an "
+            "object there, which creates the store"
         )
 
 

@@ -171,7 +171,9 @@ class SqliteFile:
 
         def work(db: sqlite3.Connection) -> Read:
             if first <= (compacted := _compacted(db)):
-                raise Compacted(f"revision {first} is forgotten, up to {compacted}: take a new snapshot")
+                raise Compacted(
+                    f"revision {first} has been compacted, up to {compacted}: take a new snapshot"
+                )
             condition, bounds = _under(prefix)
             rows = db.execute(
                 f"SELECT revision, key, value FROM history WHERE revision >= ? AND {condition}"

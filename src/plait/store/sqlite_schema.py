@@ -101,7 +101,7 @@ def _no_right(path: Path, reason: str | None) -> StoreError:
 
 def _check_directory(path: Path) -> None:
     if not path.parent.is_dir():
-        raise StoreError(f"store {path}: no directory {path.parent}: make it (mkdir -p {path.parent})")
+        raise StoreError(f"store {path}: no directory {path.parent}: create it (mkdir -p {path.parent})")
     if path.is_dir():
         raise StoreError(f"store {path} is a directory: name a file in it, as {path / 'plait.db'}")
 
@@ -129,7 +129,9 @@ def explain(path: Path, error: sqlite3.Error) -> StoreError:
     """Return SQLite's error in an operator's words, with the remedy. Source: sqlite.org/rescode.html."""
     match getattr(error, "sqlite_errorcode", 0) & 0xFF:
         case sqlite3.SQLITE_NOTADB:
-            return StoreError(f"store {path} is no SQLite database: name another file, or move this one away")
+            return StoreError(
+                f"store {path} is not an SQLite database: name another file, or move this one away"
+            )
         case sqlite3.SQLITE_CORRUPT:
             return StoreError(
                 f"store {path} is damaged ({error}): restore a backup, or try `sqlite3 {path} .recover`"
@@ -142,6 +144,6 @@ def explain(path: Path, error: sqlite3.Error) -> StoreError:
                 "and their directory"
             )
         case sqlite3.SQLITE_IOERR:
-            return StoreUnavailable(f"store {path}: {error}: look at the disk and the kernel log")
+            return StoreUnavailable(f"store {path}: {error}: check the disk and the kernel log")
         case _:
             return StoreError(f"store {path}: {error}")

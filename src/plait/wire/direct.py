@@ -55,4 +55,4 @@ def decode_message(payload: bytes) -> Message:
     try:
         return _decoder.decode(payload)
     except (msgspec.DecodeError, UnicodeDecodeError):
-        raise MalformedMessage("direct message", 0, "it is no offer and no answer to one") from None
+        raise MalformedMessage("direct message", 0, "it is neither an offer nor an answer to one") from None

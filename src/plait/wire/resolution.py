@@ -59,7 +59,7 @@ def encode_question(sender: Sender, address: str, *, to_mac: str | None = None) 
     mac, source = _mac(sender.mac), ipaddress.ip_address(sender.address).packed
     target = ipaddress.ip_address(address).packed
     if len(source) != len(target):
-        raise ValueError(f"{sender.address} can't ask for {address}: they are of two families")
+        raise ValueError(f"{sender.address} can't ask for {address}: they have different IP versions")
     if len(target) == 4:
         arp = _FOR_IPV4 + ARP_REQUEST.to_bytes(2, "big") + mac + source + bytes(6) + target
         return _frame(mac, b"\xff" * 6 if to_mac is None else _mac(to_mac), ETH_ARP, arp)
@@ -113,7 +113,7 @@ def decode_answer(frame: bytes) -> Answer:
         case internet.ETH_IPV6:
             return _decode_advertisement(frame[ETHERNET_HEADER_BYTES:])
         case other:
-            raise MalformedMessage("ethertype", 12, f"{other:04x} says nothing of addresses")
+            raise MalformedMessage("ethertype", 12, f"{other:04x} is neither ARP nor IPv6")
 
 
 def _decode_arp(arp: bytes) -> Answer:
@@ -125,7 +125,7 @@ def _decode_arp(arp: bytes) -> Answer:
         raise MalformedMessage("arp operation", ETHERNET_HEADER_BYTES + 6, f"{operation} is no answer")
     found = ipaddress.IPv4Address(address)
     if found.is_multicast or found.is_loopback or not any(address) or address == b"\xff" * 4:
-        raise MalformedMessage("arp sender", ETHERNET_HEADER_BYTES + 14, f"{found} is nobody's address")
+        raise MalformedMessage("arp sender", ETHERNET_HEADER_BYTES + 14, f"{found} is not a unicast address")
     return Answer(str(found), _unicast(mac, ETHERNET_HEADER_BYTES + 8), address != target, True)
 
 
@@ -160,7 +160,7 @@ def _target_mac(options: bytes) -> str | None:
 
 def _unicast(mac: bytes, at: int) -> str:
     if mac[0] & 1 or not any(mac):
-        raise MalformedMessage("mac", at, f"{mac.hex(':')} is nobody's")
+        raise MalformedMessage("mac", at, f"{mac.hex(':')} is not a unicast MAC")
     return mac.hex(":")
 
 

@@ -93,7 +93,7 @@ def _check_options(message: bytes, *, may_have_link_layer: bool) -> None:
         if at + 2 > len(message) or message[at + 1] == 0:
             raise MalformedMessage("option", at, "no length, or one of 0")
         if message[at] == _SOURCE_LINK_LAYER and not may_have_link_layer:
-            raise MalformedMessage("option", at, "a link-layer address of somebody without an address")
+            raise MalformedMessage("option", at, "a link-layer address from a sender without an IP address")
         at += 8 * message[at + 1]
     if at != len(message):
         raise MalformedMessage("option", at, "it ends outside")

@@ -153,7 +153,7 @@ def test_why_and_trace_name_the_router_between_the_racks(lab: Lab, ends: dict[st
     one, other = ends["h1"], ends["h2"]
     code, answer = plait(lab, "h1", "why", one.name, other.name)
     assert (code, answer["passes"]) == (0, True), answer
-    assert any("by way of 10.100.0.1, a router on the physical network" in note for note in answer["notes"])
+    assert any("via 10.100.0.1, a router on the physical network" in note for note in answer["notes"])
     code, answer = plait(lab, "h1", "trace", one.name, other.name)
     left = [{"host": "h1", "physical": "rack1/100"}]
     assert (code, answer["packets"][1]["out_to"], answer["switch_agrees"]) == (0, left, True), answer

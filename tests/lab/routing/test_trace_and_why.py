@@ -60,7 +60,7 @@ def test_a_peering_is_reported_while_one_side_wants_it_and_used_once_both_do(
     )
     routed.peer(*routers)
     code, answer = plait(lab, "h1", "why", one.name, other.name)
-    assert (code, "does not say the same yet" in answer["reason"]) == (1, True)
+    assert (code, "has not agreed yet" in answer["reason"]) == (1, True)
     assert plait(lab, "h1", "trace", one.name, other.name)[0] == 4
     routed.peer(*routers[::-1])
     wait_reaches(one, other.v4, other.v6)

@@ -20,9 +20,9 @@ def config(**options: str) -> Config:
     ("options", "message"),
     [
         ({"direct_ranges": "192.0.2.65/26"}, "did you mean 192.0.2.64/26?"),
-        ({"direct_ranges": "192.0.2.64/30"}, "range 192.0.2.64/30 has no room for endpoints: choose a /29"),
-        ({"direct_ranges": "224.0.0.0/26"}, "no unicast address"),
-        ({"direct_ranges": "192.0.2.64/26,192.0.2.128/26"}, "two are of one family: leave one out"),
+        ({"direct_ranges": "192.0.2.64/30"}, "range 192.0.2.64/30 is too small for endpoints: choose a /29"),
+        ({"direct_ranges": "224.0.0.0/26"}, "not a unicast address"),
+        ({"direct_ranges": "192.0.2.64/26,192.0.2.128/26"}, "have the same IP version: leave one out"),
         ({"direct_gateways": "192.0.2.65"}, "gateway 192.0.2.65 lies in range 192.0.2.64/26"),
         ({"direct_gateways": "2001:db8::1"}, "option direct_gateways: 2001:db8::1 belongs to no range"),
         ({"direct_gateways": "192.0.2.1,192.0.2.2"}, "option direct_gateways: 192.0.2.2 belongs to no range"),

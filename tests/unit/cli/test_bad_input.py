@@ -40,7 +40,10 @@ def things(plait) -> None:
             "port create b --network web --address 10.0.9.9",
             "address 10.0.9.9 lies outside the subnets of network 'web'",
         ),
-        ("network set web --import-target 65000", "route target '65000' is none: write it like 65000:5000"),
+        (
+            "network set web --import-target 65000",
+            "route target '65000' is not valid: write it like 65000:5000",
+        ),
         ("port create b --network web --address 10.0.0.2", "address 10.0.0.2 is taken by port 'a'"),
         ("port create b --network web --address 10.0.0.1", "address 10.0.0.1 is the gateway of 10.0.0.0/24"),
         ("port create b --network tiny", "subnet 10.0.0.0/30 is full: 1 of 1 addresses in use"),

@@ -44,7 +44,7 @@ def test_status_names_what_a_host_lacks_and_that_it_does_not_call(pool: Cli) -> 
     status = pool("status")
     assert status.code == 3
     assert "h4: not connected to a controller" in status.out
-    assert "h4: no agent, so without sealed devices" in status.out
+    assert "h4: no agent, so without isolated devices" in status.out
     assert (
         pool("status", "-o", "json").json["hosts"][0]["lacks"]
         == pool.ok("host", "show", "h4", "-o", "json").json["lacks"]

@@ -64,7 +64,7 @@ def test_file_in_the_place_of_another_is_refused(
         ("--ssh-key", "empty", 2, "SSH key file 'empty' has no key"),
         ("--ssh-key", "binary", 2, "SSH key file 'binary' is not text"),
         ("--ssh-key", "ssh-nonsense", 2, "SSH key file 'ssh-nonsense' can't be read"),
-        ("--ssh-key", "dsa AAAA", 1, "'dsa AAAA' is no public SSH key"),
+        ("--ssh-key", "dsa AAAA", 1, "'dsa AAAA' is not a public SSH key"),
     ):
         refused("metadata", "set", "vm", option, value, code=code, says=says)
         refused("port", "create", "b", "--network", "web", option, value, code=code, says=says)

@@ -84,7 +84,7 @@ def test_the_largest_mirror_is_replaced_in_one_commit(plait) -> None:
         ("create m --port a --to ids --vni 77", 1, "VNI 77 is taken by network"),
         ("create m --port a --to ids --vni 0", 1, "out of range"),
         ("create m --port a --collector 192.0.2.9", 1, "write gre://ADDRESS"),
-        ("create m --port a --collector gre://224.0.0.9", 1, "no address of another machine"),
+        ("create m --port a --collector gre://224.0.0.9", 1, "not the address of another machine"),
         ("create m --port a --collector gre://192.0.2.9:47", 1, "does not take"),
         ("create m --port a --collector erspan://192.0.2.9/1024", 1, "0 to 1023"),
         ("create m --port a --collector vxlan://192.0.2.9:0", 1, "1 to 65535"),

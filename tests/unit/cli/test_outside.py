@@ -186,13 +186,13 @@ def test_limits_are_set_shown_and_taken_away(plait) -> None:
             "floating release nope",
             "there is no floating IP 'nope' in project 'default': 'plait floating",
         ),
-        ("publish a 80 --network ext --listen localhost", "'localhost' is no address to listen at"),
+        ("publish a 80 --network ext --listen localhost", "'localhost' is not an address to listen on"),
         ("publish a 80/sctp --network ext", "port '80/sctp' can't be read: write it like 8080:80/tcp"),
         ("publish a 80 --network web", "network 'web' is not external"),
         ("publish a 80 --network ext --host h9", "host 'h9' is not known: known hosts are h1"),
         ("unpublish nope", "there is no published port 'nope' in project 'default': 'plait published list'"),
         ("qos set port a --ingress 10", "rate '10' can't be read: write it like 500kbit, 10mbit or 1.5gbit"),
-        ("qos set port a --dscp best", "DSCP 'best' is none: choose 0 to 63, or a name like ef"),
+        ("qos set port a --dscp best", "DSCP 'best' is not valid: choose 0 to 63, or a name like ef"),
     ],
 )
 def test_bad_outside_command_is_refused_in_one_line(refused, command: str, says: str) -> None:

@@ -115,7 +115,7 @@ def test_a_router_is_deleted_with_its_interfaces_by_force(plait) -> None:
             "router route add edge 10.9.0.0/16 --next-hop 10.2.0.9",
             "10.2.0.9 lies in no subnet of router 'edge'",
         ),
-        ("router route add edge 10.9.0.0/16 --next-hop fd00::9", "are of two families"),
+        ("router route add edge 10.9.0.0/16 --next-hop fd00::9", "have different IP versions"),
         ("router route add edge 10.9.0.1/16 --next-hop 10.1.0.9", "did you mean 10.9.0.0/16?"),
         (
             "router route add edge 10.8.0.0/16 --next-hop 10.1.0.8",

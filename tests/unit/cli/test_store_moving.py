@@ -21,7 +21,7 @@ def test_a_dump_is_private_and_loads_only_whole_and_into_an_empty_store(plait, r
     refused("store", "load", str(file), says="name an empty database")
     cut.write_text("".join(file.read_text().splitlines(keepends=True)[:3]))
     refused("store", "load", str(cut), "--store", new, says="has 2 of")
-    refused("store", "load", str(plait.file), "--store", new, says="is no dump")
+    refused("store", "load", str(plait.file), "--store", new, says="is not a dump")
     plait.ok("store", "load", str(file), "--store", new)
     assert plait.ok("port", "list", "--store", new).out == plait.ok("port", "list").out
     plait.ok("audit", "--store", new)

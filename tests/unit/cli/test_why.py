@@ -132,7 +132,7 @@ def test_the_default_that_denies_is_named_with_the_rules_that_do_not_help(world)
     assert reasons == {"https": "it is for port 443", "names": "it is for udp"}
     answer = ask(world, "b", "d", "--port", "443", passes=False)
     reasons = {each["rule"]: each["reason"] for each in answer["there"]["in"][0]["others"]}
-    assert reasons["https"] == f"{port_of(world, 'b').ips[0]} is no member of group 'clients'"
+    assert reasons["https"] == f"{port_of(world, 'b').ips[0]} is not a member of group 'clients'"
 
 
 def test_a_rule_that_denies_outranks_one_that_allows(world) -> None:
@@ -171,8 +171,7 @@ def test_a_peering_that_one_side_wants_is_named_with_the_way_out(world) -> None:
     world.ok("router", "peer", "add", "r", "far")
     reason = ask(world, "a", "o", passes=False)["reason"]
     assert reason.endswith(
-        "router 'r' wants to be joined to 'far', which does not say the same yet: "
-        "'plait router peer add far r'"
+        "router 'r' wants to be joined to 'far', which has not agreed yet: 'plait router peer add far r'"
     )
     world.ok("router", "peer", "add", "far", "r")
     assert ask(world, "a", "o", passes=True)["back"]["router"] == "far"
@@ -186,8 +185,8 @@ def test_why_names_a_missing_way_back(world) -> None:
     answer = ask(world, "a", "o", passes=False)
     assert answer["there"]["passes"] is True
     assert answer["reason"] == (
-        "its answer does not come back: the gateway of subnet 10.0.2.0/24 is 10.0.2.1, where no router is: "
-        "the one there is at 10.0.2.254"
+        "its answer does not come back: the gateway of subnet 10.0.2.0/24 is 10.0.2.1, but no router has "
+        "that address: the subnet's router is at 10.0.2.254"
     )
     traced = trace(world, "a", "o", code=4)
     assert (traced["delivered"], traced["answered"]) == (True, False)

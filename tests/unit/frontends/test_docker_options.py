@@ -57,7 +57,10 @@ def test_options_say_what_a_network_is_to_be() -> None:
         ),
         ({f"{BRIDGE}enable_ip_masquerade": "0"}, f"option {BRIDGE}enable_ip_masquerade=0 can't be followed"),
         ({f"{BRIDGE}gateway_mode_ipv4": "isolated"}, f"option {BRIDGE}gateway_mode_ipv4=isolated can't be"),
-        ({f"{BRIDGE}host_binding_ipv4": "me"}, f"option {BRIDGE}host_binding_ipv4=me: 'me' is no address"),
+        (
+            {f"{BRIDGE}host_binding_ipv4": "me"},
+            f"option {BRIDGE}host_binding_ipv4=me: 'me' is not an address",
+        ),
     ],
 )
 def test_an_option_that_can_t_be_is_named(given: dict[str, str], says: str) -> None:

@@ -81,7 +81,7 @@ def test_a_network_option_that_can_t_be_followed_is_refused(network: dict[str, A
         ({"network": {"options": {"isolate": "true"}}}, "unknown network option 'isolate'"),
         (
             {"port_mappings": [{"host_port": 1, "container_port": 1, "host_ip": "here"}]},
-            "no address to listen",
+            "not an address to listen",
         ),
         ({"port_mappings": [{"host_port": 1, "container_port": 1, "protocol": "sctp"}]}, "use tcp or udp"),
     ],

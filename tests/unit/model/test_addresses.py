@@ -60,8 +60,8 @@ def test_the_first_address_is_the_gateway_where_one_can_be_spared(prefix: str, g
         ("10.0.0.0/24", "10.0.0.255", "network or broadcast"),
         ("10.0.0.0/24", "10.0.0.1", "gateway"),
         ("fd00::/64", "fd00::", "anycast"),
-        ("0.0.0.0/0", "224.0.0.5", "no unicast"),
-        ("0.0.0.0/0", "127.0.0.1", "no unicast"),
+        ("0.0.0.0/0", "224.0.0.5", "not a unicast"),
+        ("0.0.0.0/0", "127.0.0.1", "not a unicast"),
     ],
 )
 def test_some_addresses_are_no_ports(prefix: str, address: str, why: str) -> None:

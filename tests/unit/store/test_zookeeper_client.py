@@ -34,5 +34,5 @@ async def test_bytes_of_another_program_end_the_connection():
         client = Client(lambda: None)
         result = client.ask(Sync("/a"))
         client.data_received(framed(0) + random.Random(seed).randbytes(seed) + b"HTTP/1.1 400 Bad Request")
-        with pytest.raises(StoreUnavailable, match="not ZooKeeper's"):
+        with pytest.raises(StoreUnavailable, match="not in ZooKeeper's protocol"):
             await asyncio.wait_for(result(), 60)

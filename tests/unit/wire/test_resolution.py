@@ -76,7 +76,7 @@ def test_answers_and_announcements_ask_for_nothing(frame: bytes) -> None:
 
 
 def test_families_do_not_mix() -> None:
-    with pytest.raises(ValueError, match="two families"):
+    with pytest.raises(ValueError, match="different IP versions"):
         encode_question(V4, "2001:db8::1")
 
 

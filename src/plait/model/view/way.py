@@ -50,7 +50,7 @@ def no_router_on(network: Network) -> tuple[str, str]:
     """Return why no router can be on an internal network, and the remedy."""
     return (
         f"network {network.name!r} is internal, so no router can be on it",
-        f"'plait network set {network.name} --no-internal' lets routers lead out of it",
+        f"'plait network set {network.name} --no-internal' allows routers on it",
     )
 
 
@@ -84,15 +84,17 @@ def first_hop(
         return FirstHop(gateway)
     outside = home.gateway if network is not None and network.physical is not None else None
     if is_neighbour and outside is not None:
-        note = f"by way of {outside}, a router on the physical network that Plait does not know"
+        note = f"via {outside}, a router on the physical network that Plait does not know"
         return FirstHop(machine=outside, note=note)
     if is_neighbour:
         note = f"{target} lies outside {home.prefix}: the sender needs a route of its own there"
         return FirstHop(note=note)
     if standing:
         return FirstHop(
-            reason=f"the gateway of subnet {home.prefix} is {home.gateway}, where no router is: "
-            f"the one there is at {standing[0].address}"
+            reason=(
+                f"the gateway of subnet {home.prefix} is {home.gateway}, but no router has that address: "
+                f"the subnet's router is at {standing[0].address}"
+            )
         )
     if outside is not None:
         return FirstHop(machine=outside)
@@ -141,7 +143,7 @@ def way(
         return Way(router=router, is_answered=True)
     wanted = span(target)
     if any(span(prefix).covers(wanted) for prefix in _NOT_ROUTED):
-        return Way(router=router, reason=f"{target} is not routed: it means something on its own link only")
+        return Way(router=router, reason=f"{target} is not routed: it is valid only on its own link")
     known = [each for each in topology.routes(router.id) if span(each.prefix).covers(wanted)]
     longest = max((each.bits for each in known), default=-1)
     outward = (each for each in _outward(router, subnets) if span(each).covers(wanted))
@@ -215,8 +217,8 @@ def _no_route(topology: Topology, router: Router, target: str) -> str:
         asking, asked = topology.routers.get(one), topology.routers.get(other)
         if asking is not None and asked is not None:
             return (
-                f"router {router.name!r} has no route to {target}: router {asking.name!r} wants to be joined "
-                f"to {asked.name!r}, which does not say the same yet: {_agreeing(asked, asking)}"
+                f"router {router.name!r} has no route to {target}: router {asking.name!r} wants to be "
+                f"joined to {asked.name!r}, which has not agreed yet: {_agreeing(asked, asking)}"
             )
     return f"router {router.name!r} has no route to {target}"
 

@@ -300,7 +300,7 @@ def _address(text: str) -> str:
         return ""
     address = checks.ip(text)
     if address.is_unspecified or address.is_multicast:
-        raise ValueError(f"{address} is nobody's address")
+        raise ValueError(f"{address} is not a unicast address")
     return str(address)
 
 

@@ -73,9 +73,7 @@ class Gobgp:
             if not self.asn:
                 raise GobgpError(f"GoBGP at {self._address} has no AS number: configure it ([global.config])")
             return
-        raise GobgpError(
-            f"what answers at {self._address} is no GoBGP of version 3 or 4: is the address right?"
-        )
+        raise GobgpError(f"the server at {self._address} is not GoBGP version 3 or 4: is the address right?")
 
     async def close(self) -> None:
         await self._channel.close()

@@ -358,7 +358,7 @@ class GossipReach:
     def _host_changed(self, host: str, value: bytes | None) -> None:
         record = self._refusals.decode(LiveHost, f"gossip//{host}", value)
         if record is not None and record.name != host:
-            self._refusals.refuse(f"gossip//{host}", f"it speaks of host {record.name!r}")
+            self._refusals.refuse(f"gossip//{host}", f"it describes host {record.name!r}")
             record = None
         if record is None:
             self.living.gossiped.records.pop(host, None)
@@ -392,7 +392,7 @@ class GossipReach:
         name = f"gossip/{network}/{port}/{host}"
         endpoint = self._refusals.decode(Endpoint, name, value)
         if endpoint is not None and (endpoint.network, endpoint.port, endpoint.host) != (network, port, host):
-            self._refusals.refuse(name, "it speaks of another endpoint or host than its key")
+            self._refusals.refuse(name, "it describes another endpoint or host than its key names")
             return None
         return endpoint
 

@@ -58,7 +58,7 @@ def decode(data: bytes, name: str) -> Dump:
         try:
             return msgspec.json.decode(line, type=kind)
         except (ValueError, RecursionError, msgspec.DecodeError):
-            raise refusal("is no dump" if number == 1 else f"is damaged in line {number}") from None
+            raise refusal("is not a dump" if number == 1 else f"is damaged in line {number}") from None
 
     first, *rest = data.removeprefix(b"\xef\xbb\xbf").rstrip().split(b"\n")
     header = parse(1, first, _Header)

@@ -79,11 +79,13 @@ async def copy(source: Store, store: Store, *, name: str, grace_s: float) -> Cop
         after = await source.snapshot(keys.ROOT)
         if _seal_of(after) != moved or portable(after) != portable(found):
             raise StoreError(
-                "the source has changed despite its seal: end older versions of Plait that use it"
+                "the source has changed although it is frozen: stop older versions of Plait that use it"
             )
         await target.open()
     except StoreError as error:
-        raise StoreError(f"{error}; then copy again, or unseal the source by 'plait store reopen'") from error
+        raise StoreError(
+            f"{error}; then copy again, or unfreeze the source with 'plait store reopen'"
+        ) from error
     return Copied(len(portable(found)), hosts)
 
 
@@ -121,7 +123,7 @@ class _Target:
     async def fill(self, records: Records) -> None:
         await self.write(delta(records, await self._store.snapshot(keys.ROOT)))
         if differing := delta(records, await self._store.snapshot(keys.ROOT)):
-            raise StoreError(f"{differing[0].key} has changed in the target: end other programs that use it")
+            raise StoreError(f"{differing[0].key} has changed in the target: stop other programs that use it")
 
     async def keep_hosts(self, source: Snapshot, grace_s: float) -> None:
         """Write the live records of hosts, as an agent does that is stopped on purpose."""
@@ -136,12 +138,12 @@ class _Target:
     async def write(self, writes: Iterable[Write]) -> None:
         for portion in commits(writes):
             if not isinstance(await self._store.commit([self._fence], portion), Committed):
-                raise StoreError("another command fills the target now: let it finish")
+                raise StoreError("another command is filling the target: let it finish")
 
 
 def _check_source(found: Snapshot, moved: str) -> None:
     if (seal := _seal_of(found)) not in (None, moved):
-        raise StoreError(f"the source is sealed, {seal}")
+        raise StoreError(f"the source is frozen, {seal}")
     if not has_intent(found):
         raise StoreError("the source has no networks or other records: check the order, FROM and then TO")
     if keys.SETTINGS in found.items:
@@ -177,5 +179,5 @@ async def _seal(store: Store, found: Snapshot, seal: str | None) -> tuple[StoreI
     unchanged = KeyAt(keys.STORE_IDENTITY, item.revision if item else ABSENT)
     outcome = await store.commit([unchanged], _sealing(identity, seal))
     if not isinstance(outcome, Committed):
-        raise StoreError("another command has sealed or replaced the store meanwhile: see 'plait status'")
+        raise StoreError("another command has frozen or replaced the store meanwhile: see 'plait status'")
     return identity, outcome.revision

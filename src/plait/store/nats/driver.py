@@ -238,4 +238,4 @@ def _problems(info: api.StreamInfo) -> Iterator[str]:
     if 0 < NEARLY_FULL * (config.max_bytes or 0) < info.state.bytes:
         yield f"has {info.state.bytes} of at most {config.max_bytes} bytes: raise max_bytes"
     if info.cluster and info.cluster.name and (config.num_replicas or 1) < 3:
-        yield "does not outlive a server: give it 3 replicas"
+        yield "does not survive the loss of a server: give it 3 replicas"

@@ -158,7 +158,7 @@ class OrderedConnection(Connection):
             )
         if await self._is_abandoned():
             found.append(
-                "no agent renews its lease, so dead hosts pass for alive: start one, or set the clock"
+                "no agent renews its lease, so dead hosts appear to be alive: start one, or set the clock"
             )
         return found
 

@@ -70,7 +70,7 @@ class OvsdbLog:
         self._model = role["model"]
         if self._model != "clustered" and len(self._url.addresses) > 1:
             raise StoreError(
-                "it is no member of a cluster: name it alone, or use 'ovsdb-tool create-cluster'"
+                "it is not a member of a cluster: name it alone, or use 'ovsdb-tool create-cluster'"
             )
         if self._model == "relay" or not (role.get("leader") and role.get("connected")):
             raise StoreUnavailable("it is not the leader")
@@ -139,7 +139,10 @@ class OvsdbLog:
     async def problems(self) -> list[str]:
         found = [] if self._has_pulses else [_OLD_SCHEMA]
         if self._model == "clustered" and len(self._url.addresses) == 1:
-            found.append("the store is away when another member leads: name all members in the store's URL")
+            found.append(
+                "the store is unavailable when another member is the leader: name all members in the "
+                "store's URL"
+            )
         return found
 
     async def close(self) -> None:

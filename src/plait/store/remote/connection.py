@@ -127,7 +127,9 @@ class Connection(ABC):
     def fail(self, reason: str) -> None:
         """End the connection: all calls raise StoreUnavailable."""
         if self.failure is None:
-            self.failure = StoreUnavailable(f"{self.name}: {reason}: check the server and the way to it")
+            self.failure = StoreUnavailable(
+                f"{self.name}: {reason}: check the server and the network path to it"
+            )
             self.interest.wake_all()
             self._cancel_tasks()
 

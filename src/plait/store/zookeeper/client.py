@@ -76,7 +76,7 @@ class Client(asyncio.Protocol):
         while len(self._input) >= _LENGTH.size and self.lost_reason is None:
             (size,) = _LENGTH.unpack_from(self._input)
             if not _REPLY.size <= size <= MAX_MESSAGE_BYTES:
-                self._end("its answer is not ZooKeeper's")
+                self._end("its answer is not in ZooKeeper's protocol")
             elif len(self._input) < (end := _LENGTH.size + size):
                 return
             else:

@@ -39,10 +39,10 @@ _MOST_SESSIONS = 20_000
 class Refused(StrEnum):
     """Why a packet was refused at decryption."""
 
-    SHORT = "it is too short to be sealed"
-    UNKNOWN_KEY = "it is sealed by a key that is not in the ring"
-    FORGED = "it was changed on its way, or forged"
-    REPLAYED = "it came before"
+    SHORT = "it is too short to be an encrypted message"
+    UNKNOWN_KEY = "it is encrypted with a key that is not in the ring"
+    FORGED = "it was changed in transit, or forged"
+    REPLAYED = "it is a replay of an earlier message"
 
 
 class Unsealable(Exception):

@@ -79,7 +79,7 @@ def nat(
     if direction is None and (first or first_port is not None or persistent or algorithm):
         raise ValueError("nat() translates to a range only with a direction: 'src' or 'dst'")
     if last and len(last) != len(first):
-        raise ValueError("`first` and `last` of nat() are of two families")
+        raise ValueError("`first` and `last` of nat() have different IP versions")
     flags = _DIRECTIONS[direction]
     flags |= _ALGORITHMS[algorithm]
     flags |= NAT_PERSISTENT if persistent else 0

@@ -86,5 +86,5 @@ def _with_actions(kind: int, actions: tuple[bytes, ...]) -> bytes:
         return b""
     body = b"".join(actions)
     if len(body) > _ACTIONS_BYTES:
-        raise ValueError(f"{len(body)} bytes of actions: a flow has room for {_ACTIONS_BYTES:,}")
+        raise ValueError(f"{len(body)} bytes of actions: a flow holds at most {_ACTIONS_BYTES:,}")
     return (kind << 48 | len(body) + 8 << 32).to_bytes(8, "big") + body

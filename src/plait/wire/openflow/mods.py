@@ -209,10 +209,10 @@ class FlushConnections(msgspec.Struct, frozen=True):
     def encode(self, xid: int) -> bytes:
         ways = (self.original, self.reply)
         if not self.protocol and any(way.src_port or way.dst_port for way in ways):
-            raise ValueError("ports of connections are those of a protocol: say which")
+            raise ValueError("ports of connections are those of a protocol: name the protocol")
         addresses = (address for way in ways for address in (way.src, way.dst) if address is not None)
         if self.protocol in (0, PROTO_ICMPV6) and any(":" in address for address in addresses):
-            raise ValueError("connections of ICMPv6 are forgotten by zones only: say another protocol")
+            raise ValueError("connections of ICMPv6 are flushed only by zone: name another protocol")
         body = _FLUSH.pack(NICIRA, NXT_CT_FLUSH, self.protocol)
         for kind, way in zip((_OF_ORIGINAL, _OF_REPLY), ways, strict=True):
             if nested := b"".join(_tuple_properties(way)):

@@ -163,7 +163,7 @@ async def test_an_older_backup_is_unknown_however_much_was_written_to_it_since(h
     for _ in range(20):
         await late.commit([], [Put("x", b"")])
     await late.close()
-    assert "lacks what this host wrote" in await refused(host.start())
+    assert "lacks this host's later writes" in await refused(host.start())
     await host.stop()
     # After a reboot nothing runs here that could be lost.
     host.boot = "tuesday"

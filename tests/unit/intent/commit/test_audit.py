@@ -51,7 +51,7 @@ def test_audit_finds_a_key_with_a_foreign_owner(stored: Stored) -> None:
 def test_audit_names_an_unreadable_key(stored: Stored) -> None:
     port = next(key for key in stored if key.startswith(keys.PORTS))
     faults = list(find_faults({**stored, port: item(b"{")}))
-    assert faults[0].startswith(f"{port} is unreadable: port is not a JSON object of ours")
+    assert faults[0].startswith(f"{port} is unreadable: port is not a valid Plait record")
 
 
 def test_one_address_of_two_ports_is_noticed(stored: Stored) -> None:

@@ -50,7 +50,7 @@ async def test_a_subnet_keeps_the_options_of_its_endpoints(intent: Intent, web: 
         ({"dns": ("10.0.0.1",) * 9}, "would have 9 DNS servers: 8 is the most"),
         ({"lease_s": 1}, "lease 1 s is out of range"),
         ({"search": ("a b",)}, "'a b' is not a domain name"),
-        ({"routes": (HostRoute("10.9.0.0/16", "0.0.0.0"),)}, "next hop 0.0.0.0 is no unicast address"),
+        ({"routes": (HostRoute("10.9.0.0/16", "0.0.0.0"),)}, "next hop 0.0.0.0 is not a unicast address"),
         ({"dhcp_options": (DhcpOption(6, 59, "00"),)}, "option 59 of version 6 means nothing in 10.1.0.0/24"),
         ({"dhcp_options": (DhcpOption(4, 53, "01"),)}, "DHCP option 53 belongs to the protocol itself"),
         ({"dhcp_options": (DhcpOption(4, 66, "00"),) * 2}, "DHCP option 66 is given twice"),
@@ -114,10 +114,10 @@ async def test_in_an_autonomous_subnet_the_address_follows_from_the_mac(
     await refused(
         intent.ports.create(PortSpec(network=web, mac="02:00:00:00:00:02", addresses=("fd00::5",))),
         Invalid,
-        "address fd00::5 is not what 02:00:00:00:00:02 gives itself in fd00::/64, whose ipv6 mode is slaac: "
-        "leave it out to have fd00::ff:fe00:2",
+        "address fd00::5 is not the SLAAC address of 02:00:00:00:00:02 in fd00::/64, "
+        "whose ipv6 mode is slaac: leave it out to get fd00::ff:fe00:2",
     )
-    await refused(intent.ports.set("p", addresses=("fd00::5",)), Invalid, "address fd00::5 is not what")
+    await refused(intent.ports.set("p", addresses=("fd00::5",)), Invalid, "address fd00::5 is not the SLAAC")
     await refused(
         intent.ports.create(PortSpec(network=web, subnets=("six", "six"))), Invalid, "ask for it once"
     )

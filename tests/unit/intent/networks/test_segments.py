@@ -61,7 +61,7 @@ async def test_a_segment_is_one_network_s(intent: Intent, racks: Network, refuse
 async def test_impossible_segments_are_refused(intent: Intent, racks: Network, refused: Refused) -> None:
     create = intent.networks.create
     for place, reason in (
-        ({"other_segments": ("rack3",)}, "a network in tunnels can't be on segment rack3, too"),
+        ({"other_segments": ("rack3",)}, "an overlay network can't be on segment rack3, too"),
         ({"physical": "rack3", "other_segments": ("rack3/7",)}, "'rack3' has two of them: name one"),
         ({"physical": "rack3", "other_segments": ("rack4/x",)}, "write it like office/100"),
         ({"physical": "rack3", "other_segments": ("rack4/4095",)}, "VLAN 4095 is out of range"),

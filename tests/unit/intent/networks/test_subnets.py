@@ -50,7 +50,7 @@ async def test_the_same_subnet_in_two_networks_is_normal(intent: Intent, web: st
             "fd00::1",
             "gateway fd00::1 is not of the family of 10.0.0.0/24: choose an IPv4 address",
         ),
-        ("10.0.0.0/24", "224.0.0.1", "gateway 224.0.0.1 is no unicast address"),
+        ("10.0.0.0/24", "224.0.0.1", "gateway 224.0.0.1 is not a unicast address"),
         ("fd00::/64", "fe80::1", "gateway fe80::1 is link-local: leave it out"),
         ("10.0.0.0/24", "10.0.0.255", "gateway 10.0.0.255 is the broadcast address"),
         ("10.0.0.0/24", "10.0.0.0", "gateway 10.0.0.0 is the network's own address"),

@@ -128,8 +128,8 @@ async def test_a_rule_keeps_all_its_fields(intent: Intent, refused) -> None:
 @pytest.mark.parametrize(
     ("fields", "error", "why"),
     [
-        ({"ports": (80, 79), "protocol": Protocol.TCP}, Invalid, "ports 80-79 are no range"),
-        ({"ports": (80, 65536), "protocol": Protocol.TCP}, Invalid, "ports 80-65536 are no range"),
+        ({"ports": (80, 79), "protocol": Protocol.TCP}, Invalid, "ports 80-79 are not a range"),
+        ({"ports": (80, 65536), "protocol": Protocol.TCP}, Invalid, "ports 80-65536 are not a range"),
         ({"ports": (80, 80)}, Invalid, "protocol any has no ports"),
         ({"priority": 1001}, Invalid, "priority 1001 is out of range"),
         ({"family": 5}, Invalid, "family 5 does not exist"),
@@ -137,7 +137,7 @@ async def test_a_rule_keeps_all_its_fields(intent: Intent, refused) -> None:
         ({"cidr": "10.0.0.1/8"}, Invalid, "did you mean 10.0.0.0/8?"),
         ({"icmp_type": 8, "protocol": Protocol.ICMP}, Invalid, "choose family 4 or 6"),
         ({"icmp_type": 8, "family": 4}, Invalid, "protocol any has no ICMP types"),
-        ({"cidr": "10.0.0.0/8", "remote_group": "web"}, Invalid, "a rule has one other side"),
+        ({"cidr": "10.0.0.0/8", "remote_group": "web"}, Invalid, "a rule has only one remote side"),
         ({"remote_group": "nope"}, NotFound, "there is no group 'nope'"),
         (
             {"address_group": "nope"},

@@ -73,11 +73,11 @@ async def test_many_ports_with_the_largest_user_data_fit_into_commits(
     ("settings", "text"),
     [
         ({"user_data": bytes(MAX_USER_DATA_BYTES + 1)}, "has more than 65536 bytes: compress it"),
-        ({"ssh_keys": ("-----BEGIN OPENSSH PRIVATE KEY-----",)}, "is no public SSH key: write it like"),
-        ({"ssh_keys": (f"{KEY}\nssh-rsa AAAA",)}, "is no public SSH key"),
+        ({"ssh_keys": ("-----BEGIN OPENSSH PRIVATE KEY-----",)}, "is not a public SSH key: write it like"),
+        ({"ssh_keys": (f"{KEY}\nssh-rsa AAAA",)}, "is not a public SSH key"),
         ({"ssh_keys": (KEY,) * 33}, "33 SSH keys are too many"),
-        ({"instance": "a\r\nX-Tenant-ID: b"}, r"instance id 'a\r\nX-Tenant-ID: b' can't be one"),
-        ({"tenant": ""}, "tenant id '' can't be one"),
+        ({"instance": "a\r\nX-Tenant-ID: b"}, r"instance id 'a\r\nX-Tenant-ID: b' is not valid"),
+        ({"tenant": ""}, "tenant id '' is not valid"),
     ],
 )
 async def test_value_that_no_guest_can_use_is_refused(

@@ -126,8 +126,8 @@ async def test_a_route_leads_to_addresses_of_own_subnets(intent: Intent, refused
         (["10.1.0.1"], Invalid, "next hop 10.1.0.1 is router 'edge' itself"),
         (["10.1.0.255"], Invalid, "next hop 10.1.0.255 is not a usable address"),
         (["10.1.0.5", "10.1.0.5"], Invalid, "names a next hop twice"),
-        (["fd00:1::5"], Invalid, "are of two families"),
-        ([], Invalid, "needs either next hops or a router"),
+        (["fd00:1::5"], Invalid, "have different IP versions"),
+        ([], Invalid, "needs either next hops or a next router"),
     ):
         await refused(add("edge", "10.9.0.0/16", next_hops=hops), error, why)
     await refused(

@@ -181,7 +181,7 @@ def test_nothing_to_apply_is_no_instruction() -> None:
         (lambda: ct(zone=Bits("reg0", 0, 8)), "a zone has 16 bits"),
         (lambda: nat("src", last=b"\1\2\3\4"), "begins with `first`"),
         (lambda: nat(first=b"\1\2\3\4"), "only with a direction"),
-        (lambda: nat("src", first=b"\1" * 4, last=b"\1" * 16), "two families"),
+        (lambda: nat("src", first=b"\1" * 4, last=b"\1" * 16), "different IP versions"),
         (lambda: conjunction(1, 3, 2), "2 to 64 clauses"),
         (lambda: multipath(0, "reg0", 0, 4), "over 0 links: 1 to 16 fit"),
         (lambda: multipath(17, "reg0", 0, 4), "over 17 links: 1 to 16 fit"),

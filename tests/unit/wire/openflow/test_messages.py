@@ -173,7 +173,7 @@ def test_a_port_without_a_protocol_names_no_connection() -> None:
 
 @pytest.mark.parametrize("protocol", [0, 58])
 def test_connections_of_icmpv6_are_matched_by_zone_only_because_a_switch_would_crash(protocol: int) -> None:
-    with pytest.raises(ValueError, match="by zones only"):
+    with pytest.raises(ValueError, match="only by zone"):
         FlushConnections(7, protocol, reply=OneWay(dst="fd00::1")).encode(1)
 
 
