@@ -400,14 +400,14 @@ def test_an_empty_page_fills_and_outlasts_its_store_and_its_server(visit, tmp_pa
         site.stop_server()
         verdict(page).to_have_text("Not connected")
         site.shop(lambda shop: shop.networks.create("second"))
-        site.start_server("--listen", site.server.url.removeprefix("http://"))
+        site.start_server(site.server.url.replace("http://", "--listen="))
         verdict(page).to_have_text("No hosts yet")
 
         # The next server lacks the event, and sends `reset`.
         set_hidden(page, True)
         site.stop_server()
         site.shop(lambda shop: shop.networks.create("third"))
-        site.start_server("--listen", site.server.url.removeprefix("http://"))
+        site.start_server(site.server.url.replace("http://", "--listen="))
         set_hidden(page, False)
         networks.to_have_count(3)
 
