@@ -1,56 +1,88 @@
 """A container gets connections while Docker calls it healthy, so a rolling update loses no request."""
 
+import socket
 import threading
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from http import HTTPStatus
+from http.client import HTTPException, HTTPResponse
+from typing import NamedTuple
 
 import pytest
 from tests.lab.docker.conftest import PLUGIN, Engines, MakeNetwork
-from tests.lab.docker.containers import fetch, page, start, taking
+from tests.lab.docker.containers import page, start, taking
+from tests.lab.docker.resets import TCP_FIN, TCP_PSH, Client, Segment, ServerCapture, dropped_by_closing
 from tests.lab.outside.ways import exit_of
 from tests.support.tiers import sized
 
+from plait.lab import netns
 from plait.lab.daemons.engine import Engine
 from plait.lab.daemons.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 from plait.store import keys
+from plait.wire.internet import TCP_RST, TCP_SYN
 
 UPDATES = sized(20, quick=2)
 SERVER = "sleep 1; httpd -f -h / -p 80 & trap 'sleep 1; kill $!; sleep 1; exit' TERM; wait"
 """Listens from 1 s after its start until 1 s after SIGTERM, and ends another second later."""
 ABRUPT = "sleep 1; httpd -f -h / -p 80 & trap 'kill $!; sleep 2; exit' TERM; wait"
-"""Closes its port at SIGTERM."""
+"""Closes its port at SIGTERM, so its own kernel may end a connection: see `resets.py`."""
+PAUSE_S = 0.05
 CHECKED = ("--health-cmd=wget -qO- http://127.0.0.1/", "--health-interval=500ms", "--health-retries=100")
 SERVED = ("plait.service=shop:80", "plait.publish=8080:80", "plait.health=tcp")
 
 
+class Lost(NamedTuple):
+    target: str
+    client: Client
+    error: Exception
+
+
+def request(name: str, namespace: str, at: str) -> Lost | None:
+    """Fetch the page at an address from a namespace; return None if it arrives."""
+    host, _, port = at.partition(":")
+    with netns.inside(namespace, socket.socket) as connection:
+        try:
+            connection.settimeout(2)
+            connection.connect((host, int(port or 80)))
+            connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            with HTTPResponse(connection) as answer:
+                answer.begin()
+                if answer.status != HTTPStatus.OK or not answer.read():
+                    raise HTTPException(f"status {answer.status} without the page")
+        except (OSError, HTTPException) as error:
+            return Lost(name, connection.getsockname(), error)
+    return None
+
+
 @contextmanager
-def requests(targets: Mapping[str, tuple[str, str]]) -> Iterator[Counter[str]]:
-    """Count the answered and the lost requests of clients, each a namespace and an address, 20 a second."""
-    counts, is_done = Counter[str](), threading.Event()
+def requests(targets: Mapping[str, tuple[str, str]]) -> Iterator[list[Lost]]:
+    """Collect the lost requests of clients, each a namespace and an address, which send 20 a second."""
+    lost, answered, is_done = list[Lost](), Counter[str](), threading.Event()
 
     def ask(name: str) -> None:
-        while not is_done.wait(0.05):
-            try:
-                counts[f"{name} {'answered' if fetch(*targets[name]) else 'lost'}"] += 1
-            except OSError as error:
-                counts[f"{name} lost: {error!r}"] += 1
+        while not is_done.wait(PAUSE_S):
+            if (failure := request(name, *targets[name])) is None:
+                answered[name] += 1
+            else:
+                lost.append(failure)
 
     for name, target in targets.items():
         wait_until(lambda target=target: page(*target), f"{name} is answered")
     with ThreadPoolExecutor(len(targets)) as pool:
         asking = [pool.submit(ask, name) for name in targets]
         try:
-            yield counts
+            yield lost
         finally:
             is_done.set()
     for each in asking:
         each.result()
-    print(dict(counts))
+    print(f"answered: {dict(answered)}, lost: {lost}")
+    assert answered.keys() == targets.keys()
 
 
 def address_of(lab: Lab, service: str) -> str:
@@ -67,11 +99,13 @@ def test_rolling_updates_lose_no_request(
 ) -> None:
     web = network("--opt", f"plait.external={internet.name}")
     hosts = engines["h1"], engines["h2"]
+    captures: list[ServerCapture] = []
 
     def release(number: int) -> None:
         engine, name = hosts[number % 2], f"v{number}"
         options = (*CHECKED, "--stop-signal=TERM", *(f"--label={each}" for each in SERVED))
         start(engine, web, name, *options, command=("sh", "-c", server))
+        captures.append(ServerCapture(str(engine.namespaces()[name])))
         wait_until(
             lambda: engine.ask("GET", f"/containers/{name}/json")["State"]["Health"]["Status"] == "healthy",
             f"{name} is healthy",
@@ -85,11 +119,34 @@ def test_rolling_updates_lose_no_request(
         "service": (str(engines["h3"].namespaces()["client"]), address_of(lab, "shop")),
         "published": (lab.outside.far, f"{outside}:8080"),
     }
-    with requests(targets) as counts:
+    with requests(targets) as lost:
         for number in range(UPDATES):
             release(number + 1)
             hosts[number % 2].docker("stop", f"v{number}")
-    assert set(counts) == {"service answered", "published answered"}, counts
+    dropped = Counter(client for each in captures for client in dropped_by_closing(each.stop()))
+    # Each connection that a capture shows as dropped by its server accounts for one lost request.
+    assert Counter(each.client for each in lost) <= (dropped if server == ABRUPT else Counter()), lost
+
+
+@pytest.mark.parametrize(
+    ("exchange", "dropped"),
+    [
+        ("a>S a<S a<R", "a"),
+        ("a>S a<S b>S b<S a<F b<R", "ab"),
+        ("b>S b<S a>S a<S a<R b<P", "a"),
+        ("a>S a<R", ""),  # A refusal must not reach the client.
+        ("a>P a<R", ""),  # The packet belongs to another backend's connection.
+        ("a>S a<S a>R a<R", ""),
+        ("a>S a<S a<P a<F", ""),
+        ("a>S a<S a>P", ""),
+        ("a>S a<S a<R b>S b<S b<P", ""),
+    ],
+)
+def test_only_a_connection_that_a_closing_server_ended_counts_as_dropped(exchange: str, dropped: str) -> None:
+    """A word is a segment: the client, `>` to the server or `<` from it, and the flag."""
+    flags = {"S": TCP_SYN, "R": TCP_RST, "F": TCP_FIN, "P": TCP_PSH}
+    segments = [Segment((word[0], 1), word[1] == "<", flags[word[2]]) for word in exchange.split()]
+    assert dropped_by_closing(segments) == {(each, 1) for each in dropped}
 
 
 @pytest.mark.slow
@@ -138,7 +195,7 @@ def test_a_swarm_loses_no_request_while_it_starts_new_tasks_first(
         "virtual": (str(client), address_of(lab, "web.tasks")),
         "published": (lab.outside.far, f"{outside}:8080"),
     }
-    with requests(targets) as counts:
+    with requests(targets) as lost:
         for _ in range(2):
             before = taking(lab, "web.tasks")
             manager.docker("service", "update", "--force", "--quiet", "web", timeout_s=120)
@@ -151,4 +208,4 @@ def test_a_swarm_loses_no_request_while_it_starts_new_tasks_first(
         lambda: not lab.frontend.run(lambda intent: intent.store.snapshot(keys.SWARM)).items,
         "no address is given any more",
     )
-    assert set(counts) == {"virtual answered", "published answered"}, counts
+    assert lost == []
