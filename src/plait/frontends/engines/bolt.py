@@ -44,7 +44,7 @@ def read(file: bytes | mmap.mmap, *path: bytes) -> bytes | None:
 
 
 def _root(data: memoryview) -> tuple[int, bytes]:
-    """Return the page size and the root bucket of the last transaction that was written whole."""
+    """Return the database page size and the root bucket of the last transaction that was written whole."""
     newest, found = -1, None
     for at in (_HEADER.size, mmap.PAGESIZE + _HEADER.size):
         meta = bytes(data[at : at + _META.size])
