@@ -4,6 +4,7 @@ The tests compare with `intent`: the records that every host has published, note
 """
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from hashlib import blake2b
 from random import Random
 
@@ -66,9 +67,8 @@ class Host:
             self._cluster.carry(self, out.address, out.packets, out.is_stream)
         for name, address in node.take_knocks():
             if self._cluster.answers(address, self.name):
-                clock.at(
-                    clock.now + self._cluster.knock_s, lambda name=name: node.host_lives(name, clock.now)
-                )
+                answered_at = clock.now + self._cluster.knock_s
+                clock.at(answered_at, partial(node.host_lives, name, answered_at))
         if node.know.events:
             self._handle(node.take_events())
         deadline = node.next_deadline()
