@@ -22,6 +22,7 @@ all_trials() {
     a_host_reboots
     the_wire_carried_nothing_in_the_clear
     the_tutorials_clean_up
+    the_released_package_is_upgraded
     a_cluster_made_by_hand_is_taken_over
 }
 
