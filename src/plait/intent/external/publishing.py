@@ -144,7 +144,7 @@ class PublishedPorts:
         service's port of the number `target`. Raises NotFound, Taken (the number, the name), IntentError (not
         external, no egress), Invalid.
         """
-        return (await self._publish([replace(wanted, name=name)], **options))[0]
+        return (await self._publish([wanted if name is None else replace(wanted, name=name)], **options))[0]
 
     async def publish_all(
         self, wanted: Sequence[PortNumber], **options: Unpack[PublishingOptions]
