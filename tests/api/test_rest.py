@@ -143,7 +143,7 @@ def test_a_watched_list_is_a_stream_of_events(member):
         ("GET", "networks/nope", None, 404, "no network 'nope'", "plait network list"),
         ("GET", "/nope", None, 404, "'/api/v1/nope'", "openapi.json"),
         ("GET", "networks/--help", None, 422, "'--help' is not a name", "letters"),
-        ("GET", "networks", {"limit": 0}, 400, "'limit' can't be 0", "from 1"),
+        ("GET", "networks", {"limit": 0}, 400, "'limit' can't be 0", "1 or more"),
         ("GET", "networks", {"store": "memory:"}, 400, "no field 'store'", "sort"),
         ("PATCH", "networks/web", {"segments": []}, 422, "'segments' can't be cleared", "leave it out"),
         ("PUT", "networks", None, 405, "no PUT", "GET, POST"),

@@ -63,16 +63,18 @@ END
 
 describe_host() { # Print all that a purge has to restore.
     on "$1" <<'END'
+set +e
 ip -o link | cut -d ' ' -f 2
 ip netns list
 ip route show table all | grep -vE 'ens3|docker0| lo '
 ip rule
 ovs-vsctl list-br
 nft list tables
-{ iptables-save; ip6tables-save; ufw show added; } | grep -iE 'plait|wg-|795[0-9]|2379' || true
-cat /etc/docker/daemon.json 2>/dev/null || true
+{ iptables-save; ip6tables-save; ufw show added; } | grep -iE 'plait|wg-|795[0-9]|2379'
+cat /etc/docker/daemon.json 2>/dev/null
 find /etc /run /usr/bin /usr/lib/systemd /var/lib -xdev -maxdepth 4 -iname '*plait*' | sort
-pgrep -af 'plait[ .]|etcd ' | grep -v pgrep || true
+pgrep -af 'plait[ .]|etcd ' | grep -v pgrep
+exit 0
 END
 }
 

@@ -176,7 +176,7 @@ def test_a_later_fragment_has_no_ports_that_a_match_could_see(ip_frag: int, ofpo
 
 
 def test_flows_that_lead_in_a_circle_are_found_out() -> None:
-    with pytest.raises(NotSimulated, match="circle"):
+    with pytest.raises(NotSimulated, match="form a loop"):
         trace([flow(0, 1, match(), apply(resubmit(0)))])
 
 

@@ -60,7 +60,7 @@ def output_of(folder: Path, tests: str, *options: str) -> str:
 
 def test_slow_tests_and_most_seeds_run_only_with_the_option(tmp_path: Path) -> None:
     assert " 2 passed, 1 deselected in " in output_of(tmp_path, SIZES)
-    assert " 11 passed in " in output_of(tmp_path, SIZES, "--slow", "-p", "xdist.plugin", "-n", "1")
+    assert "= 11 passed" in output_of(tmp_path, SIZES, "--slow", "-p", "xdist.plugin", "-n", "1")
 
 
 def test_only_a_marked_test_is_retried_and_the_summary_lists_it(tmp_path: Path) -> None:

@@ -106,7 +106,7 @@ async def test_operators_see_a_lost_host_as_dead_with_the_reason() -> None:
     await live(store, host("b", "x"))
     (event,) = model.apply(9, [Change(keys.host("b"), codec.encode(host("b", "x")))])
     assert (event.name, event.row.state) == ("x", "dead")
-    assert "answers no probes of a and b" in event.row.details.problems[0]
+    assert "answers no probes from a and b" in event.row.details.problems[0]
     assert [each.alive for each in await host_states(store)] == [True, True, False]
 
 

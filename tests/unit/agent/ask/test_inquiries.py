@@ -379,5 +379,5 @@ async def test_ask_is_refused_on_physical_networks_and_beside_hosts_that_can_not
     with pytest.raises(Invalid, match="transport direct"):
         await world.intent.networks.set("n", transport=TransportChoice.DIRECT)
     await world.store.commit([], [Put(keys.host("h3"), codec.encode(LiveHost(name="h3", vtep="172.16.0.3")))])
-    with pytest.raises(IntentError, match=r"\(h3\) can't be asked"):
+    with pytest.raises(IntentError, match=r"\(h3\) can't answer on-demand lookups"):
         await world.intent.networks.create("other", reach=ReachMode.ASK)
