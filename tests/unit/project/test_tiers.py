@@ -59,7 +59,7 @@ def output_of(folder: Path, tests: str, *options: str) -> str:
 
 
 def test_slow_tests_and_most_seeds_run_only_with_the_option(tmp_path: Path) -> None:
-    assert " 2 passed, 1 deselected in " in output_of(tmp_path, SIZES)
+    assert "= 2 passed, 1 deselected" in output_of(tmp_path, SIZES)
     assert "= 11 passed" in output_of(tmp_path, SIZES, "--slow", "-p", "xdist.plugin", "-n", "1")
 
 
