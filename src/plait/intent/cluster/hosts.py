@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 
 import msgspec
@@ -18,7 +19,7 @@ from plait.model.codec import decode
 from plait.model.entities import Host
 from plait.model.external import Exit
 from plait.store import keys
-from plait.store.api import ABSENT, Delete, KeyAt, PrefixUnchanged, Put, Store
+from plait.store.api import ABSENT, Delete, KeyAt, PrefixUnchanged, Put, Store, StoreUnavailable
 
 _CUT_OFF_WITHIN_S = 10
 _MAY_RETURN_S = 30 * 86400.0
@@ -149,9 +150,11 @@ class Hosts:
         signs = [keys.host(name), keys.health(name)]
         for _ in range(_CUT_OFF_WITHIN_S):
             # Until a manager has cut it off, its agent may write them again.
-            await note_silence(self.store, name, time.time(), on_purpose=True)
-            await self.store.commit([], [Delete(key) for key in signs])
-            await leave_mesh(self.store, name)
+            # The manager ends all connections from the host's address, which this client may share.
+            with suppress(StoreUnavailable):
+                await note_silence(self.store, name, time.time(), on_purpose=True)
+                await self.store.commit([], [Delete(key) for key in signs])
+                await leave_mesh(self.store, name)
             await asyncio.sleep(1)
             is_gone = not (await self.store.get([*signs, keys.mesh_host(name)])).items
             if is_gone and await has_ended_on_purpose(self.store, name):
