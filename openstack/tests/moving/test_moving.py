@@ -21,7 +21,7 @@ from tests.cloud.machine import Machine
 from tests.cloud.neutron import DOCUMENTATION
 from tests.support.daemons.ovn import LabOvn
 
-FLOATING = "203.0.113.150"
+FLOATING = "203.0.113.210"
 MADE_BEFORE = (
     "network create outside --external --provider-network-type flat --provider-physical-network out",
     "subnet create outside --network outside --subnet-range 203.0.113.0/24 --gateway 203.0.113.1"
@@ -59,7 +59,7 @@ def test_machines_go_on_with_the_same_addresses(on_ovn: tuple[Cloud, LabOvn]) ->
         "in a network": (other.namespace, web.address),
         "by a router": (db.namespace, web.address),
         "out": (other.namespace, FAR_V4),
-        "in by a floating address": (cloud.lab.outside.far, FLOATING),
+        "in by a floating IP": (cloud.lab.outside.far, FLOATING),
     }
     for name, (namespace, address) in ways.items():
         wait_until(

@@ -13,6 +13,7 @@ OUTSIDE = (
     "subnet create outside --network outside --subnet-range 203.0.113.0/24 --gateway 203.0.113.1"
     " --allocation-pool start=203.0.113.100,end=203.0.113.199",
 )
+"""Tests name floating IPs outside of this pool, because a router gets a random address of it."""
 INSIDE = (
     "network create inside",
     "subnet create inside --network inside --subnet-range 10.0.0.0/24",
@@ -20,7 +21,7 @@ INSIDE = (
 
 
 def test_a_router_leads_out_and_a_floating_address_in(cloud: Cloud) -> None:
-    floating = "203.0.113.150"
+    floating = "203.0.113.210"
     cloud.run(
         *OUTSIDE,
         *INSIDE,
@@ -32,23 +33,23 @@ def test_a_router_leads_out_and_a_floating_address_in(cloud: Cloud) -> None:
     )
     web = cloud.start("web", "h1")
     client = cloud.lab.outside.far
-    wait_until(lambda: web.reaches(FAR_V4), "the router leads out")
+    wait_until(lambda: web.reaches(FAR_V4), "the router has egress")
     assert not web.accepts(client, 80, at=floating)
     cloud.run(
         "security group create public",
         "security group rule create public --protocol tcp --dst-port 80",
         "port set web --security-group public",
     )
-    wait_until(lambda: web.accepts(client, 80, at=floating), "the floating address leads in")
+    wait_until(lambda: web.accepts(client, 80, at=floating), "the floating IP accepts connections")
     assert not web.accepts(client, 81, at=floating)
     cloud.run(f"floating ip unset {floating} --port")
-    wait_until(lambda: not web.accepts(client, 80, at=floating), "the address leads nowhere")
+    wait_until(lambda: not web.accepts(client, 80, at=floating), "the floating IP is disassociated")
     cloud.run("router remove subnet way inside")
-    wait_until(lambda: not web.reaches(FAR_V4), "nothing leads out without a router")
+    wait_until(lambda: not web.reaches(FAR_V4), "there is no egress without a router")
 
 
 def test_a_range_of_ports_is_forwarded(cloud: Cloud) -> None:
-    floating, inside = "203.0.113.151", "10.0.0.80"
+    floating, inside = "203.0.113.211", "10.0.0.80"
     cloud.run(
         *OUTSIDE,
         *INSIDE,
@@ -66,9 +67,9 @@ def test_a_range_of_ports_is_forwarded(cloud: Cloud) -> None:
     for step in (0, 5, 10):
         wait_until(
             lambda step=step: web.accepts(client, 9000 + step, at=floating, by=8000 + step),
-            f"port {8000 + step} leads to {9000 + step}",
+            f"port {8000 + step} is forwarded to {9000 + step}",
         )
-    assert not web.accepts(client, 9001, at=floating, by=8000), "each number leads to its own"
+    assert not web.accepts(client, 9001, at=floating, by=8000), "each port has its own target"
     assert not web.accepts(client, 9011, at=floating, by=8011)
 
 
@@ -112,7 +113,7 @@ def test_machines_are_on_physical_networks(cloud: Cloud) -> None:
     assert desk.reaches(far_desk.address)
     with cloud.lab.outside.machine("printer", "10.100.0.200/24", vlan=100) as printer:
         assert desk.reaches("10.100.0.200")
-        assert not Pinger(printer, [desk.address]).is_answered(tries=2), "the default group lets nobody in"
+        assert not Pinger(printer, [desk.address]).is_answered(tries=2), "the default group drops it"
 
 
 def test_a_network_is_in_two_racks_with_a_router_between_them(cloud: Cloud) -> None:
