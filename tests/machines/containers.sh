@@ -54,6 +54,7 @@ remove() { # $1: host
 on() { # Run standard input on a host, as root.
     local init
     init=$(init_of "$1") && [ -n "$init" ] || return 1
+    # systemd would expand the script's variables, unless each $ is doubled.
     nsenter --all --target "$init" systemd-run --quiet --pipe --wait --collect --working-directory=/root \
-        --setenv=HOME=/root --setenv=DEBIAN_FRONTEND=noninteractive bash -euc "$(cat)" </dev/null
+        --setenv=HOME=/root --setenv=DEBIAN_FRONTEND=noninteractive bash -euc "$(sed 's/[$]/$$/g')" </dev/null
 }

@@ -19,7 +19,7 @@ the_released_package_is_upgraded() {
     pings_end h2
     on_each 'h1 h2' '[ "$(dpkg-query -Wf \${Version} plait)" = "$(dpkg-deb --field plait_*.deb Version)" ]'
     say "the upgraded cluster publishes its service, also after a reboot"
-    on h1 <<<'plait host-uplink enable web; plait publish shop 80:80'
+    on h1 <<<'plait host-uplink enable web; plait publish --service shop 80:80'
     reboot_host h2
     within 120 "the service answers at h2" fetches "http://192.0.2.12/cgi-bin/fetch?old-h2/cgi-bin/fetch?old-h1/large"
     on h1 <<<'plait status --wait 90'
