@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What happens to real hosts: reboots, power cuts, other software, an upgrade and a purge. The trials follow each other.
+# Trials of virtual machines: reboots, power cuts, other software and a purge. The trials follow each other.
 #
 # The containers are the tutorial's `one` on h1 and `two` on h2, and `three` on h3.
 
@@ -151,7 +151,7 @@ beside_tailscale() { # Tailscale needs its control server, so these are its rule
 
 beside_a_vpn() {
     say "h2 reaches far.example by a VPN with an MTU of 1200"
-    # The tunnel is VXLAN on a port of DNS, which the check of the wire takes for public traffic.
+    # The tunnel is VXLAN on the port of LLMNR, which the check of the wire takes for public traffic.
     on_wire ip -batch - <<'END'
 link add vpn mtu 1200 type vxlan id 9 local 192.0.2.1 remote 192.0.2.12 dstport 5355
 address add 10.88.0.1/24 dev vpn

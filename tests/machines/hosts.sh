@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What the hosts of both kinds have on their disks, and the steps that all trials use.
+# The files on the disks of all hosts, and the steps that all trials use.
 
 pack_site() { # The pages of far.example, and an image that serves the same. It stands in for those of Docker's registry.
     mkdir -p "$place/site/cgi-bin"
