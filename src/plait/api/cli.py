@@ -2,6 +2,7 @@
 
 import os
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
@@ -12,17 +13,19 @@ import click
 from plait.api.access import tokens
 from plait.api.access.tokens import Caller, Role, Token
 from plait.cli.declare import answers, examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.parameters import SECONDS, OneOf, Written
 from plait.cli.remote.client import DEFAULT_PORT, is_loopback
 from plait.cli.rendering.output import Columns
 from plait.cli.session import DEFAULT_PROJECT, Session, shared_options, socket_option
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.model.checks import Invalid
+from plait.store import keys
 from plait.store.api import Reader
 
 if TYPE_CHECKING:
     from plait.api.server import Listener
+    from plait.intent import Intent
 
 _LONGEST_S = 3650 * 86400
 _PATH = click.Path(path_type=Path, readable=False)
@@ -213,6 +216,10 @@ def list_(listed: Listing) -> None:
     async def work(store: Reader, _: str | None) -> list[TokenRow]:
         return [_row(each) for each in await tokens.every(store)]
 
+    async def of_page(_: "Intent", some: Sequence[Token]) -> list[TokenRow]:
+        return [_row(each) for each in some]
+
+    listed.pages = Pages(lambda walk: walk.records(Token, keys.API_TOKENS), of_page)
     listed.read(work)
 
 

@@ -7,6 +7,7 @@ a trie: down along the position, then through the branches that follow it.
 """
 
 import string
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
@@ -16,6 +17,7 @@ from plait.intent.lookup import listing, names
 from plait.intent.lookup.names import Named
 from plait.intent.policy.connections import Connection, pair_at
 from plait.intent.policy.labels import labels
+from plait.model.codec import decode
 from plait.model.entities import Network, Port, Subnet
 from plait.model.policy import Group, Rule
 from plait.model.services import Service
@@ -29,7 +31,7 @@ _MAX_BATCH = 1024
 
 
 class Entry(NamedTuple):
-    """An object at its position in an index. A host has no `project`."""
+    """An object at its position in an index. An object of the whole cluster has no `project`."""
 
     position: str
     project: str | None
@@ -117,6 +119,43 @@ class Walk:
         """Yield the states of the hosts, by name."""
         async for found in self._index(keys.INVENTORY, keys.HOSTS):
             yield [Entry(each.host.name, None, each) for each, _ in await read_hosts(self.store, list(found))]
+
+    async def records(self, kind: type[Any], prefix: str) -> Batches:
+        """Yield the records of the cluster whose keys are a name below `prefix`."""
+        async for found in self._index(prefix):
+            yield [Entry(name, None, decode(kind, value.encode())) for name, value in found.items()]
+
+    async def external_networks(self) -> Batches:
+        """Yield the external networks of all projects, by physical network."""
+        async for found in self._index(keys.EXTERNAL):
+            ids = {position: position.rpartition("/")[2] for position in found}
+            entries = await replace(self, project=None)._entries(Network, ids)
+            yield [each._replace(project=None) for each in entries]
+
+    async def projects(self) -> Batches:
+        """Yield each project's name with the number of its objects of each kind."""
+        after = self.after
+        while True:
+            counts: defaultdict[str, Counter[str]] = defaultdict(Counter)
+            for kind in listing.OWNED:
+                for position, count in (await replace(self, after=after)._names_by_project(kind)).items():
+                    counts[position][kind] = count
+            positions = sorted(counts)[: self.count]
+            yield [Entry(each, None, (each.removesuffix("/"), counts[each])) for each in positions]
+            if len(positions) < self.count:
+                return
+            after = positions[-1]
+
+    async def _names_by_project(self, kind: str) -> Counter[str]:
+        """Count the objects of a kind, completely in the next `count` projects that have any."""
+        found = Counter[str]()
+        # The tilde follows all names of the project at the position.
+        walk = replace(self, after=self.after and f"{self.after}~")
+        async for claims in walk._index(f"{keys.NAMES}{kind}/"):
+            found.update(position[: position.index("/") + 1] for position in claims)
+            if len(found) > self.count:
+                break
+        return found
 
     def _has(self, project: str | None) -> bool:
         return project is not None and self.project in (None, project)

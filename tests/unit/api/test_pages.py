@@ -10,14 +10,22 @@ import click
 import pytest
 from tests.unit.manifest.stores import apply
 
+from plait.api.access import tokens
+from plait.api.access.tokens import Caller, Role
 from plait.api.rest import pages
 from plait.api.running.loan import Loan
 from plait.cli.main import cli
 from plait.cli.session import Session
 from plait.intent import Intent, NotFound
 from plait.intent.paging import Walk
+from plait.model.codec import encode
+from plait.model.membership import Admission
 from plait.model.policy import Group
+from plait.store import keys
+from plait.store.api import Put
 from plait.store.memory import MemoryStore
+
+OF_THE_CLUSTER = ("project list", "api token list", "cluster status", "network list --external")
 
 
 class Counting(Loan):
@@ -81,6 +89,19 @@ def filled(count: int) -> InMemory:
     async def fill(intent: Intent) -> None:
         for n in range(count):
             await intent.hosts.create(f"h-{n}")
+            await tokens.create(intent.store, Caller(f"t-{n}", Role.ADMIN, None), expires_at=None)
+            member = Admission(
+                host=f"h-{n}",
+                public_key="",
+                permit="",
+                address=f"192.0.2.{n + 1}",
+                expires_at=2e9,
+                signed_by="",
+            )
+            await intent.store.commit([], [Put(keys.admitted(member.host), encode(member))])
+            provider = Intent(intent.store, project=f"x{'-' * (n % 2)}{n // 2}")
+            await provider.networks.create("out", physical=f"lan-{n}")
+            await provider.groups.create("web", isolated=True)
         await apply(intent, manifest(count))
         await apply(Intent(intent.store, project="default-2"), manifest(4))
 
@@ -106,6 +127,7 @@ def listed(session: InMemory, capsys, line: str, **paging):
         "service list --network odd",
         "rule list -A",
         "connections",
+        *OF_THE_CLUSTER,
     ],
 )
 def test_a_page_reads_about_its_rows_however_long_the_list_is(capsys, line) -> None:
@@ -133,6 +155,8 @@ def test_a_page_reads_about_its_rows_however_long_the_list_is(capsys, line) -> N
         "rule list g-1",
         "connections",
         "connections -A",
+        *OF_THE_CLUSTER,
+        "project list --filter name=x-*",
     ],
 )
 def test_the_pages_of_a_list_have_each_of_its_rows_once(capsys, line) -> None:

@@ -169,6 +169,10 @@ def list_(listed: Listing, external: bool) -> None:
 
     session = listed.session
     if external:
+        own = None if listed.all_projects else session.project
+        listed.pages = Pages(
+            lambda walk: walk.external_networks(), lambda intent, networks: _rows(intent.store, networks, own)
+        )
         listed.read(public)
         return
     listed.pages = Pages(

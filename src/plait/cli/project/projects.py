@@ -1,15 +1,20 @@
 """`plait project`."""
 
-from typing import TypedDict
+from collections import Counter
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, TypedDict
 
 import click
 
 from plait.cli.declare import examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.rendering.output import Columns
 from plait.cli.session import shared_options
 from plait.intent.lookup import listing
 from plait.store.api import Reader
+
+if TYPE_CHECKING:
+    from plait.intent import Intent
 
 
 class ProjectRow(TypedDict):
@@ -52,19 +57,24 @@ def list_(listed: Listing) -> None:
     """List all projects, and count their objects."""
 
     async def work(store: Reader, _: str | None) -> list[ProjectRow]:
-        return [
-            {
-                "name": name,
-                "networks": of["network"],
-                "ports": of["port"],
-                "routers": of["router"],
-                "groups": of["group"],
-                "services": of["service"],
-                "floating": of["floating"],
-                "published": of["publication"],
-                "address_groups": of["address-group"],
-            }
-            for name, of in (await listing.projects(store)).items()
-        ]
+        return [_row(*each) for each in (await listing.projects(store)).items()]
 
+    async def of_page(_: "Intent", projects: Sequence[tuple[str, Counter[str]]]) -> list[ProjectRow]:
+        return [_row(*each) for each in projects]
+
+    listed.pages = Pages(lambda walk: walk.projects(), of_page)
     listed.read(work)
+
+
+def _row(name: str, counts: Counter[str]) -> ProjectRow:
+    return {
+        "name": name,
+        "networks": counts["network"],
+        "ports": counts["port"],
+        "routers": counts["router"],
+        "groups": counts["group"],
+        "services": counts["service"],
+        "floating": counts["floating"],
+        "published": counts["publication"],
+        "address_groups": counts["address-group"],
+    }

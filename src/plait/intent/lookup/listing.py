@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 E = TypeVar("E", bound=Entity)
 
-_OWNED = (
+OWNED = (
     *("network", "router", "group", "address-group", "port", "service", "floating", "publication"),
     *("function", "chain", "mirror"),
 )
@@ -126,14 +126,14 @@ async def projects(store: Reader) -> dict[str, Counter[str]]:
     found: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for key in (await store.snapshot(keys.NAMES)).items:
         kind, project, _ = key.removeprefix(keys.NAMES).split("/", 2)
-        if kind in _OWNED:
+        if kind in OWNED:
             found[project][kind] += 1
     return dict(sorted(found.items()))
 
 
 async def refuse_unknown_project(store: Reader, project: str) -> None:
     """Raise NotFound if the project is empty: a project exists only while it has objects."""
-    found = await store.snapshots([keys.names(kind, project) for kind in _OWNED])
+    found = await store.snapshots([keys.names(kind, project) for kind in OWNED])
     if not any(snapshot.items for snapshot in found):
         raise NotFound(f"there is nothing in project {project!r}", "check its name ('plait project list')")
 

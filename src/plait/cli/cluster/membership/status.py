@@ -1,18 +1,20 @@
 """`plait cluster status`."""
 
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, TypedDict
 
 import click
 
 from plait.cli.cluster.membership.steps import say
 from plait.cli.declare import examples
-from plait.cli.lists import Listing, ListOf, list_options
+from plait.cli.lists import Listing, ListOf, Pages, list_options
 from plait.cli.rendering.output import Columns
 from plait.cli.session import shared_options
 from plait.store.api import Reader
 
 if TYPE_CHECKING:
+    from plait.intent import Intent
     from plait.model.membership import Admission
 
 
@@ -41,13 +43,12 @@ MEMBERS = ListOf(
 @list_options(MEMBERS)
 def status(listed: Listing) -> None:
     """List the cluster's members, with their roles and the expiry dates of their certificates."""
+    from plait.intent.cluster.host_states import host_states, read_hosts
+    from plait.model.codec import decode
+    from plait.model.membership import Admission
+    from plait.store import keys
 
     async def work(store: Reader, _: str | None) -> list[AdmittedRow]:
-        from plait.intent.cluster.host_states import host_states
-        from plait.model.codec import decode
-        from plait.model.membership import Admission
-        from plait.store import keys
-
         alive = {each.host.name for each in await host_states(store) if each.alive}
         found = (await store.snapshot(keys.ADMITTED)).items.values()
         if not found:
@@ -57,6 +58,12 @@ def status(listed: Listing) -> None:
             )
         return [_row(decode(Admission, item.value), alive) for item in found]
 
+    async def of_page(intent: "Intent", members: "Sequence[Admission]") -> list[AdmittedRow]:
+        hosts = await read_hosts(intent.store, [each.host for each in members])
+        alive = {each.host.name for each, _ in hosts if each.alive}
+        return [_row(each, alive) for each in members]
+
+    listed.pages = Pages(lambda walk: walk.records(Admission, keys.ADMITTED), of_page)
     listed.read(work)
 
 
