@@ -93,6 +93,7 @@ def as_file(path: str, fields: dict) -> dict:
         ("ports", {"name": "again", "network": "net", "groups": ["grp"]}),
         ("routers", {"name": "again"}),
         ("groups", {"name": "again", "egress": "deny"}),
+        ("groups", {"name": "again", "isolated": True}),
         ("address-groups", {"name": "again", "prefixes": ["10.7.0.0/16"]}),
         ("services", {"name": "again", "network": "net", "ports": [81], "health": "http:/up", "rise": 3}),
         ("functions", {"name": "again", "probe": "2s"}),
@@ -128,6 +129,19 @@ def test_an_answer_that_is_sent_back_in_a_request_or_file_is_the_same_object(mem
     assert settings(member.ok("POST", path, taken)) == first
     assert member.ok("POST", "diff", {"files": [as_file(path, taken)]})["changes"] == []
     member.ok("DELETE", f"{path}/again", {"force": True} if path == "networks" else None)
+
+
+def test_a_group_answers_whether_it_is_isolated(member):
+    assert member.ok("POST", "groups", {"name": "apart", "isolated": True})["isolated"] is True
+    for isolated, rules in ((False, 1), (False, 1), (True, 0), (True, 0)):
+        assert member.ok("PATCH", "groups/apart", {"isolated": isolated})["isolated"] is isolated
+        shown = member.ok("GET", "groups/apart")
+        assert (shown["isolated"], len(shown["rules"])) == (isolated, rules)
+    member.ok("POST", "groups/apart/rules", {"name": "members", "protocol": "tcp", "group": "apart"})
+    assert member("PATCH", "groups/apart", {"isolated": False}).status_code == 409
+    listed = {each["name"]: each["isolated"] for each in member.ok("GET", "groups")["items"]}
+    assert (listed["apart"], listed["grp"]) == (True, False)
+    member.ok("DELETE", "groups/apart")
 
 
 def test_fields_have_the_names_and_types_of_files_and_answers(served, member):

@@ -20,10 +20,11 @@ from plait.cli.session import Session, shared_options, socket_option
 from plait.intent import Intent
 from plait.intent.errors import some
 from plait.intent.lookup import listing
+from plait.intent.policy.groups import isolated_among
 from plait.model.policy import Action, Group, Logged
 from plait.store.api import Reader
 
-LIST = ListOf(GroupRow, Columns(("name", "id", "ingress", "egress"), wide=("stateful", "log")))
+LIST = ListOf(GroupRow, Columns(("name", "id", "ingress", "egress"), wide=("isolated", "stateful", "log")))
 ACTIONS = OneOf(Action)
 LOGGED = OneOf(Logged)
 
@@ -98,7 +99,8 @@ def create(
                 title=title or "",
                 stateful=stateful,
                 log=None if log is None else Logged(log),
-            )
+            ),
+            isolated=isolated,
         )
 
     session.printer.name(session.run(work))
@@ -111,13 +113,15 @@ def list_(listed: Listing) -> None:
     """List the project's security groups."""
 
     async def work(store: Reader, project: str | None) -> list[GroupRow]:
-        return [group_row(each) for each in await listing.groups(store, project)]
+        return await _rows(store, await listing.groups(store, project))
 
-    async def of_page(intent: Intent, groups: Sequence[Group]) -> list[GroupRow]:
-        return [group_row(each) for each in groups]
-
-    listed.pages = Pages(lambda walk: walk.by_name(Group), of_page)
+    listed.pages = Pages(lambda walk: walk.by_name(Group), lambda intent, some: _rows(intent.store, some))
     listed.read(work)
+
+
+async def _rows(store: Reader, groups: Sequence[Group]) -> list[GroupRow]:
+    isolated = await isolated_among(store, groups)
+    return [group_row(each, isolated=each.id in isolated) for each in groups]
 
 
 @group.command(epilog=examples("plait group show db --counters"))
@@ -136,7 +140,8 @@ def show(session: Session, group: str, counters: bool) -> None:
         rules = await rule_rows(intent, await intent.rules.list(found.id))
         if counters:
             rules = await counted(session, rules)
-        return {**group_row(found), "members": sorted(members.values()), "rules": rules}
+        [row] = await _rows(intent.store, [found])
+        return {**row, "members": sorted(members.values()), "rules": rules}
 
     row = session.run(work)
     if session.is_json:
@@ -151,6 +156,11 @@ def show(session: Session, group: str, counters: bool) -> None:
 @shared_options
 @click.argument("group", shell_complete=names_of("group"))
 @click.option("--name", metavar="NAME", help="New name.")
+@click.option(
+    "--isolated/--no-isolated",
+    default=None,
+    help="Remove or add the rule that lets members reach each other.",
+)
 @click.option("--ingress", type=ACTIONS, help="Action for incoming packets that no rule matches.")
 @click.option("--egress", type=ACTIONS, help="Action for outgoing packets that no rule matches.")
 @click.option(
@@ -171,6 +181,7 @@ def set_(
     group: str,
     *,
     name: str | None,
+    isolated: bool | None,
     ingress: str | None,
     egress: str | None,
     stateful: bool | None,
@@ -183,17 +194,21 @@ def set_(
         raise click.UsageError("--log and --no-log exclude each other")
 
     async def work(intent: Intent) -> GroupRow:
-        return group_row(
-            await intent.groups.set(
-                group,
-                name=UNSET if name is None else name,
-                ingress=UNSET if ingress is None else Action(ingress),
-                egress=UNSET if egress is None else Action(egress),
-                title=UNSET if title is None else title,
-                stateful=UNSET if stateful is None else stateful,
-                log=None if no_log else UNSET if log is None else Logged(log),
-            )
+        # Isolating closes, so it takes effect even if another change is refused.
+        if isolated:
+            await intent.groups.set_isolated(group, isolated=True)
+        changed = await intent.groups.set(
+            group,
+            name=UNSET if name is None else name,
+            ingress=UNSET if ingress is None else Action(ingress),
+            egress=UNSET if egress is None else Action(egress),
+            title=UNSET if title is None else title,
+            stateful=UNSET if stateful is None else stateful,
+            log=None if no_log else UNSET if log is None else Logged(log),
         )
+        if isolated is False:
+            await intent.groups.set_isolated(changed.id, isolated=False)
+        return (await _rows(intent.store, [changed]))[0]
 
     session.printer.name(session.run(work))
 
@@ -208,7 +223,10 @@ def delete(session: Session, groups: tuple[str, ...]) -> None:
 
     async def work(intent: Intent) -> list[GroupRow]:
         found = [await intent.groups.get(each) for each in dict.fromkeys(groups)]
-        return [group_row(await intent.groups.delete(each.id)) for each in found]
+        rows = await _rows(intent.store, found)
+        for each in found:
+            await intent.groups.delete(each.id)
+        return rows
 
     session.printer.deleted("group", session.run(work))
 

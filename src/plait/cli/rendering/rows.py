@@ -142,19 +142,21 @@ class GroupRow(TypedDict):
     title: str | None
     id: str
     project: str
+    isolated: bool
     ingress: str
     egress: str
     stateful: bool
     log: str | None
 
 
-def group_row(group: Group) -> GroupRow:
+def group_row(group: Group, *, isolated: bool) -> GroupRow:
     """A security group with its default actions."""
     return {
         "name": group.name,
         "title": group.title or None,
         "id": group.id,
         "project": group.project,
+        "isolated": isolated,
         "ingress": str(group.ingress),
         "egress": str(group.egress),
         "stateful": group.stateful,

@@ -15,12 +15,13 @@ from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all
 from plait.intent.errors import InUse, some
 from plait.intent.lookup import listing, names
+from plait.intent.policy.rules import Rules
 from plait.model.chains import Chain
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.policy import PERSONAL, Action, Direction, Group, Logged, Rule
 from plait.store import keys
-from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Snapshot, Store
+from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Reader, Snapshot, Store
 
 MEMBERS_RULE = "members"
 """The rule of a group that lets its members reach each other."""
@@ -111,6 +112,16 @@ class Groups:
         wanted["stateful"] = stateful
         return await _CATALOGUE.change(self.store, self.project, ref, wanted, check=self._without_members)
 
+    async def set_isolated(self, ref: str, *, isolated: bool) -> None:
+        """Remove or add the rule that lets the members reach each other. Raises NotFound, Taken."""
+        group, rules = await self.get(ref), Rules(self.store, self.project)
+        if isolated == (group.id in await isolated_among(self.store, [group])):
+            return
+        if isolated:
+            await rules.remove(group.id, MEMBERS_RULE)
+        else:
+            await rules.add(group.id, Direction.INGRESS, name=MEMBERS_RULE, remote_group=group.id)
+
     async def delete(self, ref: str) -> Group:
         """Remove a group and its rules, while no port is in it and no other group's rule refers to it.
 
@@ -190,6 +201,22 @@ async def group_called(store: Store, id: str) -> str:
         return await names.describe_port(store, id.removeprefix(PERSONAL).encode())
     item = (await store.get([keys.group(id)])).items.get(keys.group(id))
     return f"group {id}" if item is None else f"group {decode(Group, item.value).name!r}"
+
+
+async def isolated_among(store: Reader, groups: Sequence[Group]) -> set[str]:
+    """Return the ids of those groups that lack the rule that lets their members reach each other."""
+    claims = {keys.name(Rule.kind, each.id, MEMBERS_RULE): each.id for each in groups}
+    found = await names.read_all(store, list(claims))
+    wanted = [keys.rule(claims[key], item.value.decode()) for key, item in found.items()]
+    joined = {each.group for each in await listing.records(store, Rule, wanted) if joins_members(each)}
+    return {each.id for each in groups} - joined
+
+
+def joins_members(rule: Rule) -> bool:
+    """Return whether it is the rule that a group has unless it is isolated."""
+    return rule.name == MEMBERS_RULE and rule == Rule(
+        id=rule.id, name=rule.name, group=rule.group, direction=Direction.INGRESS, remote_group=rule.group
+    )
 
 
 def _members_rule(group: Group) -> Rule:

@@ -10,7 +10,7 @@ from typing import Any, Self
 
 from plait.intent import Intent
 from plait.intent.policy.connections import GROUP, PORT, Pair, pair_policy
-from plait.intent.policy.groups import MEMBERS_RULE
+from plait.intent.policy.groups import MEMBERS_RULE, joins_members
 from plait.intent.policy.labels import effect_text
 from plait.intent.policy.rules import RuleSettings, first_name, make_rule, numbered_name, rule_name
 from plait.manifest.kinds import values
@@ -110,7 +110,7 @@ class GroupObject(NamedObject):
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
-        joining = {rule.group for rule in entities.all(Rule) if _joins_members(rule)}
+        joining = {rule.group for rule in entities.all(Rule) if joins_members(rule)}
         for each in entities.own(Group):
             if not each.is_personal:
                 yield cls(name=each.name, isolated=each.id not in joining, **_group_settings(each))
@@ -121,10 +121,8 @@ class GroupObject(NamedObject):
     async def update(self, intent: Intent, before: Self) -> None:
         if changes := differing(_group_settings(self), _group_settings(before)):
             await intent.groups.set(self.name, **changes)
-        if self.isolated and not before.isolated:
-            await intent.rules.remove(self.name, MEMBERS_RULE)
-        elif before.isolated and not self.isolated:
-            await intent.rules.add(self.name, Direction.INGRESS, name=MEMBERS_RULE, remote_group=self.name)
+        if self.isolated != before.isolated:
+            await intent.groups.set_isolated(self.name, isolated=self.isolated)
 
     async def delete(self, intent: Intent) -> None:
         await intent.groups.delete(self.name)
@@ -132,13 +130,6 @@ class GroupObject(NamedObject):
 
 def _group_settings(group: Group | GroupObject) -> dict[str, Any]:
     return {name: getattr(group, name) for name in ("title", "ingress", "egress", "stateful", "log")}
-
-
-def _joins_members(rule: Rule) -> bool:
-    """Whether it is the rule that a group has unless it is isolated."""
-    return rule.name == MEMBERS_RULE and rule == Rule(
-        id=rule.id, name=rule.name, group=rule.group, direction=Direction.INGRESS, remote_group=rule.group
-    )
 
 
 def _family(text: str) -> int:
@@ -225,7 +216,7 @@ class RuleObject(Object):
         groups = entities.names(Group)
         seen: Counter[Self] = Counter()
         for each in entities.all(Rule):
-            if each.group not in groups or pair_policy(each) is not None or _joins_members(each):
+            if each.group not in groups or pair_policy(each) is not None or joins_members(each):
                 continue
             rule = cls(
                 owner=groups[each.group],
