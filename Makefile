@@ -19,7 +19,7 @@ CODE := src tests bench openstack packaging examples
 # Each target installs what it needs, by the names of the sets in scripts/setup. Every lab test needs these.
 LAB_TESTS := dev lab tests
 # The tests that need neither root nor a server. The few that use Open vSwitch are skipped without root.
-ROOTLESS := $(addprefix tests/,unit trace histories api releases)
+ROOTLESS := $(addprefix tests/,unit trace histories api releases pinned)
 # One worker runs all tests that share a lab. PYTEST_ARGS="-n 0" runs all tests in one process.
 WORKERS = --numprocesses $(1) --maxprocesses 5 --dist loadgroup
 PER_CORE := $(call WORKERS,$(shell nproc))

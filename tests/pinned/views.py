@@ -1,0 +1,83 @@
+"""Views of hosts that together make every app produce flows, and have every record of the state cache."""
+
+from collections.abc import Iterator
+from functools import partial
+
+from msgspec.structs import replace
+from tests.histories.worlds import ME, full_world
+from tests.pinned.world import HOSTS, World
+from tests.trace.random_worlds.worlds import random_world
+from tests.trace.scenes import direct_scene, outside_scene
+
+from plait.apps.taps import DROPS
+from plait.intent.lookup.reading import read_of_host
+from plait.model.asking import About, Asking, Question
+from plait.model.direct import ConnectionEnds, DirectConnection
+from plait.model.entities import OtherNames, Port
+from plait.model.external import FloatingAddress
+from plait.model.metadata import Metadata
+from plait.model.observation import Observation
+from plait.model.segments import DirectLink, DirectRange
+from plait.model.view.facets import (
+    Change,
+    LearnedAddresses,
+    Neighbour,
+    Observed,
+    OwnMeter,
+    RemotePrefix,
+    RemoteRouter,
+    Restraint,
+    Withheld,
+)
+from plait.model.view.numbering import renumber
+from plait.model.view.view import View
+
+SEEDS = (1, 2, 3)
+
+
+def views(world: World) -> Iterator[tuple[str, View]]:
+    """Yield each view with its name."""
+    stored = {host: world.in_store(partial(read_of_host, host=host)) for host in HOSTS}
+    for host in HOSTS:
+        yield f"the world's {host}", stored[host].view(host)
+    view = stored["h1"].view("h1")
+    yield "the world's h1, with what its agent has learned", _changed(view, _learned(view))
+    floating = [Change(FloatingAddress, id, each) for id, each in stored["h2"].floating.items()]
+    yield "the world's h2, with all floating IPs", _changed(stored["h2"].view("h2"), floating)
+    yield "everything collides", _changed(View(ME), full_world())
+    yield "outside", outside_scene.view_of("h1")
+    numbered = DirectConnection("h3", 50001, ConnectionEnds(4, "udp", "blue1", 53, "red3", 7), 7)
+    single = DirectLink(
+        direct_scene.PHYSICAL, "02:dd:00:00:00:03", (DirectRange("172.17.0.3/32", "172.17.0.254"),)
+    )
+    direct = direct_scene.with_host("h3", direct=single).view("h1")
+    yield "direct", _changed(direct, [Change(DirectConnection, numbered.id, numbered)])
+    for seed in SEEDS:
+        drawn = random_world(seed)
+        yield f"random world {seed}", drawn.stored().view(min(drawn.hosts))
+
+
+def _learned(view: View) -> list[Change]:
+    ports = {port.name: port for port in view.all(Port) if port.project == "default"}
+    web, outside = ports["web-1"], ports["wired"].network
+    router = min(view.members("interfaces of network", web.network)).partition("/")[0]
+    with_ids = (
+        Neighbour(outside, "203.0.113.1", "02:00:00:00:00:fe"),
+        Withheld(outside, "203.0.113.191", "02:00:00:00:00:99"),
+        RemotePrefix(router, "10.77.0.0/16", (RemoteRouter("192.0.2.77", "02:50:00:00:00:77"),)),
+        Question(web.network, About.ADDRESS, "10.1.0.200"),
+    )
+    return [
+        *(Change(type(each), each.id, each) for each in with_ids),
+        Change(Port, web.id, replace(web, other_names=OtherNames.REFUSE)),
+        Change(Metadata, web.id, Metadata(port=web.id, user_data=b"#cloud-config")),
+        Change(Asking, web.network, Asking(web.network)),
+        Change(LearnedAddresses, web.id, LearnedAddresses(web.id, (("fd00:1::77", web.mac),))),
+        Change(Restraint, web.id, Restraint(web.id, True, (OwnMeter(1, 5000, 10, 20),))),
+        Change(Observed, "o", Observed(Observation(id="o", number=1, project="default"), DROPS)),
+    ]
+
+
+def _changed(view: View, changes: list[Change]) -> View:
+    view.apply(renumber(view, view.apply(changes)))
+    return view
