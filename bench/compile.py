@@ -20,7 +20,7 @@ from frame.record import Record
 from plait.agent.engine import Engine
 from plait.compile import compile_all
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Transport
-from plait.model.view.facets import Attachment, Change, Tunnels
+from plait.model.view.records import Attachment, Change, Tunnels
 from plait.model.view.view import View
 
 HERE = "h1"

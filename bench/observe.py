@@ -14,7 +14,7 @@ from frame.record import Record
 from plait.apps.taps import DROPS
 from plait.compile import compile_all
 from plait.model.observation import Filter, Observation, Selector
-from plait.model.view.facets import Change, Observed
+from plait.model.view.records import Change, Observed
 from plait.model.view.view import View
 
 LOCAL = 200

@@ -45,8 +45,8 @@ from plait.model import codec
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
 from plait.model.policy import Protocol
 from plait.model.services import Backend, Service, ServicePort
-from plait.model.view.facets import Attachment, Change
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Attachment, Change
 from plait.model.view.view import View
 from plait.store import keys
 from plait.store.api import Put

@@ -40,7 +40,7 @@ from plait.model.external import Exit, Publication, RouterGateway
 from plait.model.policy import Direction, Group, Protocol, Rule
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.announced import endpoint_of
-from plait.model.view.facets import Attachment, Change, Tunnels, Uplinks
+from plait.model.view.records import Attachment, Change, Tunnels, Uplinks
 from plait.reach.watch import WatchReach
 from plait.store import keys
 from plait.store.api import Put

@@ -39,7 +39,7 @@ from plait.lab.databases.deployment import Deployment
 from plait.lab.databases.recipes import RECIPES
 from plait.lab.errors import LabError
 from plait.model.entities import LiveHost, Network, Port
-from plait.model.view.facets import Attachment, Change
+from plait.model.view.records import Attachment, Change
 from plait.reach.api import Interest
 from plait.reach.watch import WatchReach
 from plait.store import keys

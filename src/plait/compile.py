@@ -1,6 +1,6 @@
 """Compiles a view into desired flows: everything at once, or only the owners whose inputs changed.
 
-    owner     a key of the view (a station, a network, the switch) whose apps produce flows
+    owner     a key of the view (an endpoint, a network, the switch) whose apps produce flows
     reads     the keys that those apps read; when one of them changes, the owner is run again
     desired   key -> entry, of all owners together
 
@@ -26,8 +26,8 @@ from plait.apps.observing import concerned, taps_wanted
 from plait.apps.taps import Tap, tapped
 from plait.flows.clauses import together
 from plait.flows.flow import Flow, Group, Meter, MeterKey
-from plait.model.view.facets import Attachment, Key, Observed
 from plait.model.view.lens import Lens
+from plait.model.view.records import Attachment, Key, Observed
 from plait.model.view.view import View
 
 COOKIE_MARK = 0x504C << 48
@@ -165,7 +165,7 @@ class Compiler:
             elif key.kind == "observed":
                 owners.update(concerned(self._view))
             elif key.kind == "port" and self._view.count(Observed):
-                owners.add(Key("station", key.id))  # A disabled port has no station, but its drops count.
+                owners.add(Key("station", key.id))  # A disabled port has no endpoint, but its drops count.
             if key in self._readers:
                 owners |= self._readers[key]
         return owners
@@ -284,7 +284,7 @@ class Compiler:
         if not read:
             del self._reads[owner]
             return
-        # Thousands of stations read the same few things: they share one set.
+        # Thousands of endpoints read the same few things: they share one set.
         if len(self._shared_reads) > _MAX_SHARED_READS:
             self._shared_reads.clear()
         fresh = frozenset(read)

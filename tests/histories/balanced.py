@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from plait.model.entities import FixedAddress
 from plait.model.policy import Protocol
 from plait.model.services import Affinity, Backend, BackendHealth, Check, HealthCheck, Service, ServicePort
-from plait.model.view.facets import Change, Facet, Number
+from plait.model.view.records import Change, Number, ViewRecord
 from plait.model.view.view import SERVICE
 
 SERVICES = ("v1", "v2")
@@ -72,7 +72,7 @@ def number(draw: st.DrawFn) -> tuple[str, Number]:
 
 def everything() -> list[Change]:
     """A service with two backends, one of which is dead."""
-    made: list[tuple[str, Facet]] = [
+    made: list[tuple[str, ViewRecord]] = [
         (
             "v1",
             Service(

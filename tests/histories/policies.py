@@ -6,7 +6,7 @@ Few ids, ranks and ranges, so that rules say the same, overlap and share what th
 from hypothesis import strategies as st
 
 from plait.model.policy import Action, AddressEntry, Direction, Group, Logged, Protocol, Rule
-from plait.model.view.facets import Change, Facet, Number
+from plait.model.view.records import Change, Number, ViewRecord
 from plait.model.view.view import CONJUNCTION, POLICY
 
 GROUPS = ("g1", "g2", "g3")
@@ -83,7 +83,7 @@ def number(draw: st.DrawFn) -> tuple[str, Number]:
 
 def everything() -> list[Change]:
     """Three groups with rules of every kind, and numbers for all of it."""
-    facets: list[Facet] = [
+    records: list[ViewRecord] = [
         Group(id="g1", name="g1"),
         Group(id="g2", name="g2", ingress=Action.ALLOW, egress=Action.DENY),
         Group(id="g3", name="g3"),
@@ -111,4 +111,4 @@ def everything() -> list[Change]:
         *(Number(POLICY, owner, each) for each, owner in enumerate(["g1", "g1,g2", "g2", "g3"], 1)),
         *(Number(CONJUNCTION, owner, each) for each, owner in enumerate(["g1@0", "a1@0", "g2@2"], 1)),
     ]
-    return [Change(type(facet), facet.id, facet) for facet in facets]
+    return [Change(type(record), record.id, record) for record in records]

@@ -12,9 +12,9 @@ from plait.compile import Compiler, Touched, compile_all
 from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.model.entities import Endpoint, LiveHost, Network, Port, Transport
-from plait.model.view.facets import Attachment, Change, Tunnels
 from plait.model.view.lens import Lens
 from plait.model.view.numbering import groups_wanted
+from plait.model.view.records import Attachment, Change, Tunnels
 from plait.model.view.view import View
 
 from .worlds import ME, NETWORKS, batches, final, full_world, histories, undone
@@ -130,12 +130,12 @@ def test_indexes_equal_a_search_through_everything(begins_full: bool, history: l
     for batch in [full_world(), *history] if begins_full else history:
         view.apply(batch)
         ids = {each.id for each in view.all(Port)} | {each.port for each in view.all(Endpoint)}
-        stations = [station for id in ids if (station := view.station(id)) is not None]
+        endpoints = [endpoint for id in ids if (endpoint := view.endpoint(id)) is not None]
         for network in NETWORKS:
             expected: dict[str, set[str]] = {}
-            for station in stations:
-                for address in station.multicast if station.network == network else ():
-                    expected.setdefault(address, set()).add(station.id)
+            for endpoint in endpoints:
+                for address in endpoint.multicast if endpoint.network == network else ():
+                    expected.setdefault(address, set()).add(endpoint.id)
             assert view.subscribers(network) == expected
             assert set(groups_wanted(view, [network])) == {f"{network}/{address}" for address in expected}
         for transport in Transport:
@@ -153,18 +153,18 @@ def test_every_flow_does_only_what_its_table_declares(batch: list[Change]) -> No
         check(Flow(key, entry.instructions))
 
 
-def test_a_station_here_needs_both_port_and_attachment() -> None:
+def test_an_endpoint_here_needs_both_port_and_attachment() -> None:
     port = Port(id="p1", name="p1", network="n1", mac="02:00:00:00:00:01", host=ME)
-    endpoint = Endpoint(network="n1", port="p1", mac="02:00:00:00:00:01", host="h2")
+    announced = Endpoint(network="n1", port="p1", mac="02:00:00:00:00:01", host="h2")
     view = View(ME)
     view.apply([Change(Port, "p1", port)])
-    assert view.station("p1") is None
-    view.apply([Change(Endpoint, "p1", endpoint)])
-    assert (station := view.station("p1")) is not None
-    assert station.host == "h2"
+    assert view.endpoint("p1") is None
+    view.apply([Change(Endpoint, "p1", announced)])
+    assert (endpoint := view.endpoint("p1")) is not None
+    assert endpoint.host == "h2"
     view.apply([Change(Attachment, "p1", Attachment("p1", 7))])
-    assert (station := view.station("p1")) is not None
-    assert (station.host, station.ofport) == (None, 7)
+    assert (endpoint := view.endpoint("p1")) is not None
+    assert (endpoint.host, endpoint.ofport) == (None, 7)
 
 
 @pytest.mark.parametrize(
@@ -196,7 +196,7 @@ def test_no_underlay_is_too_small_or_too_large_to_be_compiled(
 
 @settings(max_examples=sized(30), deadline=None)
 @given(histories)
-def test_local_apps_yield_nothing_for_stations_that_are_not_plugged_in(history: list[list[Change]]) -> None:
+def test_local_apps_yield_nothing_for_endpoints_that_are_not_plugged_in(history: list[list[Change]]) -> None:
     view = View(ME)
     for batch in [full_world(), *history]:
         view.apply(batch)

@@ -10,15 +10,15 @@ from plait.compile import Compiler, compile_all
 from plait.model.direct import ConnectionEnds, DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.routers import Router
-from plait.model.view.facets import Change, DirectHere, Uplinks
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Change, DirectHere, Uplinks
 from plait.model.view.view import DIRECT, View
 
 STEPS = 40
 
 
 def choices(view: View) -> list[Change]:
-    """Return changes that remove, restore or alter a facet of the view."""
+    """Return changes that remove, restore or alter a record of the view."""
     here = view.get(DirectHere, "")
     assert here is not None
     changes = [

@@ -4,7 +4,7 @@ from cProfile import Profile
 
 from plait.agent.engine import Engine
 from plait.model.entities import Endpoint, LiveHost, Network
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 
 
 def test_an_endpoint_elsewhere_costs_a_bounded_number_of_calls() -> None:

@@ -27,7 +27,7 @@ from plait.model import codec
 from plait.model.entities import Endpoint, LiveHost, Port, Transport
 from plait.model.policy import Direction, Protocol
 from plait.model.services import ServicePort
-from plait.model.view.facets import Attachment, Change, Tunnels, Uplinks
+from plait.model.view.records import Attachment, Change, Tunnels, Uplinks
 from plait.reach.watch import WatchReach
 from plait.store import keys
 from plait.store.api import Put, Store

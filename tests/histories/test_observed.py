@@ -9,7 +9,7 @@ from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.model.observation import Filter, LiveProbe, Observation, Selector, Verdict
 from plait.model.policy import Protocol
-from plait.model.view.facets import Change, Observed
+from plait.model.view.records import Change, Observed
 
 from .policies import GROUPS, PREFIXES
 from .test_compile import Kept, assert_equals_fresh

@@ -11,7 +11,7 @@ from plait.flows.registers import POLICY
 from plait.model.entities import Network, Port
 from plait.model.policy import Group
 from plait.model.routers import RouterInterface
-from plait.model.view.facets import Attachment, Change, Key, Number
+from plait.model.view.records import Attachment, Change, Key, Number
 from plait.model.view.view import POLICY as POLICIES
 from plait.model.view.view import View
 from plait.wire.openflow.actions import decode_actions, decode_instructions
@@ -33,12 +33,12 @@ def filtered(view: View) -> dict[int, set[str]]:
     """Return the policies of the ports at each number, or that a policy is incomplete."""
     policies: dict[int, set[str]] = {}
     for port in view.all(Port):
-        station = view.station(port.id)
-        if station is not None and station.ofport is not None:
+        endpoint = view.endpoint(port.id)
+        if endpoint is not None and endpoint.ofport is not None:
             is_known = all(view.get(Group, group) for group in port.groups)
-            number = view.get(Number, f"{POLICIES}/{station.policy}")
+            number = view.get(Number, f"{POLICIES}/{endpoint.policy}")
             known = str(number.number) if is_known and number is not None else "closed"
-            policies.setdefault(station.ofport, set()).add(known if station.policy else "open")
+            policies.setdefault(endpoint.ofport, set()).add(known if endpoint.policy else "open")
     return policies
 
 

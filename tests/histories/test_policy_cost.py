@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from plait.compile import Compiler, compile_all
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port
 from plait.model.policy import AddressEntry, Direction, Group, Protocol, Rule
-from plait.model.view.facets import Attachment, Change, Facet
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Attachment, Change, ViewRecord
 from plait.model.view.view import View
 
 ME = "h1"
@@ -21,16 +21,16 @@ RULES = 200
 class Agent:
     """A view and a compiler that are kept current, numbers included; `compiled` owners the last time."""
 
-    def __init__(self, facets: Iterable[Facet]) -> None:
+    def __init__(self, records: Iterable[ViewRecord]) -> None:
         self.view = View(ME)
         self.compiler = Compiler(self.view)
         self.compiler.update_all()
         self.compiled = 0
-        self.hear(facets)
+        self.hear(records)
 
-    def hear(self, facets: Iterable[Facet], gone: Iterable[Facet] = ()) -> set[bytes]:
+    def hear(self, records: Iterable[ViewRecord], gone: Iterable[ViewRecord] = ()) -> set[bytes]:
         """The keys of flows that it takes to tell the switch."""
-        changes = [Change(type(each), id_of(each), each) for each in facets]
+        changes = [Change(type(each), id_of(each), each) for each in records]
         changes += [Change(type(each), id_of(each), None) for each in gone]
         dirty = self.view.apply(changes)
         dirty |= self.view.apply(renumber(self.view, dirty))
@@ -38,7 +38,7 @@ class Agent:
         return self.compiler.update(dirty).flows
 
 
-def calls(agent: Agent, facets: Sequence[Facet]) -> int:
+def calls(agent: Agent, records: Sequence[ViewRecord]) -> int:
     """How many Python functions are called, and generators resumed, to take these in."""
     count = 0
 
@@ -48,14 +48,16 @@ def calls(agent: Agent, facets: Sequence[Facet]) -> int:
 
     sys.setprofile(note)
     try:
-        agent.hear(facets)
+        agent.hear(records)
     finally:
         sys.setprofile(None)
     return count
 
 
-def id_of(facet: Facet) -> str:
-    return facet.port if isinstance(facet, Attachment | Endpoint) else getattr(facet, "id", "") or facet.name
+def id_of(record: ViewRecord) -> str:
+    return (
+        record.port if isinstance(record, Attachment | Endpoint) else getattr(record, "id", "") or record.name
+    )
 
 
 def member(number: int) -> Endpoint:
@@ -88,7 +90,7 @@ def own_port(number: int, *groups: str) -> tuple[Port, Attachment]:
     return port, Attachment(port.id, number)
 
 
-BASE: tuple[Facet, ...] = (
+BASE: tuple[ViewRecord, ...] = (
     Network(id="n", name="n", vni=7),
     *(LiveHost(name=name, vtep=f"172.16.0.{number}") for number, name in enumerate((ME, "h2"), 1)),
     Group(id="db", name="db"),
@@ -191,7 +193,7 @@ def test_a_rule_costs_the_same_however_many_name_the_same_group() -> None:
 
 
 def test_the_first_filtered_port_of_a_network_costs_the_same_however_many_networks_have_some() -> None:
-    def in_network(number: int) -> tuple[Facet, ...]:
+    def in_network(number: int) -> tuple[ViewRecord, ...]:
         port, _ = own_port(number % 250, "db")
         id = f"own{number}"
         return (
@@ -201,6 +203,6 @@ def test_the_first_filtered_port_of_a_network_costs_the_same_however_many_networ
         )
 
     def agent(networks: int) -> Agent:
-        return Agent([*BASE, *(facet for number in range(networks) for facet in in_network(number))])
+        return Agent([*BASE, *(record for number in range(networks) for record in in_network(number))])
 
     assert calls(agent(400), in_network(1000)) < 1.2 * calls(agent(20), in_network(1000))

@@ -12,8 +12,8 @@ from plait.model.entities import FixedAddress, LiveHost, Network
 from plait.model.external import Exit, RouterGateway
 from plait.model.routers import Router
 from plait.model.services import BackendHealth
-from plait.model.view.facets import Change, Facet, Number, Uplinks
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Change, Number, Uplinks, ViewRecord
 from plait.model.view.view import SHARED_ZONE
 
 
@@ -24,14 +24,14 @@ def exit_of(host: str) -> Exit:
     return Exit(host=host, network="wan", mac=EXIT_MAC[host], addresses=addresses)
 
 
-def of(*choices: Facet) -> list[Change]:
+def of(*choices: ViewRecord) -> list[Change]:
     """One thing: each of what it may be, and that it is not there."""
     id = getattr(choices[0], "id", None) or getattr(choices[0], "name", "")
     return [Change(type(choices[0]), id, each) for each in choices] + [Change(type(choices[0]), id, None)]
 
 
-def stations(each: Inside) -> list[Change]:
-    return [gone for change in known(each) for gone in (change, Change(change.facet, change.id, None))]
+def endpoints(each: Inside) -> list[Change]:
+    return [gone for change in known(each) for gone in (change, Change(change.type, change.id, None))]
 
 
 def health(port: str, *, is_alive: bool) -> BackendHealth:
@@ -51,8 +51,8 @@ CHANGES = [
     *of(*(Network(id="web", name="web", vni=100, mtu_bytes=size) for size in (1450, 1300))),
     *of(*(Network(id="wan", name="wan", vni=900, physical=name) for name in ("wan", "lan"))),
     *of(Number(SHARED_ZONE, "published/wan", 0x8005), Number(SHARED_ZONE, "published/wan", 0x8006)),
-    *stations(A),
-    *stations(Inside("b", "web", 11, host="h2")),
+    *endpoints(A),
+    *endpoints(Inside("b", "web", 11, host="h2")),
 ]
 BEGINNING = (SHOP, PUBLISHED, backend(A, 0), backend(B, 1))
 

@@ -10,7 +10,7 @@ from tests.support.tiers import sized
 from plait.compile import Compiler, FlowEntry, GroupEntry, MeterEntry, Touched
 from plait.flows.flow import Flow, Group, Meter, MeterKey, flow
 from plait.flows.pipeline import Table
-from plait.model.view.facets import Change, Key
+from plait.model.view.records import Change, Key
 from plait.model.view.view import View
 from plait.reconcile.refill import can_wait
 from plait.reconcile.switch import (

@@ -17,7 +17,7 @@ from plait.agent.last_view import from_disk, known_from_disk, known_to_disk, rec
 from plait.intent.cluster.acceptance import accept
 from plait.model.codec import encode
 from plait.model.entities import Network, Port
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 from plait.reach.api import Interest
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreError, Write

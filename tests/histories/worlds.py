@@ -22,11 +22,11 @@ from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.qos import Qos, Way
 from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
 from plait.model.services import Backend, BackendHealth, Service
-from plait.model.view.facets import (
+from plait.model.view.metering import of_port
+from plait.model.view.records import (
     Attachment,
     Change,
     Claim,
-    Facet,
     HostServices,
     LearnedAddresses,
     Number,
@@ -34,8 +34,8 @@ from plait.model.view.facets import (
     RemoteRouter,
     Subscription,
     Tunnels,
+    ViewRecord,
 )
-from plait.model.view.metering import of_port
 from plait.model.view.view import METER, MULTICAST
 
 from . import balanced, policies
@@ -80,19 +80,21 @@ _DESTINATIONS = {4: ["0.0.0.0/0", "10.0.0.0/16", "10.0.1.0/24"], 6: ["::/0", "fd
 _HOPS = {4: ["10.0.0.1", "10.0.0.2", "10.0.1.254"], 6: ["fd00::1", "fd00::2"]}
 
 
-def _maybe(value: st.SearchStrategy[Facet]) -> st.SearchStrategy[Facet | None]:
+def _maybe(value: st.SearchStrategy[ViewRecord]) -> st.SearchStrategy[ViewRecord | None]:
     return st.one_of(st.none(), value, value)
 
 
 @st.composite
-def _named(draw: st.DrawFn, named: st.SearchStrategy[tuple[str, Facet]]) -> tuple[str, Facet | None]:
+def _named(
+    draw: st.DrawFn, named: st.SearchStrategy[tuple[str, ViewRecord]]
+) -> tuple[str, ViewRecord | None]:
     id, value = draw(named)
     return id, draw(_maybe(st.just(value)))
 
 
 @st.composite
 def _change(draw: st.DrawFn) -> Change:
-    facet = draw(
+    record = draw(
         st.sampled_from(
             [Port, Attachment, Endpoint] * 2
             + [Router, RouterInterface, Peering, RemotePrefix]
@@ -112,8 +114,8 @@ def _change(draw: st.DrawFn) -> Change:
             ]
         )
     )
-    id, value = draw(_VALUES[facet])
-    return Change(facet, id, value)
+    id, value = draw(_VALUES[record])
+    return Change(record, id, value)
 
 
 @st.composite
@@ -328,7 +330,7 @@ def _meter_number(draw: st.DrawFn) -> tuple[str, Number | None]:
     return number.id, draw(_maybe(st.just(number)))
 
 
-_VALUES: dict[type[Facet], st.SearchStrategy[tuple[str, Facet | None]]] = {
+_VALUES: dict[type[ViewRecord], st.SearchStrategy[tuple[str, ViewRecord | None]]] = {
     Port: _port(),
     Attachment: _attachment(),
     Subscription: _subscription(),
@@ -430,11 +432,11 @@ def full_world() -> list[Change]:
 
 
 def final(changes: Iterable[Change]) -> list[Change]:
-    """Return the last change of each facet in `changes`, in the order of these last changes."""
-    last: dict[tuple[type[Facet], str], Change] = {}
+    """Return the last change of each record in `changes`, in the order of these last changes."""
+    last: dict[tuple[type[ViewRecord], str], Change] = {}
     for change in changes:
-        last.pop((change.facet, change.id), None)
-        last[change.facet, change.id] = change
+        last.pop((change.type, change.id), None)
+        last[change.type, change.id] = change
     return list(last.values())
 
 

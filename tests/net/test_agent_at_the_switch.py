@@ -21,7 +21,7 @@ from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.flows.pipeline import Table
 from plait.model.entities import LiveHost, Network, Port, Transport
 from plait.model.qos import Qos
-from plait.model.view.facets import Attachment, Change, Key, Neighbour, Number, Tunnels, Uplinks
+from plait.model.view.records import Attachment, Change, Key, Neighbour, Number, Tunnels, Uplinks
 from plait.net.openflow import OpenFlowConnection
 from plait.net.vswitch import BridgeInfo, PortIo, Underlay, Vswitch
 from plait.wire.openflow.mods import FlushConnections

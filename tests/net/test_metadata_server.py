@@ -25,7 +25,7 @@ from plait.agent.metadata.server import MAX_BODY_BYTES, MAX_OF_GUEST, MetadataSe
 from plait.flows.alias import LINK_LOCAL, alias_v4, alias_v6
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.metadata import Metadata
-from plait.model.view.facets import Attachment, Change
+from plait.model.view.records import Attachment, Change
 from plait.net import namespaces
 
 pytestmark = pytest.mark.lab

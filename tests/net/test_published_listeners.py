@@ -12,7 +12,7 @@ from plait.agent.health.published import ROUNDS, START_S, PublishedListeners
 from plait.model.entities import Port, Problem
 from plait.model.external import Publication
 from plait.model.policy import Protocol
-from plait.model.view.facets import Attachment, Change
+from plait.model.view.records import Attachment, Change
 from plait.net.namespaces import inside
 
 NAMESPACE, ADDRESS = f"listeners-{os.getpid()}", "10.0.0.2"

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Any
 
 import pytest
-from tests.trace.scenes.routed_scene import A, Routed, facets, gateway_mac
+from tests.trace.scenes.routed_scene import A, Routed, gateway_mac, records
 from tests.trace.scenes.scene import ME, known
 
 from plait.agent.engine import Engine
@@ -18,7 +18,7 @@ from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.packet import Packet, exact_text
 from plait.flows.punt import Punt
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.net.openflow import OpenFlowConnection
 from plait.reconcile.switch import Mod, PutFlow, key_of
 
@@ -61,7 +61,7 @@ async def test_flows_that_packets_miss_are_sent_before_the_other_postponed_ones(
         "add-br", BRIDGE, "--", "set", "bridge", BRIDGE, f"datapath_type={DATAPATH}", "fail_mode=secure"
     )
     engine = Engine(ME)
-    engine.change([*facets(), *(change for each in (*NEAR, *ROUTED) for change in known(each))])
+    engine.change([*records(), *(change for each in (*NEAR, *ROUTED) for change in known(each))])
     engine.open_gate()
     services = PacketServices(engine)
     reasons: list[int] = []

@@ -8,7 +8,7 @@ import pytest
 from plait.agent.engine import Engine
 from plait.agent.switch.underlay import UnderlayNeighbours
 from plait.model.entities import LiveHost, Transport
-from plait.model.view.facets import Change, Tunnels
+from plait.model.view.records import Change, Tunnels
 from plait.net import namespaces
 from plait.net.vswitch.types import USERSPACE
 

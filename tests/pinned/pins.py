@@ -25,7 +25,7 @@ from plait.apps import APP_NAMES
 from plait.cli.document import commands
 from plait.cli.main import cli
 from plait.compile import app_of, compile_all
-from plait.model.view.facets import Change, Facet
+from plait.model.view.records import Change, ViewRecord
 
 Texts = Iterator[tuple[str, str]]
 DIGESTS = Path(__file__).parent / "digests"
@@ -82,8 +82,8 @@ def state_cache(world: World) -> Texts:
     kinds: dict[str, str] = {}
     for _, view in views(world):
         # A view lists its records without their ids, which the test needs for the keys.
-        for kind in get_args(Facet):
-            changes = [Change(kind, id, each) for id, each in sorted(view._facets[kind].items())]
+        for kind in get_args(ViewRecord):
+            changes = [Change(kind, id, each) for id, each in sorted(view._records[kind].items())]
             for key, value in to_disk(changes):
                 name = key.partition("/")[0]
                 kinds[name] = f"{kinds.get(name, '')}{key} is_own={is_own(key)} {value.decode()}\n"

@@ -18,7 +18,8 @@ from plait.model.external import FloatingAddress
 from plait.model.metadata import Metadata
 from plait.model.observation import Observation
 from plait.model.segments import DirectLink, DirectRange
-from plait.model.view.facets import (
+from plait.model.view.numbering import renumber
+from plait.model.view.records import (
     Change,
     LearnedAddresses,
     Neighbour,
@@ -29,7 +30,6 @@ from plait.model.view.facets import (
     Restraint,
     Withheld,
 )
-from plait.model.view.numbering import renumber
 from plait.model.view.view import View
 
 SEEDS = (1, 2, 3)

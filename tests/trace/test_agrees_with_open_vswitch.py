@@ -6,7 +6,7 @@ from functools import partial
 from ipaddress import ip_address
 
 import pytest
-from tests.trace.scenes.scene import GROUPS, NETWORKS, STATIONS, TUNNELS, Station, compiled, switch
+from tests.trace.scenes.scene import ENDPOINTS, GROUPS, NETWORKS, TUNNELS, SceneEndpoint, compiled, switch
 from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch, comparable
 
 from plait.flows import packet as packets
@@ -31,7 +31,7 @@ def real(ovs: OpenVSwitch) -> Iterator[RealSwitch]:
 @pytest.mark.parametrize("seed", range(4))
 async def test_both_take_the_same_way_and_end_at_the_same_places(real: RealSwitch, seed: int) -> None:
     chance = random.Random(seed)
-    compiler = compiled(random_stations(chance))
+    compiler = compiled(random_endpoints(chance))
     simulated = switch(compiler)
     await real.load(compiler)
     for _ in range(PACKETS):
@@ -48,9 +48,9 @@ async def test_both_take_the_same_way_and_end_at_the_same_places(real: RealSwitc
                 assert_same_packet(end.packet, theirs.final)
 
 
-def random_stations(chance: random.Random) -> list[Station]:
+def random_endpoints(chance: random.Random) -> list[SceneEndpoint]:
     """Most of the scene, in places that differ."""
-    return [station for station in STATIONS if chance.random() < 0.85]
+    return [endpoint for endpoint in ENDPOINTS if chance.random() < 0.85]
 
 
 TEXT_FIELDS = {
@@ -86,8 +86,8 @@ def assert_same_packet(ours: Packet, theirs: Mapping[str, str]) -> None:
 
 def random_packet(chance: random.Random) -> tuple[Packet, int, int]:
     """A packet, the port it comes in by, and its VNI if that is a tunnel; mostly sane, often not quite."""
-    source, target = chance.choice(STATIONS), chance.choice(STATIONS)
-    liar = chance.choice(STATIONS) if chance.random() < 0.15 else source
+    source, target = chance.choice(ENDPOINTS), chance.choice(ENDPOINTS)
+    liar = chance.choice(ENDPOINTS) if chance.random() < 0.15 else source
     mac = mac_number(source.mac if chance.random() < 0.9 else liar.mac)
     packet = chance.choice([asking, saying, asking6, sending, sending6, multicasting, misbehaving])(
         chance, source, liar, target, mac
@@ -110,14 +110,18 @@ def fragment(packet: Packet, *, is_later: bool) -> Packet:
     return Packet({**fields, "ip_frag": 3}, packet.size_bytes)
 
 
-def asking(chance: random.Random, source: Station, liar: Station, target: Station, mac: int) -> Packet:
+def asking(
+    chance: random.Random, source: SceneEndpoint, liar: SceneEndpoint, target: SceneEndpoint, mac: int
+) -> Packet:
     asked = chance.choice([target.ip, source.ip, "10.0.0.99"])
     sender = chance.choice([liar.ip, liar.ip, "0.0.0.0"])
     packet = packets.arp_request(source.mac, sender, asked)
     return Packet({**packet.fields, "eth_src": mac}, packet.size_bytes)
 
 
-def saying(chance: random.Random, source: Station, liar: Station, target: Station, mac: int) -> Packet:
+def saying(
+    chance: random.Random, source: SceneEndpoint, liar: SceneEndpoint, target: SceneEndpoint, mac: int
+) -> Packet:
     asked = packets.arp_request(source.mac, liar.ip, target.ip)
     fields = {
         **asked.fields,
@@ -128,7 +132,9 @@ def saying(chance: random.Random, source: Station, liar: Station, target: Statio
     return Packet(fields, asked.size_bytes)
 
 
-def asking6(chance: random.Random, source: Station, liar: Station, target: Station, mac: int) -> Packet:
+def asking6(
+    chance: random.Random, source: SceneEndpoint, liar: SceneEndpoint, target: SceneEndpoint, mac: int
+) -> Packet:
     asked = chance.choice([target.ip6, target.link_local, source.ip6, "fd00::99"])
     sender = chance.choice([liar.ip6, liar.link_local, "::"])
     packet = packets.neighbour_solicitation(source.mac, sender, asked)
@@ -136,7 +142,9 @@ def asking6(chance: random.Random, source: Station, liar: Station, target: Stati
     return Packet({**packet.fields, "eth_src": mac, "nw_ttl": hop_limit}, packet.size_bytes)
 
 
-def sending(chance: random.Random, source: Station, liar: Station, target: Station, mac: int) -> Packet:
+def sending(
+    chance: random.Random, source: SceneEndpoint, liar: SceneEndpoint, target: SceneEndpoint, mac: int
+) -> Packet:
     to = chance.choice([mac_number(target.mac)] * 4 + [packets.BROADCAST_MAC, 0x02FFFFFFFFFF])
     size = chance.choice([SMALL_BYTES, HUGE_BYTES, 1400, 1450, 1451])
     ends = (mac, to, liar.ip, chance.choice([target.ip, "255.255.255.255"]))
@@ -149,7 +157,9 @@ def sending(chance: random.Random, source: Station, liar: Station, target: Stati
     )
 
 
-def sending6(chance: random.Random, source: Station, liar: Station, target: Station, mac: int) -> Packet:
+def sending6(
+    chance: random.Random, source: SceneEndpoint, liar: SceneEndpoint, target: SceneEndpoint, mac: int
+) -> Packet:
     to = chance.choice([mac_number(target.mac)] * 4 + [0x333300000001])
     size = chance.choice([SMALL_BYTES, HUGE_BYTES])
     ends = (mac, to, chance.choice([liar.ip6, liar.link_local]), chance.choice([target.ip6, "ff02::1"]))
@@ -158,14 +168,18 @@ def sending6(chance: random.Random, source: Station, liar: Station, target: Stat
     )
 
 
-def multicasting(chance: random.Random, source: Station, liar: Station, target: Station, mac: int) -> Packet:
+def multicasting(
+    chance: random.Random, source: SceneEndpoint, liar: SceneEndpoint, target: SceneEndpoint, mac: int
+) -> Packet:
     group = chance.choice([*GROUPS, "239.1.1.2", "ff02::1"])
     size = chance.choice([SMALL_BYTES, HUGE_BYTES])
     sender = liar.ip6 if ":" in group else liar.ip
     return packets.udp(mac, multicast_mac(group), sender, group, 5000, size_bytes=size)
 
 
-def misbehaving(chance: random.Random, source: Station, liar: Station, target: Station, mac: int) -> Packet:
+def misbehaving(
+    chance: random.Random, source: SceneEndpoint, liar: SceneEndpoint, target: SceneEndpoint, mac: int
+) -> Packet:
     """Router and neighbour advertisements, redirects, DHCP servers; and memberships, by IGMP and MLD."""
     to = mac_number(target.mac)
     if chance.random() < 0.1:

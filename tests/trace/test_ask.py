@@ -20,7 +20,7 @@ from plait.flows.tracker import Tracker
 from plait.model.asking import About, Asking, Question
 from plait.model.entities import Endpoint, Port, Transport
 from plait.model.policy import Action, Direction, Group, Rule
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 
 ASKING = [Change(Asking, each, Asking(each)) for each in ("web", "db")]
 UNKNOWN = [Change(Endpoint, each.name, None) for each in (A2, B2)]
@@ -28,16 +28,16 @@ SERVICE = Question("web", About.SERVICE, "shop")
 versions = pytest.mark.parametrize("version", [4, 6])
 
 
-def ip(station: Routed, version: int) -> str:
-    return station.ip if version == 4 else station.ip6
+def ip(endpoint: Routed, version: int) -> str:
+    return endpoint.ip if version == 4 else endpoint.ip6
 
 
 def opened(question: Question) -> Change:
     return Change(Question, question.id, question)
 
 
-def in_group(station: Routed, group: str) -> Change:
-    first = known(station)[0]
+def in_group(endpoint: Routed, group: str) -> Change:
+    first = known(endpoint)[0]
     assert isinstance(first.value, Port | Endpoint)
     return replace(first, value=replace(first.value, groups=(group,)))
 

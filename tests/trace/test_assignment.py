@@ -2,7 +2,7 @@
 
 import msgspec
 import pytest
-from tests.trace.scenes.scene import TUNNELS, A, B, C, R, Station, switch, world
+from tests.trace.scenes.scene import TUNNELS, A, B, C, R, SceneEndpoint, switch, world
 
 from plait.compile import compile_all
 from plait.flows import packet as packets
@@ -15,8 +15,8 @@ from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, Dropped, Punted, Sent, Switch, Trace
 from plait.model.entities import AddressPair, Endpoint, FixedAddress, Ipv6Mode, Port, Subnet, Transport
 from plait.model.view.announced import endpoint_of
-from plait.model.view.facets import Attachment, Change, Claim, LearnedAddresses
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Attachment, Change, Claim, LearnedAddresses
 from plait.wire.internet import PROTO_ICMPV6
 
 VIP, VIP6 = "10.0.0.200", "fd00::200"
@@ -31,17 +31,17 @@ SUBNETS = (
 """Red has all options for endpoints, blue none."""
 
 
-def paired(station: Station, *pairs: str) -> Change:
+def paired(endpoint: SceneEndpoint, *pairs: str) -> Change:
     port = Port(
-        id=station.name,
-        name=station.name,
-        network=station.network,
-        mac=station.mac,
-        addresses=(FixedAddress("v4", station.ip), FixedAddress("v6", station.ip6)),
+        id=endpoint.name,
+        name=endpoint.name,
+        network=endpoint.network,
+        mac=endpoint.mac,
+        addresses=(FixedAddress("v4", endpoint.ip), FixedAddress("v6", endpoint.ip6)),
         host="h1",
         address_pairs=tuple(AddressPair(pair) for pair in pairs),
     )
-    return Change(Port, station.name, port)
+    return Change(Port, endpoint.name, port)
 
 
 def switch_with(*changes: Change) -> Switch:
@@ -55,22 +55,22 @@ def switch_with(*changes: Change) -> Switch:
     return switch(compiler)
 
 
-def send(simulated: Switch, station: Station, packet: Packet) -> Trace:
-    assert station.ofport is not None
-    return simulated.trace(packet, station.ofport)
+def send(simulated: Switch, endpoint: SceneEndpoint, packet: Packet) -> Trace:
+    assert endpoint.ofport is not None
+    return simulated.trace(packet, endpoint.ofport)
 
 
-def reason(simulated: Switch, station: Station, packet: Packet) -> Punt | None:
+def reason(simulated: Switch, endpoint: SceneEndpoint, packet: Packet) -> Punt | None:
     """Why the agent is handed the packet; None if it is not. Nobody else gets it either way."""
-    trace = send(simulated, station, packet)
+    trace = send(simulated, endpoint, packet)
     reasons = [Punt(end.userdata[0]) for end in trace.ends if isinstance(end, Punted)]
     assert len(trace.arrivals) == len(reasons) <= 1
     return reasons[0] if reasons else None
 
 
-def dhcp(station: Station, source: str = "0.0.0.0", mac: str | None = None) -> Packet:
+def dhcp(endpoint: SceneEndpoint, source: str = "0.0.0.0", mac: str | None = None) -> Packet:
     return packets.ip(
-        mac_number(mac or station.mac),
+        mac_number(mac or endpoint.mac),
         BROADCAST_MAC,
         source,
         "255.255.255.255",
@@ -79,20 +79,20 @@ def dhcp(station: Station, source: str = "0.0.0.0", mac: str | None = None) -> P
     )
 
 
-def dhcpv6(station: Station, source: str | None = None) -> Packet:
+def dhcpv6(endpoint: SceneEndpoint, source: str | None = None) -> Packet:
     return packets.ip(
-        mac_number(station.mac),
+        mac_number(endpoint.mac),
         ALL_SERVERS_MAC,
-        source or station.link_local,
+        source or endpoint.link_local,
         "ff02::1:2",
         proto=PROTO_UDP,
         fields={"udp_src": 546, "udp_dst": 547},
     )
 
 
-def solicitation(station: Station, source: str = "::") -> Packet:
+def solicitation(endpoint: SceneEndpoint, source: str = "::") -> Packet:
     return packets.ip(
-        mac_number(station.mac),
+        mac_number(endpoint.mac),
         ALL_ROUTERS_MAC,
         source,
         "ff02::2",
@@ -137,13 +137,13 @@ def test_questions_for_addresses_do_not_reach_the_agent_in_a_network_without_dhc
     assert reason(switch_with(), C, packet) is None
 
 
-def arp(station: Station, sender: str, asked: str) -> Packet:
-    return packets.arp_request(station.mac, sender, asked)
+def arp(endpoint: SceneEndpoint, sender: str, asked: str) -> Packet:
+    return packets.arp_request(endpoint.mac, sender, asked)
 
 
-def advertised(station: Station, address: str) -> Packet:
+def advertised(endpoint: SceneEndpoint, address: str) -> Packet:
     return packets.ip(
-        mac_number(station.mac),
+        mac_number(endpoint.mac),
         ALL_NODES_MAC,
         address,
         "ff02::1",
@@ -208,7 +208,7 @@ def test_a_machine_behind_an_endpoint_is_found_at_its_own_mac(where: str) -> Non
     if where == "elsewhere":
         view = world()
         view.apply(changes)
-        endpoint = endpoint_of(port, "h2", (), view.station("a"))
+        endpoint = endpoint_of(port, "h2", (), view.endpoint("a"))
         changes = [Change(Attachment, "a", None), Change(Port, "a", None), Change(Endpoint, "a", endpoint)]
     simulated = switch_with(*changes)
     (answered,) = send(simulated, B, arp(B, B.ip, VIP)).arrivals

@@ -3,7 +3,7 @@
 from ipaddress import ip_address
 
 import pytest
-from tests.trace.scenes.scene import TUNNELS, VTEPS, A, B, C, D, R, S, Station, T, U, compiled, switch
+from tests.trace.scenes.scene import TUNNELS, VTEPS, A, B, C, D, R, S, SceneEndpoint, T, U, compiled, switch
 
 from plait.flows import packet as packets
 from plait.flows import reasons
@@ -24,11 +24,11 @@ V4, V6 = "v4", "v6"
 both = pytest.mark.parametrize("version", [V4, V6])
 
 
-def address(station: Station, version: str) -> str:
-    return station.ip if version == V4 else station.ip6
+def address(endpoint: SceneEndpoint, version: str) -> str:
+    return endpoint.ip if version == V4 else endpoint.ip6
 
 
-def ping(source: Station, target: Station, version: str, size_bytes: int | None = None) -> Packet:
+def ping(source: SceneEndpoint, target: SceneEndpoint, version: str, size_bytes: int | None = None) -> Packet:
     ends = mac_number(source.mac), mac_number(target.mac), address(source, version), address(target, version)
     return packets.echo_request(*ends, size_bytes=size_bytes)
 
@@ -37,8 +37,8 @@ def changed(packet: Packet, **fields: int) -> Packet:
     return Packet({**packet.fields, **fields}, packet.size_bytes)
 
 
-def send(source: Station, packet: Packet) -> Trace:
-    """As the station does: from its port, or out of its network's tunnel."""
+def send(source: SceneEndpoint, packet: Packet) -> Trace:
+    """As the endpoint does: from its port, or out of its network's tunnel."""
     if source.ofport is not None:
         return SWITCH.trace(packet, source.ofport)
     return SWITCH.trace(packet, TUNNEL_OF[source.network], tun_id=VNI[source.network])
@@ -51,7 +51,9 @@ def dropped_in(trace: Trace) -> str:
 
 @both
 @pytest.mark.parametrize(("source", "target"), [(A, B), (B, A), (R, A), (S, B), (T, C), (U, D)])
-def test_a_packet_for_a_port_here_is_delivered_to_it(source: Station, target: Station, version: str) -> None:
+def test_a_packet_for_a_port_here_is_delivered_to_it(
+    source: SceneEndpoint, target: SceneEndpoint, version: str
+) -> None:
     packet = ping(source, target, version)
     assert send(source, packet).arrivals == (Delivered(target.ofport or 0, packet),)
 
@@ -59,7 +61,7 @@ def test_a_packet_for_a_port_here_is_delivered_to_it(source: Station, target: St
 @both
 @pytest.mark.parametrize(("source", "target"), [(A, R), (B, S), (C, T), (D, U)])
 def test_a_packet_for_a_port_elsewhere_goes_to_its_host_by_its_networks_tunnel(
-    source: Station, target: Station, version: str
+    source: SceneEndpoint, target: SceneEndpoint, version: str
 ) -> None:
     packet = ping(source, target, version)
     vtep = ip_address(VTEPS[target.host])
@@ -69,12 +71,14 @@ def test_a_packet_for_a_port_elsewhere_goes_to_its_host_by_its_networks_tunnel(
 
 @both
 @pytest.mark.parametrize(("source", "target"), [(A, D), (A, U), (D, A), (R, D), (T, R), (U, C)])
-def test_another_networks_port_is_not_reached(source: Station, target: Station, version: str) -> None:
+def test_another_networks_port_is_not_reached(
+    source: SceneEndpoint, target: SceneEndpoint, version: str
+) -> None:
     assert dropped_in(send(source, ping(source, target, version))) == "L2"
 
 
 @both
-def test_the_same_address_in_another_network_is_another_station(version: str) -> None:
+def test_the_same_address_in_another_network_is_another_endpoint(version: str) -> None:
     assert A.ip == C.ip
     assert send(A, ping(A, B, version)).arrivals[0] != send(C, ping(C, T, version)).arrivals[0]
     assert send(C, ping(C, B, version)).arrivals == (
@@ -114,7 +118,7 @@ def test_without_port_security_a_port_sends_from_any_address(version: str) -> No
 
 
 @pytest.mark.parametrize("asked", [B, R, S])
-def test_arp_is_answered_on_the_senders_host(asked: Station) -> None:
+def test_arp_is_answered_on_the_senders_host(asked: SceneEndpoint) -> None:
     (end,) = send(A, packets.arp_request(A.mac, A.ip, asked.ip)).ends
     assert isinstance(end, Answered)
     answer = {
@@ -132,7 +136,7 @@ def test_arp_is_answered_on_the_senders_host(asked: Station) -> None:
 
 @pytest.mark.parametrize("asked", [B, R, S])
 @pytest.mark.parametrize("of_link", [False, True])
-def test_nd_is_answered_on_the_senders_host(asked: Station, of_link: bool) -> None:
+def test_nd_is_answered_on_the_senders_host(asked: SceneEndpoint, of_link: bool) -> None:
     target = asked.link_local if of_link else asked.ip6
     (end,) = send(A, packets.neighbour_solicitation(A.mac, A.ip6, target)).ends
     assert isinstance(end, Answered)
@@ -163,7 +167,7 @@ def test_address_probe_is_dropped_when_the_sender_owns_the_address(version: str)
     assert "its own address" in trace.drop.reason
 
 
-def probe(source: Station, asked: Station, version: str) -> Packet:
+def probe(source: SceneEndpoint, asked: SceneEndpoint, version: str) -> Packet:
     sender = "0.0.0.0" if version == V4 else "::"
     return packets.request(source.mac, sender, address(asked, version))
 
@@ -187,7 +191,7 @@ def test_a_solicitation_from_off_the_link_is_ignored() -> None:
 
 
 @pytest.mark.parametrize("source", [A, D, R])
-def test_broadcast_goes_nowhere(source: Station) -> None:
+def test_broadcast_goes_nowhere(source: SceneEndpoint) -> None:
     packet = packets.udp(mac_number(source.mac), BROADCAST_MAC, source.ip, "255.255.255.255", 68)
     assert dropped_in(send(source, packet)) == "L2"
 
@@ -253,19 +257,19 @@ def test_membership_reports_go_to_the_agent_only(icmpv6_type: int | None) -> Non
     assert "its host records" in reasons.of_punt(end.userdata)
 
 
-def multicast(source: Station, group: str) -> Packet:
+def multicast(source: SceneEndpoint, group: str) -> Packet:
     sender = source.ip6 if ":" in group else source.ip
     return packets.udp(mac_number(source.mac), multicast_mac(group), sender, group, 5000)
 
 
 @both
 @pytest.mark.parametrize("target", [R, S])
-def test_packet_from_a_tunnel_never_leaves_by_a_tunnel(version: str, target: Station) -> None:
+def test_packet_from_a_tunnel_never_leaves_by_a_tunnel(version: str, target: SceneEndpoint) -> None:
     assert dropped_in(send(R, ping(R, target, version))) == "TRANSPORT"
 
 
 @pytest.mark.parametrize("source", [T, U])
-def test_a_vni_of_another_transport_is_not_let_in(source: Station) -> None:
+def test_a_vni_of_another_transport_is_not_let_in(source: SceneEndpoint) -> None:
     trace = SWITCH.trace(ping(source, B, V4), TUNNELS[next(iter(TUNNELS))], tun_id=VNI[source.network])
     assert dropped_in(trace) == "CLASSIFY"
 

@@ -24,7 +24,7 @@ from plait.flows.pipeline import Table
 from plait.flows.trace import Delivered, Dropped, End
 from plait.model.entities import Port
 from plait.model.policy import Direction, Group, Rule
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 
 from .test_gateway_hosts import OWN, OWN_MAC, router, watching
 from .test_outside import address, arrived, both, changed, ends_of, from_inside, from_outside, tcp

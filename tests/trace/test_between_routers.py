@@ -16,7 +16,7 @@ from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, Punted, Sent, Trace
 from plait.model.entities import Transport
 from plait.model.routers import Router, router_mac
-from plait.model.view.facets import Change, RemotePrefix, RemoteRouter
+from plait.model.view.records import Change, RemotePrefix, RemoteRouter
 
 RACK, RACK_MAC = "172.16.0.99", "02:50:00:00:00:63"
 PREFIXES = ("192.168.0.0/24", "fd00:50::/64", "10.2.0.77/32", "10.7.0.0/16")

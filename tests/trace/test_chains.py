@@ -26,8 +26,8 @@ from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port
 from plait.model.policy import Action, Group, Protocol
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.announced import endpoint_of
-from plait.model.view.facets import Attachment, Change
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Attachment, Change
 
 from .scenes.scene import VTEPS
 

@@ -16,7 +16,7 @@ from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch
 
 from plait.compile import Compiler, compile_all
 from plait.model.services import Check
-from plait.model.view.facets import Change, HostServices
+from plait.model.view.records import Change, HostServices
 
 from .test_gateway_hosts import router, watching
 from .test_host_services import GATEWAYS, SERVICES, service, subnets

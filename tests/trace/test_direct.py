@@ -30,7 +30,7 @@ from plait.flows.trace import Answered, Delivered, Punted
 from plait.intent.lookup.stored_view import GATEWAY_MAC, Stored
 from plait.model.direct import ConnectionEnds, DirectConnection
 from plait.model.segments import DirectLink, DirectRange
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 from plait.wire.internet import TCP_ACK
 
 both_families = pytest.mark.parametrize("family", [0, 1], ids=["IPv4", "IPv6"])

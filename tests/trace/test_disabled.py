@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from tests.trace.scenes import outside_scene, routed_scene, scene
 from tests.trace.scenes.outside_scene import CLIENT, FLOATING, FLOATING_MAC, UPLINK, Hosts, of
-from tests.trace.scenes.scene import A, B, R, S, Station
+from tests.trace.scenes.scene import A, B, R, S, SceneEndpoint
 
 from plait.compile import Compiler, compile_all
 from plait.flows import packet as packets
@@ -15,7 +15,7 @@ from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered, Sent
 from plait.model.entities import Network, Port
 from plait.model.routers import Router
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 from plait.model.view.view import View
 
 both = pytest.mark.parametrize("version", [4, 6])
@@ -45,12 +45,12 @@ class Switched:
         return any(isinstance(each, Delivered | Sent | Answered) for each in arrivals)
 
 
-def ping(source: Station, target: Station, version: int) -> Packet:
+def ping(source: SceneEndpoint, target: SceneEndpoint, version: int) -> Packet:
     addresses = (source.ip, target.ip) if version == 4 else (source.ip6, target.ip6)
     return packets.echo_request(mac_number(source.mac), mac_number(target.mac), *addresses)
 
 
-def question(source: Station, target: Station, version: int) -> Packet:
+def question(source: SceneEndpoint, target: SceneEndpoint, version: int) -> Packet:
     ends = (source.ip, target.ip) if version == 4 else (source.ip6, target.ip6)
     return packets.request(source.mac, *ends)
 
@@ -70,7 +70,7 @@ def network_red(view: View) -> Port | Network:
 @both
 @pytest.mark.parametrize(("chosen", "others"), [(port_a, [B]), (network_red, [])])
 def test_no_packet_passes_a_disabled_port_either_way(
-    chosen: Callable[[View], Port | Network], others: Iterable[Station], version: int
+    chosen: Callable[[View], Port | Network], others: Iterable[SceneEndpoint], version: int
 ) -> None:
     view = scene.world()
     host = Switched(view, chosen(view))
@@ -97,7 +97,7 @@ def test_a_disabled_router_routes_nothing_and_no_other_leads_through_it(version:
         packet = packets.echo_request(mac_number(sender.mac), mac_number(mac), *addresses)
         return host.passes(sender.ofport or 0, packet)
 
-    reached_without: dict[str, list[Station]] = {"r1": [], "r2": [ends[1]]}
+    reached_without: dict[str, list[SceneEndpoint]] = {"r1": [], "r2": [ends[1]]}
     for id, reached in reached_without.items():
         view = routed_scene.world()
         router = view.get(Router, id)

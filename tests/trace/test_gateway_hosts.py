@@ -27,8 +27,8 @@ from plait.flows.trace import Answered, Delivered, Dropped, Punted
 from plait.model.entities import FixedAddress, LiveHost
 from plait.model.external import RouterGateway, V6Way
 from plait.model.routers import Router
-from plait.model.view.facets import Change, Key, PeerPorts, PeerStates
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Change, Key, PeerPorts, PeerStates
 
 from .test_outside import address, arrived, both, ends_of, from_inside, from_outside, out, tcp
 
@@ -61,18 +61,20 @@ def world(*changes: Change, **of_hosts: tuple[Change, ...]) -> Hosts:
 
 
 @both
-@pytest.mark.parametrize("station", [A, B])
-def test_the_first_gateway_host_translates_for_endpoints_of_every_host(station: Inside, version: int) -> None:
-    hosts, client, own = world(router("h2", "h1")), of(version, CLIENT), address(station, version)
-    asking = from_inside(station, tcp(own, 4000, client, 80))
-    by, end = hosts.sent(station.host, station.ofport or 0, asking)
+@pytest.mark.parametrize("endpoint", [A, B])
+def test_the_first_gateway_host_translates_for_endpoints_of_every_host(
+    endpoint: Inside, version: int
+) -> None:
+    hosts, client, own = world(router("h2", "h1")), of(version, CLIENT), address(endpoint, version)
+    asking = from_inside(endpoint, tcp(own, 4000, client, 80))
+    by, end = hosts.sent(endpoint.host, endpoint.ofport or 0, asking)
     left = out(end)
     assert (by, ends_of(left)) == ("h2", ends_of(tcp(of(version, OWN), 4000, client, 80)))
     assert left.fields["eth_src"] == mac_number(OWN_MAC)
     assert left.fields["nw_ttl"] == asking.fields["nw_ttl"] - 1
     back = from_outside(OWN_MAC, tcp(client, 80, of(version, OWN), 4000))
     at, end = hosts.sent("h2", UPLINK, back)
-    assert (at, ends_of(arrived(end, station))) == (station.host, ends_of(tcp(client, 80, own, 4000)))
+    assert (at, ends_of(arrived(end, endpoint))) == (endpoint.host, ends_of(tcp(client, 80, own, 4000)))
 
 
 @both

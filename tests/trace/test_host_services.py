@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 import pytest
-from tests.trace.scenes.scene import A, C, D, Station, switch, world
+from tests.trace.scenes.scene import A, C, D, SceneEndpoint, switch, world
 
 from plait.compile import compile_all
 from plait.flows import packet as packets
@@ -18,7 +18,7 @@ from plait.model.entities import FixedAddress, Subnet
 from plait.model.host_address import LINK_LOCAL_V4, LINK_LOCAL_V6
 from plait.model.policy import Protocol
 from plait.model.services import Backend, Check, HealthCheck, Service, ServicePort
-from plait.model.view.facets import Change, HostServices, Key
+from plait.model.view.records import Change, HostServices, Key
 from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6, UNREACHABLE, UNREACHABLE_V6
 from plait.wire.openflow.actions import meter
 
@@ -42,7 +42,7 @@ def subnets(network: str, gateways: dict[int, str]) -> list[Change]:
     return [Change(Subnet, each.id, each) for each in made]
 
 
-def service(network: str, check: Check, backend: Station, address: str | None = None) -> list[Change]:
+def service(network: str, check: Check, backend: SceneEndpoint, address: str | None = None) -> list[Change]:
     made = Service(
         id=f"of-{network}",
         name=f"of-{network}",
@@ -74,15 +74,15 @@ def simulated(*more: Change, services: HostServices | None = SERVICES) -> Switch
     return switch(compiler)
 
 
-def asking(of: Station, version: int, port: int = 53, build: Build = packets.udp) -> Packet:
+def asking(of: SceneEndpoint, version: int, port: int = 53, build: Build = packets.udp) -> Packet:
     return build(mac_number(of.mac), ROUTER, own(of, version), GATEWAYS[version], port)
 
 
-def own(of: Station, version: int) -> str:
+def own(of: SceneEndpoint, version: int) -> str:
     return of.ip if version == 4 else of.ip6
 
 
-def alias(of: Station, version: int) -> str:
+def alias(of: SceneEndpoint, version: int) -> str:
     assert of.ofport is not None
     return str(alias_v4(of.ofport, 0) if version == 4 else alias_v6(of.ofport, 0))
 
@@ -208,7 +208,7 @@ def test_a_backend_without_gateway_is_checked_by_its_service_or_else_by_a_link_l
     ("of", "address"), [(A, GATEWAYS[4]), (A, GATEWAYS[6]), (D, LINK_LOCAL_V4), (D, LINK_LOCAL_V6)]
 )
 def test_the_address_of_the_host_has_a_mac_and_answers_pings_without_a_router(
-    of: Station, address: str
+    of: SceneEndpoint, address: str
 ) -> None:
     through = simulated()
     assert of.ofport is not None

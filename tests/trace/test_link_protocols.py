@@ -2,7 +2,7 @@
 
 import msgspec
 import pytest
-from tests.trace.scenes.scene import TUNNELS, A, B, R, S, Station, known, switch, world
+from tests.trace.scenes.scene import TUNNELS, A, B, R, S, SceneEndpoint, known, switch, world
 
 from plait.compile import compile_all
 from plait.flows import packet as packets
@@ -10,15 +10,15 @@ from plait.flows.address_numbers import mac_number, multicast_mac
 from plait.flows.trace import Delivered
 from plait.model.entities import Endpoint, Port, Transport
 from plait.model.policy import Direction, Group, Rule
-from plait.model.view.facets import Change
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Change
 
 VRRP, ROUTERS = 112, "ff02::12"
 GUARDED = Group(id="guarded", name="guarded")
 MEMBERS = Rule(id="r", name="r", group="guarded", direction=Direction.INGRESS, remote_group="guarded")
 
 
-def speaking(each: Station, *, groups: tuple[str, ...]) -> list[Change]:
+def speaking(each: SceneEndpoint, *, groups: tuple[str, ...]) -> list[Change]:
     changes = known(msgspec.structs.replace(each, multicast=(ROUTERS,)))
     return [
         msgspec.structs.replace(change, value=msgspec.structs.replace(change.value, groups=groups))
@@ -33,7 +33,9 @@ def speaking(each: Station, *, groups: tuple[str, ...]) -> list[Change]:
     [(B, B.link_local, True), (R, "fe80::1:2:3:4", True), (S, S.link_local, False)],
     ids=["here", "elsewhere, with an address of its choice", "stranger"],
 )
-def test_members_hear_each_other_and_nobody_else(sender: Station, source: str, is_received: bool) -> None:
+def test_members_hear_each_other_and_nobody_else(
+    sender: SceneEndpoint, source: str, is_received: bool
+) -> None:
     view = world([])
     changes = [Change(Group, GUARDED.id, GUARDED), Change(Rule, MEMBERS.id, MEMBERS)]
     changes += [change for each in (A, B, R) for change in speaking(each, groups=(GUARDED.id,))]

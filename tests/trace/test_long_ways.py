@@ -13,12 +13,12 @@ import pytest
 from tests.support.tiers import sized
 from tests.trace.scenes.outside_scene import (
     CLIENT,
+    ENDPOINTS,
     EXIT_MAC,
     EXITS,
     FLOATING,
     FLOATING_MAC,
     ROUTER_MAC,
-    STATIONS,
     UPLINK,
     VTEPS,
     A,
@@ -39,7 +39,7 @@ from plait.flows.tracker import Tracker
 from plait.model.entities import Port
 from plait.model.external import V6Way
 from plait.model.policy import Action, Group
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 
 from .test_gateway_hosts import OWN, router, watching
 from .test_outside import address, changed, from_outside
@@ -67,8 +67,8 @@ def hosts(gateways: tuple[str, ...], backends: tuple[Inside, ...], v6: V6Way, *,
 
 def _filtered(host: str) -> Iterator[Change]:
     yield Change(Group, OPEN.id, OPEN)
-    for station in STATIONS:
-        here = station if station.host == host else msgspec.structs.replace(station, ofport=None)
+    for endpoint in ENDPOINTS:
+        here = endpoint if endpoint.host == host else msgspec.structs.replace(endpoint, ofport=None)
         for change in known(here):
             if isinstance(change.value, Port):
                 yield Change(Port, change.id, msgspec.structs.replace(change.value, groups=(OPEN.id,)))
@@ -82,7 +82,7 @@ def test_filters_do_not_change_delivery_of_whole_packets_and_fragments(seed: int
     arrived = 0
     for _ in range(TRIES):
         version = chance.choice((4, 6))
-        sender, target = chance.choice((*STATIONS, None)), chance.choice(list(_targets(version)))
+        sender, target = chance.choice((*ENDPOINTS, None)), chance.choice(list(_targets(version)))
         entry = sender.host if sender is not None else chance.choice(list(VTEPS))
         packet = _packet(sender, entry, target, version)
         for fragment in (0, 1):
@@ -95,8 +95,8 @@ def test_filters_do_not_change_delivery_of_whole_packets_and_fragments(seed: int
 
 def _targets(version: int) -> Iterator[tuple[str, int, str]]:
     """Address, port, and who has it outside."""
-    for station in STATIONS:
-        yield address(station, version), 80, ""
+    for endpoint in ENDPOINTS:
+        yield address(endpoint, version), 80, ""
     yield SHOP.ips[version == 6], 80, ""
     yield of(version, CLIENT), 80, ""
     yield of(version, FLOATING), 80, FLOATING_MAC[version]
@@ -116,7 +116,7 @@ def _packet(sender: Inside | None, entry: str, target: tuple[str, int, str], ver
 
 
 def _first_hop(sender: Inside, target: str, version: int) -> int:
-    near = {address(each, version): each.mac for each in STATIONS if each.network == sender.network}
+    near = {address(each, version): each.mac for each in ENDPOINTS if each.network == sender.network}
     if sender.network == SHOP.network:
         near[SHOP.ips[version == 6]] = SHOP.mac
     return mac_number(near.get(target, ROUTER_MAC))
@@ -137,7 +137,7 @@ def _conversation(
         if end.ofport == UPLINK:
             back = packets.answer(received, received.fields["eth_dst"], received.fields["eth_src"])
         else:
-            by = next(each for each in STATIONS if (each.host, each.ofport) == (at, end.ofport))
+            by = next(each for each in ENDPOINTS if (each.host, each.ofport) == (at, end.ofport))
             hop = _first_hop(by, address_of(received, "src"), version)
             back = packets.answer(received, mac_number(by.mac), hop)
         ends.append(_named(*hosts.sent(at, end.ofport, back)))

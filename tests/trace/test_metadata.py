@@ -2,7 +2,7 @@
 
 import msgspec
 import pytest
-from tests.trace.scenes.scene import A, B, C, D, Station, known, switch, world
+from tests.trace.scenes.scene import A, B, C, D, SceneEndpoint, known, switch, world
 
 from plait.compile import compile_all
 from plait.flows import packet as packets
@@ -14,8 +14,8 @@ from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered, Dropped, End, Switch
 from plait.model.entities import Port
 from plait.model.policy import Action, Group
-from plait.model.view.facets import Change, HostServices
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Change, HostServices
 from plait.wire.internet import TCP_RST
 
 V4, V6 = "192.0.2.254", "fe80::c000:2fe"
@@ -23,7 +23,7 @@ SERVICES = HostServices(65010, "02:70:6c:61:69:74", metadata=(V4, V6))
 MAC, ROUTER = mac_number(SERVICES.mac), 0x0200AAAAAAAA
 
 
-def simulated(*served: Station, groups: tuple[str, ...] = ()) -> Switch:
+def simulated(*served: SceneEndpoint, groups: tuple[str, ...] = ()) -> Switch:
     """The switch of a host where these ports have metadata, and are in `groups`."""
     view = world()
     changes = [Change(HostServices, "", SERVICES)]
@@ -45,11 +45,11 @@ def end(through: Switch, packet: Packet, ofport: int | None) -> End:
     return found
 
 
-def asking(of: Station, sender: str, at: str, port: int = 80) -> Packet:
+def asking(of: SceneEndpoint, sender: str, at: str, port: int = 80) -> Packet:
     return packets.tcp(mac_number(of.mac), ROUTER, sender, at, port)
 
 
-def ways(of: Station) -> list[tuple[str, str, str]]:
+def ways(of: SceneEndpoint) -> list[tuple[str, str, str]]:
     """(sender, service's address, alias) of each way in which a guest may ask."""
     assert of.ofport is not None
     return [

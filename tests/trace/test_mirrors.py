@@ -2,7 +2,21 @@
 
 import pytest
 from msgspec.structs import replace
-from tests.trace.scenes.scene import GROUPS, TUNNELS, VTEPS, A, B, C, D, R, Station, T, known, switch, world
+from tests.trace.scenes.scene import (
+    GROUPS,
+    TUNNELS,
+    VTEPS,
+    A,
+    B,
+    C,
+    D,
+    R,
+    SceneEndpoint,
+    T,
+    known,
+    switch,
+    world,
+)
 
 from plait.compile import Compiler, compile_all
 from plait.flows import packet
@@ -13,23 +27,23 @@ from plait.flows.pipeline import Table
 from plait.flows.trace import Delivered, Sent
 from plait.model.entities import LiveHost, Port, Transport
 from plait.model.mirrors import Copied, Mirror, Mirroring, Tapped, collector
-from plait.model.view.facets import Change, CollectorPorts
 from plait.model.view.needs import needs
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Change, CollectorPorts
 from plait.model.view.view import View
 
 VNI, RED = 900, 100
 VXLAN, GENEVE = TUNNELS[Transport.VXLAN], TUNNELS[Transport.GENEVE]
 COLLECTOR, TO_COLLECTOR = "erspan://192.0.2.9/7", 49001
-IDS = Station("ids", "blue", 9, ofport=9)
+IDS = SceneEndpoint("ids", "blue", 9, ofport=9)
 """In another network than the sources."""
 
 
-def tapped(station: Station) -> Tapped:
-    return Tapped(station.network, station.name)
+def tapped(endpoint: SceneEndpoint) -> Tapped:
+    return Tapped(endpoint.network, endpoint.name)
 
 
-def mirror(*sources: Station | str, to: Station | None = IDS, **more: object) -> list[Change]:
+def mirror(*sources: SceneEndpoint | str, to: SceneEndpoint | None = IDS, **more: object) -> list[Change]:
     """Return the changes that a host gets for a mirror; a text is a whole network."""
     named = tuple(Tapped(each) if isinstance(each, str) else tapped(each) for each in sources)
     made = Mirror(id="m", name="m", vni=VNI, sources=named, target=to and tapped(to))
@@ -51,7 +65,7 @@ def compiled(*changes: Change) -> Compiler:
     return compiler
 
 
-def datagram(sender: Station, receiver: Station, family: int = 4) -> packet.Packet:
+def datagram(sender: SceneEndpoint, receiver: SceneEndpoint, family: int = 4) -> packet.Packet:
     ends = (sender.ip, receiver.ip) if family == 4 else (sender.ip6, receiver.ip6)
     return packet.udp(mac_number(sender.mac), mac_number(receiver.mac), *ends, 53)
 
@@ -127,7 +141,7 @@ def test_multicast_is_copied_where_it_is_received_and_not_at_its_sender() -> Non
 @pytest.mark.parametrize(
     "changes",
     [
-        mirror(A, to=Station("nowhere", "blue", 7)),
+        mirror(A, to=SceneEndpoint("nowhere", "blue", 7)),
         [*mirror(A, to=T), Change(LiveHost, "h2", None)],
         mirror(A, to=None, collector=COLLECTOR),
     ],
@@ -156,7 +170,7 @@ def test_copies_are_cut_in_the_userspace_datapath_only(datapath: str, is_cut: bo
 
 
 def test_a_host_without_source_and_target_has_no_flow_more_and_follows_no_other_network() -> None:
-    far = Station("far", "yellow", 7, host="h2")
+    far = SceneEndpoint("far", "yellow", 7, host="h2")
     assert compiled(*mirror(R, to=T)).flows == compiled().flows
     assert "yellow" not in needs(viewed(*mirror(R, to=far)), lambda _: ()).networks
     assert "yellow" in needs(viewed(*mirror(C, to=far)), lambda _: ()).joined

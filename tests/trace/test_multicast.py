@@ -22,8 +22,8 @@ from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port
 from plait.model.policy import Action, Group
 from plait.model.qos import Qos
 from plait.model.routers import Router, RouterInterface
-from plait.model.view.facets import Attachment, Change, Tunnels
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Attachment, Change, Tunnels
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
 from plait.wire.internet import ETH_IPV4

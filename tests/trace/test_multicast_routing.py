@@ -16,8 +16,8 @@ from plait.flows.flow import Flow
 from plait.flows.trace import Delivered, Punted, Sent, Switch
 from plait.model.entities import Network, Transport
 from plait.model.routers import Router, RouterInterface
-from plait.model.view.facets import Change
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Change
 
 WIDE = ("239.1.1.1", "ff05::1:1")
 OF_LINK = ("224.0.0.18", "ff02::12")

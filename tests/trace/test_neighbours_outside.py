@@ -22,7 +22,7 @@ from plait.flows.packet import Packet
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.trace import Delivered, Dropped, End, Punted
-from plait.model.view.facets import Change, Neighbour, Uplinks
+from plait.model.view.records import Change, Neighbour, Uplinks
 from plait.wire.internet import ARP_REPLY, ND_NEIGHBOUR_ADVERTISEMENT
 
 both = pytest.mark.parametrize("version", [4, 6])

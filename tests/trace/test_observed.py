@@ -14,7 +14,7 @@ from plait.diagnose.path import Site
 from plait.flows.connection import FIRST
 from plait.flows.pipeline import Table
 from plait.model.observation import Filter, Observation, Selector
-from plait.model.view.facets import Change, Observed
+from plait.model.view.records import Change, Observed
 from plait.wire.openflow.oxm import decode_match
 
 WORLDS = int(os.environ.get("PLAIT_OBSERVED_WORLDS", sized(30)))
@@ -31,7 +31,7 @@ class ObservedFlows(Flows):
         view = self.stored.view(host)
         for number, filter in enumerate((Filter(), Filter(source=Selector(ports=self.named)))):
             asked = Observation(id=f"o{number}", number=number, project="default", filter=filter)
-            view.apply([Change(Observed, asked.id, Watch(asked, view, Endpoints(view)).facet())])
+            view.apply([Change(Observed, asked.id, Watch(asked, view, Endpoints(view)).record())])
         return Site(view)
 
 

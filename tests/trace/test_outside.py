@@ -42,25 +42,25 @@ from plait.model.external import (
 )
 from plait.model.policy import Action, Direction, Group, Rule
 from plait.model.routers import Router, RouterInterface, StaticRoute
-from plait.model.view.facets import (
+from plait.model.view.numbering import renumber
+from plait.model.view.records import (
     Attachment,
     Change,
     Claim,
-    Facet,
     HostServices,
     Neighbour,
     Subscription,
     Tunnels,
     Uplinks,
+    ViewRecord,
 )
-from plait.model.view.numbering import renumber
 
 both = pytest.mark.parametrize("version", [4, 6])
 ROUTER, GATEWAY = mac_number(ROUTER_MAC), mac_number(GATEWAY_MAC)
 
 
-def address(station: Inside, version: int) -> str:
-    return of(version, (station.ip, station.ip6))
+def address(endpoint: Inside, version: int) -> str:
+    return of(version, (endpoint.ip, endpoint.ip6))
 
 
 def changed(packet: Packet, **fields: int) -> Packet:
@@ -77,8 +77,8 @@ def ends_of(packet: Packet) -> tuple[int, ...]:
     return tuple(packet.fields.get(name, 0) for name in names)
 
 
-def from_inside(station: Inside, packet: Packet) -> Packet:
-    return changed(packet, eth_src=mac_number(station.mac), eth_dst=ROUTER)
+def from_inside(endpoint: Inside, packet: Packet) -> Packet:
+    return changed(packet, eth_src=mac_number(endpoint.mac), eth_dst=ROUTER)
 
 
 def from_outside(mac: str, packet: Packet) -> Packet:
@@ -93,11 +93,11 @@ def out(end: End) -> Packet:
     return end.packet
 
 
-def arrived(end: End, station: Inside) -> Packet:
+def arrived(end: End, endpoint: Inside) -> Packet:
     """Return the packet that arrived at an endpoint, as from its router."""
     assert isinstance(end, Delivered), end
-    assert end.ofport == station.ofport
-    assert (end.packet.fields["eth_src"], end.packet.fields["eth_dst"]) == (ROUTER, mac_number(station.mac))
+    assert end.ofport == endpoint.ofport
+    assert (end.packet.fields["eth_src"], end.packet.fields["eth_dst"]) == (ROUTER, mac_number(endpoint.mac))
     return end.packet
 
 
@@ -162,21 +162,25 @@ def test_two_tenants_with_one_address_leave_as_their_host_and_get_each_their_own
     hosts, client = Hosts(), CLIENT[0]
     assert A.ip == X.ip
     left = {
-        station.name: out(
-            hosts.sent("h1", station.ofport or 0, from_inside(station, tcp(station.ip, 40000, client, 80)))[1]
+        endpoint.name: out(
+            hosts.sent(
+                "h1", endpoint.ofport or 0, from_inside(endpoint, tcp(endpoint.ip, 40000, client, 80))
+            )[1]
         )
-        for station in (A, X)
+        for endpoint in (A, X)
     }
     assert [ends_of(each)[:2] for each in left.values()] == [
         ends_of(tcp(EXITS["h1"][0], port, client, 80))[:2] for port in (40000, FIRST_SHARED_PORT)
     ]
-    for station in (A, X):
-        port = left[station.name].fields["tcp_src"]
+    for endpoint in (A, X):
+        port = left[endpoint.name].fields["tcp_src"]
         back = from_outside(EXIT_MAC["h1"], tcp(client, 80, EXITS["h1"][0], port))
-        seen = arrived(hosts.sent("h1", UPLINK, back)[1], station)
-        assert ends_of(seen) == ends_of(tcp(client, 80, station.ip, 40000))
+        seen = arrived(hosts.sent("h1", UPLINK, back)[1], endpoint)
+        assert ends_of(seen) == ends_of(tcp(client, 80, endpoint.ip, 40000))
         again = out(
-            hosts.sent("h1", station.ofport or 0, from_inside(station, tcp(station.ip, 40000, client, 80)))[1]
+            hosts.sent(
+                "h1", endpoint.ofport or 0, from_inside(endpoint, tcp(endpoint.ip, 40000, client, 80))
+            )[1]
         )
         assert again.fields["tcp_src"] == port
 
@@ -193,22 +197,22 @@ def test_ipv6_is_translated_where_the_router_wants_it_and_routed_where_not() -> 
 
 
 @both
-@pytest.mark.parametrize(("station", "number"), [(A, 8080), (B, 8081)])
+@pytest.mark.parametrize(("endpoint", "number"), [(A, 8080), (B, 8081)])
 @pytest.mark.parametrize("entry", ["h1", "h2"])
 def test_a_published_port_is_at_every_host_with_the_clients_address(
-    version: int, station: Inside, number: int, entry: str
+    version: int, endpoint: Inside, number: int, entry: str
 ) -> None:
     hosts, client = Hosts(), of(version, CLIENT)
     at = of(version, EXITS[entry])
     host, end = hosts.sent(entry, UPLINK, from_outside(EXIT_MAC[entry], tcp(client, 5000, at, number)))
-    seen = arrived(end, station)
+    seen = arrived(end, endpoint)
     assert (host, ends_of(seen)) == (
-        station.host,
-        ends_of(tcp(client, 5000, address(station, version), 80)),
+        endpoint.host,
+        ends_of(tcp(client, 5000, address(endpoint, version), 80)),
     )
     assert seen.fields["nw_ttl"] == 63
-    answer = from_inside(station, tcp(address(station, version), 80, client, 5000))
-    host, end = hosts.sent(station.host, station.ofport or 0, answer)
+    answer = from_inside(endpoint, tcp(address(endpoint, version), 80, client, 5000))
+    host, end = hosts.sent(endpoint.host, endpoint.ofport or 0, answer)
     assert (host, ends_of(out(end))) == (entry, ends_of(tcp(at, number, client, 5000)))
     assert out(end).fields["eth_src"] == mac_number(EXIT_MAC[entry])
 
@@ -517,7 +521,7 @@ def test_packet_from_outside_is_punted_when_it_does_not_fit_into_a_tunnel(versio
 
 
 def test_flows_return_to_their_state_when_a_record_is_removed_and_added_again() -> None:
-    facets = (
+    records = (
         Uplinks,
         Exit,
         FloatingAddress,
@@ -531,28 +535,28 @@ def test_flows_return_to_their_state_when_a_record_is_removed_and_added_again() 
     whole, view = outside_scene.view_of("h1"), outside_scene.view_of("h1")
     compiler = compile_all(view)
     before = dict(compiler.flows)
-    for facet in (*facets, Port, Attachment, Endpoint, LiveHost):
-        for each in list(whole.all(facet)):
+    for record in (*records, Port, Attachment, Endpoint, LiveHost):
+        for each in list(whole.all(record)):
             id = _id_of(each)
             for value in (None, each):
-                dirty = view.apply([Change(facet, id, value)])
+                dirty = view.apply([Change(record, id, value)])
                 numbers = renumber(view, dirty)
                 compiler.update(dirty | view.apply(numbers))
-                assert compiler.flows == compile_all(view).flows, (facet, id, value)
+                assert compiler.flows == compile_all(view).flows, (record, id, value)
     assert compiler.flows == before
 
 
-def _id_of(facet: Facet) -> str:
-    match facet:
+def _id_of(record: ViewRecord) -> str:
+    match record:
         case Uplinks():
             return ""
         case Attachment() | Endpoint():
-            return facet.port
+            return record.port
         case LiveHost():
-            return facet.name
+            return record.name
         case _:
-            assert not isinstance(facet, (Tunnels, HostServices, Subscription, Claim))
-            return facet.id
+            assert not isinstance(record, (Tunnels, HostServices, Subscription, Claim))
+            return record.id
 
 
 def test_no_two_owners_claim_a_flow() -> None:

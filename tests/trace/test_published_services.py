@@ -29,12 +29,12 @@ from plait.model.entities import FixedAddress
 from plait.model.external import Publication
 from plait.model.policy import Protocol
 from plait.model.services import Backend, Service, ServicePort
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 
 from .test_outside import address, arrived, ends_of, from_inside, from_outside, out, reason_of, tcp
 
 both = pytest.mark.parametrize("version", [4, 6])
-everywhere = pytest.mark.parametrize(("entry", "station"), [("h1", A), ("h1", B), ("h2", A), ("h2", B)])
+everywhere = pytest.mark.parametrize(("entry", "endpoint"), [("h1", A), ("h1", B), ("h2", A), ("h2", B)])
 SHOP = Service(
     id="shop",
     name="shop",
@@ -54,12 +54,12 @@ PUBLISHED = Publication(
 )
 
 
-def backend(station: Inside, slot: int, *, is_draining: bool = False) -> Backend:
+def backend(endpoint: Inside, slot: int, *, is_draining: bool = False) -> Backend:
     return Backend(
         service="shop",
-        port=station.name,
+        port=endpoint.name,
         network="web",
-        ips=(station.ip, station.ip6),
+        ips=(endpoint.ip, endpoint.ip6),
         slots=(slot,),
         is_draining=is_draining,
     )
@@ -72,25 +72,25 @@ def hosts_with(*backends: Backend, on_h1: tuple[Change, ...] = ()) -> Hosts:
     return Hosts({"h1": (*changes, *on_h1), "h2": changes})
 
 
-def other_than(station: Inside) -> Inside:
-    return B if station is A else A
+def other_than(endpoint: Inside) -> Inside:
+    return B if endpoint is A else A
 
 
 @both
 @everywhere
 def test_its_backend_sees_the_client_and_answers_by_the_host_where_it_came_in(
-    version: int, entry: str, station: Inside
+    version: int, entry: str, endpoint: Inside
 ) -> None:
-    hosts, client = hosts_with(backend(station, 0), backend(other_than(station), 1)), of(version, CLIENT)
-    at, own = of(version, EXITS[entry]), address(station, version)
+    hosts, client = hosts_with(backend(endpoint, 0), backend(other_than(endpoint), 1)), of(version, CLIENT)
+    at, own = of(version, EXITS[entry]), address(endpoint, version)
     asking = from_outside(EXIT_MAC[entry], tcp(client, 5000, at, 8088))
-    answer = from_inside(station, tcp(own, 8080, client, 5000))
+    answer = from_inside(endpoint, tcp(own, 8080, client, 5000))
     for _ in range(2):
         host, end = hosts.sent(entry, UPLINK, asking)
-        seen = arrived(end, station)
-        assert (host, ends_of(seen)) == (station.host, ends_of(tcp(client, 5000, own, 8080)))
+        seen = arrived(end, endpoint)
+        assert (host, ends_of(seen)) == (endpoint.host, ends_of(tcp(client, 5000, own, 8080)))
         assert seen.fields["nw_ttl"] == 63
-        host, end = hosts.sent(station.host, station.ofport or 0, answer)
+        host, end = hosts.sent(endpoint.host, endpoint.ofport or 0, answer)
         assert (host, ends_of(out(end))) == (entry, ends_of(tcp(at, 8088, client, 5000)))
         assert out(end).fields["eth_src"] == mac_number(EXIT_MAC[entry])
 
@@ -98,22 +98,22 @@ def test_its_backend_sees_the_client_and_answers_by_the_host_where_it_came_in(
 @both
 @everywhere
 def test_a_backend_that_drains_keeps_its_connections_and_gets_no_others(
-    version: int, entry: str, station: Inside
+    version: int, entry: str, endpoint: Inside
 ) -> None:
-    hosts, client = hosts_with(backend(station, 0), backend(other_than(station), 1)), of(version, CLIENT)
+    hosts, client = hosts_with(backend(endpoint, 0), backend(other_than(endpoint), 1)), of(version, CLIENT)
     at = of(version, EXITS[entry])
     asking = from_outside(EXIT_MAC[entry], tcp(client, 5000, at, 8088))
     hosts.sent(entry, UPLINK, asking)
-    after = hosts_with(backend(station, 0, is_draining=True), backend(other_than(station), 1))
+    after = hosts_with(backend(endpoint, 0, is_draining=True), backend(other_than(endpoint), 1))
     after.trackers = hosts.trackers
-    arrived(after.sent(entry, UPLINK, asking)[1], station)
+    arrived(after.sent(entry, UPLINK, asking)[1], endpoint)
     another = from_outside(EXIT_MAC[entry], tcp(client, 5001, at, 8088))
     for _ in range(2):
-        arrived(after.sent(entry, UPLINK, another)[1], other_than(station))
-    alone = hosts_with(backend(other_than(station), 1))
+        arrived(after.sent(entry, UPLINK, another)[1], other_than(endpoint))
+    alone = hosts_with(backend(other_than(endpoint), 1))
     alone.trackers = hosts.trackers
     # Its connections are answered by somebody who does not know them: their clients hear so at once.
-    arrived(alone.sent(entry, UPLINK, asking)[1], other_than(station))
+    arrived(alone.sent(entry, UPLINK, asking)[1], other_than(endpoint))
 
 
 @both
@@ -129,30 +129,30 @@ def test_a_client_gets_an_error_when_there_is_no_backend(
 
 
 @both
-@pytest.mark.parametrize("station", [A, B])
-def test_it_is_reached_from_inside_too(version: int, station: Inside) -> None:
-    hosts = hosts_with(backend(station, 0))
+@pytest.mark.parametrize("endpoint", [A, B])
+def test_it_is_reached_from_inside_too(version: int, endpoint: Inside) -> None:
+    hosts = hosts_with(backend(endpoint, 0))
     at, floating = of(version, EXITS["h1"]), of(version, FLOATING)
     _, end = hosts.sent("h1", 2, from_inside(C, tcp(address(C, version), 40000, at, 8088)))
-    own = address(station, version)
-    assert ends_of(arrived(end, station)) == ends_of(tcp(floating, 40000, own, 8080))
-    answer = from_inside(station, tcp(own, 8080, floating, 40000))
-    host, end = hosts.sent(station.host, station.ofport or 0, answer)
+    own = address(endpoint, version)
+    assert ends_of(arrived(end, endpoint)) == ends_of(tcp(floating, 40000, own, 8080))
+    answer = from_inside(endpoint, tcp(own, 8080, floating, 40000))
+    host, end = hosts.sent(endpoint.host, endpoint.ofport or 0, answer)
     assert (host, ends_of(arrived(end, C))) == ("h1", ends_of(tcp(at, 8088, address(C, version), 40000)))
 
 
 @both
-@pytest.mark.parametrize("station", [A, B])
+@pytest.mark.parametrize("endpoint", [A, B])
 def test_host_address_reaches_its_own_published_service_and_its_backend(
-    version: int, station: Inside
+    version: int, endpoint: Inside
 ) -> None:
-    hosts, at, own = hosts_with(backend(station, 0)), of(version, EXITS["h1"]), address(station, version)
+    hosts, at, own = hosts_with(backend(endpoint, 0)), of(version, EXITS["h1"]), address(endpoint, version)
     asking = from_inside(A, tcp(address(A, version), 40000, at, 8088))
-    answer = from_inside(station, tcp(own, 8080, at, 40000))
+    answer = from_inside(endpoint, tcp(own, 8080, at, 40000))
     for _ in range(2):
         _, end = hosts.sent("h1", 1, asking)
-        assert ends_of(arrived(end, station)) == ends_of(tcp(at, 40000, own, 8080))
-        host, end = hosts.sent(station.host, station.ofport or 0, answer)
+        assert ends_of(arrived(end, endpoint)) == ends_of(tcp(at, 40000, own, 8080))
+        host, end = hosts.sent(endpoint.host, endpoint.ofport or 0, answer)
         assert (host, ends_of(arrived(end, A))) == ("h1", ends_of(tcp(at, 8088, address(A, version), 40000)))
 
 

@@ -5,7 +5,20 @@ from collections.abc import Iterator
 import msgspec
 import pytest
 from tests.trace.scenes import outside_scene as outside
-from tests.trace.scenes.scene import GROUPS, NETWORKS, STATIONS, A, B, C, D, R, Station, U, switch, world
+from tests.trace.scenes.scene import (
+    ENDPOINTS,
+    GROUPS,
+    NETWORKS,
+    A,
+    B,
+    C,
+    D,
+    R,
+    SceneEndpoint,
+    U,
+    switch,
+    world,
+)
 
 from plait.compile import Compiler, compile_all
 from plait.flows.address_numbers import mac_number, multicast_mac
@@ -18,8 +31,8 @@ from plait.flows.tracker import Tracker
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.qos import Qos
-from plait.model.view.facets import Change
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Change
 from plait.wire.openflow import parsed
 from plait.wire.openflow.decode import decode_instructions
 
@@ -30,7 +43,7 @@ versions = pytest.mark.parametrize("version", [4, 6])
 
 def with_qos(*, ports: dict[str, Qos | None] | None = None, network: Qos | None = None) -> Compiler:
     """The world of `scene`, where these ports, and the network red, have these."""
-    view = world(STATIONS)
+    view = world(ENDPOINTS)
     changes = []
     for id, qos in (ports or {}).items():
         port = view.get(Port, id)
@@ -46,7 +59,7 @@ def with_qos(*, ports: dict[str, Qos | None] | None = None, network: Qos | None 
     return compiler
 
 
-def ping(source: Station, target: Station, version: int) -> Packet:
+def ping(source: SceneEndpoint, target: SceneEndpoint, version: int) -> Packet:
     addresses = (source.ip, target.ip) if version == 4 else (source.ip6, target.ip6)
     return echo_request(mac_number(source.mac), mac_number(target.mac), *addresses)
 
@@ -104,7 +117,7 @@ def test_a_port_with_empty_rates_is_free_of_its_networks() -> None:
 
 @versions
 @pytest.mark.parametrize("target", [B, R], ids=["here", "elsewhere"])
-def test_the_dscp_of_what_a_port_sends_is_set(version: int, target: Station) -> None:
+def test_the_dscp_of_what_a_port_sends_is_set(version: int, target: SceneEndpoint) -> None:
     (end,) = switch(with_qos(ports={"a": RATES})).trace(ping(A, target, version), A.ofport or 0).arrivals
     assert isinstance(end, Delivered | Sent)
     assert end.packet.fields["ip_dscp"] == EXPEDITED
@@ -143,7 +156,7 @@ def test_questions_for_an_address_are_answered_and_not_marked() -> None:
     ],
 )
 def test_a_burst_suits_the_rate_and_lets_frames_pass(qos: Qos, mtu_bytes: int, burst_kbit: int) -> None:
-    view = world(STATIONS)
+    view = world(ENDPOINTS)
     port = view.get(Port, "a")
     assert port is not None
     red = msgspec.structs.replace(NETWORKS[0], mtu_bytes=mtu_bytes)

@@ -15,7 +15,7 @@ from plait.flows.flow import Flow
 from plait.flows.punt import Punt
 from plait.flows.trace import Punted, Switch
 from plait.model.entities import Transport
-from plait.model.view.facets import Attachment, Tunnels
+from plait.model.view.records import Attachment, Tunnels
 from plait.reconcile.refill import SCAFFOLD, can_wait
 
 

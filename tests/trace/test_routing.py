@@ -34,7 +34,7 @@ from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, Punted, Sent, Switch, Trace
 from plait.model.entities import Endpoint, Transport
 from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
-from plait.model.view.facets import Attachment, Change, Key
+from plait.model.view.records import Attachment, Change, Key
 from plait.wire.openflow import parsed
 from plait.wire.openflow.decode import decode_instructions
 
@@ -50,8 +50,8 @@ TUNNEL_OF = {
 }
 
 
-def address(station: Routed, version: int) -> str:
-    return station.ip if version == V4 else station.ip6
+def address(endpoint: Routed, version: int) -> str:
+    return endpoint.ip if version == V4 else endpoint.ip6
 
 
 def gateway(network: str, version: int) -> str:

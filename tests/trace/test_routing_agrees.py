@@ -6,7 +6,7 @@ from functools import partial
 from ipaddress import ip_address
 
 import pytest
-from tests.trace.scenes.routed_scene import STATIONS, Routed, compiled, gateway_mac
+from tests.trace.scenes.routed_scene import ENDPOINTS, Routed, compiled, gateway_mac
 from tests.trace.scenes.scene import switch
 from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch, comparable
 
@@ -17,10 +17,10 @@ from plait.flows.packet import Packet
 from plait.flows.pipeline import Table
 from plait.flows.trace import Answered
 from plait.model.entities import Endpoint
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 
 PACKETS = 150
-HERE = [station for station in STATIONS if station.ofport is not None]
+HERE = [endpoint for endpoint in ENDPOINTS if endpoint.ofport is not None]
 GONE = {0: (), 1: (Change(Endpoint, "n", None),), 2: ()}
 
 
@@ -70,7 +70,7 @@ def before_the_link(steps: tuple[SwitchStep, ...]) -> list[SwitchStep]:
 
 
 def random_packet(chance: random.Random, source: Routed) -> Packet:
-    """From a station here, mostly to its gateway, for all sorts of addresses, with any TTL and size."""
+    """From an endpoint here, mostly to its gateway, for all sorts of addresses, with any TTL and size."""
     version = chance.choice([4, 6])
     sender, target = (
         (source.ip, random_target(chance, source)) if version == 4 else (source.ip6, random_v6(chance))
@@ -97,17 +97,17 @@ def random_packet(chance: random.Random, source: Routed) -> Packet:
 
 
 def random_target(chance: random.Random, source: Routed) -> str:
-    station = chance.choice(STATIONS)
+    endpoint = chance.choice(ENDPOINTS)
     others = ["10.1.0.1", "10.2.0.1", "10.3.0.1", "10.4.0.9", "10.9.0.1", "10.8.0.1", "10.7.0.1"]
     local = ["10.2.0.99", "10.99.0.1", "224.0.0.5", "169.254.1.1", "255.255.255.255"]
-    return chance.choice([station.ip, station.ip, chance.choice(others), chance.choice(local)])
+    return chance.choice([endpoint.ip, endpoint.ip, chance.choice(others), chance.choice(local)])
 
 
 def random_v6(chance: random.Random) -> str:
-    station = chance.choice(STATIONS)
+    endpoint = chance.choice(ENDPOINTS)
     others = ["fd00:1::1", "fd00:2::1", "fd00:3::1", "fd00:4::9", "fd00:9::1", "fd00:8::1", "fd00:7::1"]
     local = ["fd00:2::99", "fd00:99::1", "ff0e::1", "fe80::1", "::1"]
-    return chance.choice([station.ip6, station.ip6, chance.choice(others), chance.choice(local)])
+    return chance.choice([endpoint.ip6, endpoint.ip6, chance.choice(others), chance.choice(local)])
 
 
 async def test_the_switch_prints_routing_back_as_it_was_sent(real: RealSwitch) -> None:

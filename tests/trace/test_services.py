@@ -34,7 +34,7 @@ from plait.model.entities import Endpoint, LiveHost
 from plait.model.policy import Protocol
 from plait.model.routers import RouterInterface
 from plait.model.services import Affinity, Backend, Service, ServicePort
-from plait.model.view.facets import Attachment, Change
+from plait.model.view.records import Attachment, Change
 
 both = pytest.mark.parametrize("version", [4, 6])
 LINKS = range(3)
@@ -43,8 +43,8 @@ SWITCH = switch(KEPT.compiler)
 ON_A2, ON_B2, ON_B = BACKENDS
 
 
-def address(station: Routed, version: int) -> str:
-    return station.ip if version == 4 else station.ip6
+def address(endpoint: Routed, version: int) -> str:
+    return endpoint.ip if version == 4 else endpoint.ip6
 
 
 def first_hop(client: Routed, version: int) -> int:
@@ -65,19 +65,19 @@ def changed(packet: Packet, **fields: int) -> Packet:
 class Client:
     """One that sends packets to the service by a switch that remembers."""
 
-    def __init__(self, station: Routed, version: int, through: Switch = SWITCH) -> None:
-        self.station, self.version, self.through = station, version, through
+    def __init__(self, endpoint: Routed, version: int, through: Switch = SWITCH) -> None:
+        self.endpoint, self.version, self.through = endpoint, version, through
         self.tracker = Tracker()
 
     def send(self, packet: Packet, link: int = 0) -> End:
         """Where it ends."""
-        assert self.station.ofport is not None
-        trace = self.through.trace(packet, self.station.ofport, tracker=self.tracker, link=link)
+        assert self.endpoint.ofport is not None
+        trace = self.through.trace(packet, self.endpoint.ofport, tracker=self.tracker, link=link)
         (end,) = trace.ends
         return end
 
     def ask(self, port: int = 80, link: int = 0) -> End:
-        return self.send(asking(self.station, self.version, port), link)
+        return self.send(asking(self.endpoint, self.version, port), link)
 
     def backend(self, port: int = 80, link: int = 0) -> str:
         """The address and port that the packet ends at."""

@@ -21,7 +21,7 @@ from plait.flows.connection import ANSWER, FIRST, LATER
 from plait.flows.packet import Packet
 from plait.flows.pipeline import Table
 from plait.model.services import Affinity, Backend
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 from plait.net.appctl import appctl
 
 CONNECTIONS = 300
@@ -152,7 +152,7 @@ def before_the_slot(steps: tuple[SwitchStep, ...]) -> list[SwitchStep]:
 
 
 def random_packet(chance: random.Random, source: Routed) -> Packet:
-    """From a station here to the service, mostly; of any protocol, whole or a fragment."""
+    """From an endpoint here to the service, mostly; of any protocol, whole or a fragment."""
     version = chance.choice((4, 6))
     mac = MAC if source.network == SHOP.network else gateway_mac(source.network, version)
     macs = mac_number(source.mac), mac_number(mac)

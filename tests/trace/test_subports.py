@@ -14,7 +14,7 @@ from plait.flows.packet import Packet
 from plait.flows.trace import Delivered, Sent, Trace
 from plait.flows.trunk import TAGGED, trunk_end
 from plait.model.entities import Port
-from plait.model.view.facets import Attachment, Change
+from plait.model.view.records import Attachment, Change
 
 VLAN = 100
 PARENT, SUBPORT = A.ofport or 0, C.ofport or 0

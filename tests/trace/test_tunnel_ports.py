@@ -5,13 +5,13 @@ from ipaddress import IPv4Address
 
 import pytest
 from msgspec.structs import replace
-from tests.trace.scenes.scene import TUNNELS, A, R, S, Station, world
+from tests.trace.scenes.scene import TUNNELS, A, R, S, SceneEndpoint, world
 
 from plait.compile import compile_all
 from plait.flows.flow import Flow
 from plait.flows.trace import Delivered, Sent, Switch
 from plait.model.entities import LiveHost, Transport
-from plait.model.view.facets import Change, Tunnels
+from plait.model.view.records import Change, Tunnels
 
 from .test_behaviour import V4, V6, ping
 
@@ -37,14 +37,14 @@ def switch(ports: Mapping[str, int], *others: tuple[Transport, int, int]) -> Swi
 @pytest.mark.parametrize("version", [V4, V6])
 @pytest.mark.parametrize(("far", "host"), [(R, "h2"), (S, "h3")], ids=["IPv4 underlay", "IPv6 underlay"])
 def test_a_host_with_another_port_is_sent_to_there_and_no_other_host_is(
-    far: Station, host: str, version: str
+    far: SceneEndpoint, host: str, version: str
 ) -> None:
     one = switch({host: PORT}, (Transport.VXLAN, PORT, OTHER))
 
-    for station in (R, S):
-        (sent,) = one.trace(ping(A, station, version), A.ofport or 0).arrivals
+    for endpoint in (R, S):
+        (sent,) = one.trace(ping(A, endpoint, version), A.ofport or 0).arrivals
         assert isinstance(sent, Sent)
-        assert sent.ofport == (OTHER if station is far else OWN)
+        assert sent.ofport == (OTHER if endpoint is far else OWN)
 
 
 def test_answers_to_the_former_address_of_a_host_in_the_mesh_leave_encrypted() -> None:

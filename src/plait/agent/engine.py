@@ -1,6 +1,6 @@
-"""The agent's core, which turns facets into flows. It is synchronous, and other tasks do the I/O.
+"""The agent's core, which turns records into flows. It is synchronous, and other tasks do the I/O.
 
-Rule 1: every facet enters through `change`, from any source; nothing else changes view, compiler or switch
+Rule 1: every record enters through `change`, from any source; nothing else changes view, compiler or switch
 state.
 Rule 2: until `gate` opens, nothing is compiled: an incomplete view would remove valid flows.
 Rule 3: every change is on disk soon after, so that an agent without a store starts from its state cache.
@@ -16,8 +16,8 @@ from plait.apps import APPS_BY_KIND
 from plait.compile import Compiler, Touched
 from plait.flows.pipeline import DECIDING
 from plait.model.entities import Port
-from plait.model.view.facets import Attachment, Change, Claim, Key, KeyKind, LearnedAddresses, Subscription
 from plait.model.view.numbering import give_back, renumber
+from plait.model.view.records import Attachment, Change, Claim, Key, KeyKind, LearnedAddresses, Subscription
 from plait.model.view.view import View
 from plait.reconcile.switch import SwitchState
 
@@ -73,7 +73,7 @@ class Engine:
         """Apply changes to the view, compile them, save them, and inform the listeners."""
         changes = [*(changes := list(changes)), *self._removed_with_port(changes)]
         for change in changes:
-            if change.facet is Port:
+            if change.type is Port:
                 self._note_time(change)
         self.changes += 1
         dirty = self.view.apply(changes)
@@ -82,9 +82,9 @@ class Engine:
         self._remember([*changes, *numbers])
         if dirty and (self.gate.is_open or self._is_opening):
             self._compile(self.compiler.affected(dirty))
-        # A port that is not plugged in is no station yet, but the parts that plug and report need its
+        # A port that is not plugged in is no endpoint yet, but the parts that plug and report need its
         # changes.
-        dirty.update(Key("port", change.id) for change in changes if change.facet in (Port, Attachment))
+        dirty.update(Key("port", change.id) for change in changes if change.type in (Port, Attachment))
         self.notify_watchers(dirty)
 
     async def switch_idle(self) -> None:
@@ -178,10 +178,10 @@ class Engine:
     def _removed_with_port(self, changes: list[Change]) -> list[Change]:
         """Remove the subscriptions, claims and learned addresses of unplugged ports."""
         return [
-            Change(facet, change.id, None)
+            Change(record, change.id, None)
             for change in changes
-            if change.value is None and change.facet in (Port, Attachment)
-            for facet, value in (
+            if change.value is None and change.type in (Port, Attachment)
+            for record, value in (
                 (Subscription, self.view.get(Subscription, change.id)),
                 (Claim, self.view.get(Claim, change.id)),
                 (LearnedAddresses, self.view.get(LearnedAddresses, change.id)),

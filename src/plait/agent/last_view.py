@@ -1,6 +1,6 @@
-"""The state cache (the last view): the facets that are saved to disk, and their encoding.
+"""The state cache (the last view): the records that are saved to disk, and their encoding.
 
-It has intent and reach, the identity of their store, this host's numbers, and the facets learned from its
+It has intent and reach, the identity of their store, this host's numbers, and the records learned from its
 endpoints. It lacks the state of the switch, which is always read again.
 """
 
@@ -21,17 +21,17 @@ from plait.model.mirrors import Mirroring
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
-from plait.model.view.facets import (
+from plait.model.view.records import (
     Change,
     Claim,
     DirectHere,
-    Facet,
     LearnedAddresses,
     Neighbour,
     Number,
     RemotePrefix,
     Restraint,
     Subscription,
+    ViewRecord,
     Withheld,
 )
 from plait.model.view.view import View
@@ -40,7 +40,7 @@ from plait.store.identity import Known
 
 log = structlog.get_logger("plait.lastview")
 
-_KINDS: dict[str, type[Facet]] = {
+_KINDS: dict[str, type[ViewRecord]] = {
     "port": Port,
     "endpoint": Endpoint,
     "network": Network,
@@ -87,7 +87,7 @@ _PREFIXES = {kind: prefix for prefix, kind in _KINDS.items()}
 def to_disk(changes: Iterable[Change]) -> Iterator[tuple[str, bytes | None]]:
     """The records of those changes that are kept."""
     for change in changes:
-        if (prefix := _PREFIXES.get(change.facet)) is not None:
+        if (prefix := _PREFIXES.get(change.type)) is not None:
             yield f"{prefix}/{change.id}", None if change.value is None else _encode(change.value)
 
 
@@ -99,7 +99,7 @@ def from_disk(records: Mapping[str, bytes]) -> Iterator[Change]:
         prefix, _, id = key.partition("/")
         try:
             if prefix not in _KINDS:
-                raise Invalid(f"unknown facet {prefix!r}")
+                raise Invalid(f"unknown record {prefix!r}")
             yield Change(_KINDS[prefix], id, _decode(_KINDS[prefix], value))
         except (Invalid, msgspec.DecodeError) as error:
             log.warning("record of the last view is unreadable and left out", record=key, reason=str(error))
@@ -132,11 +132,11 @@ def records_of(view: View) -> list[str]:
     return networks + [keys.port(port.network, port.id) for port in view.all(Port)]
 
 
-def _encode(facet: Facet) -> bytes:
-    return codec.encode(facet) if isinstance(facet, Entity) else msgspec.json.encode(facet)
+def _encode(record: ViewRecord) -> bytes:
+    return codec.encode(record) if isinstance(record, Entity) else msgspec.json.encode(record)
 
 
-def _decode(kind: type[Facet], data: bytes) -> Facet:
+def _decode(kind: type[ViewRecord], data: bytes) -> ViewRecord:
     if issubclass(kind, Entity):
         return codec.decode(kind, data)
     return msgspec.json.decode(data, type=kind)

@@ -1,6 +1,6 @@
 """Network functions, one a file: pure generators from what a lens shows to flows and groups.
 
-An app runs once for each thing of its kind (`station`, `network`, `router`, `rule`, …); what it asks the
+An app runs once for each thing of its kind (an endpoint, a network, a router, …); what it asks the
 lens for is recorded, so that it runs again when, and only when, something of that changes. It never deletes:
 what it no longer yields is gone.
 """
@@ -58,14 +58,14 @@ from plait.apps import (
     withheld,
 )
 from plait.apps.api import App
-from plait.model.view.facets import KeyKind
+from plait.model.view.records import KeyKind
 
-WAYS_TO_STATIONS = (
-    App(4, "resolve", "station", resolve.station),
-    App(5, "l2", "station", l2.station),
-    App(19, "neighbour", "station", neighbour.station),
+WAYS_TO_ENDPOINTS = (
+    App(4, "resolve", "station", resolve.endpoint),
+    App(5, "l2", "station", l2.endpoint),
+    App(19, "neighbour", "station", neighbour.endpoint),
 )
-"""Their flows send packets to a station, and forbid nothing if it is on another host."""
+"""Their flows send packets to an endpoint, and forbid nothing if it is on another host."""
 
 RULES = App(21, "rules", "rule", rules.rule)
 """Its flows decide, and count, for rules."""
@@ -78,7 +78,7 @@ SERVICES = App(32, "services", "service", balance.service)
 
 ASKED_SERVICES = App(122, "asked services", "backends", ask.backends)
 OPEN_QUESTIONS = App(124, "open questions", "question", ask.question)
-SPARING = (App(123, "asked endpoints", "station", ask.station), OPEN_QUESTIONS)
+SPARING = (App(123, "asked endpoints", "station", ask.endpoint), OPEN_QUESTIONS)
 """Their flows spare packets a question that is answered, and count them. They follow from no intent."""
 
 DIRECT_CONNECTIONS = App(135, "direct connections", "direct connection", direct_connections.connection)
@@ -88,26 +88,26 @@ APPS: tuple[App, ...] = (
     App(1, "switch", "switch", switch.switch),
     App(2, "transport", "network", transport.network),
     App(67, "other ports", "host", transport.host),
-    App(3, "port_security", "station", port_security.station, is_local=True),
-    *WAYS_TO_STATIONS,
+    App(3, "port_security", "station", port_security.endpoint, is_local=True),
+    *WAYS_TO_ENDPOINTS,
     App(6, "multicast", "network", multicast.network),
     App(112, "multicast routing", "network", multicast_routing.network),
     App(7, "assignment", "network", assignment.network),
-    App(8, "claims", "station", assignment.station, is_local=True),
+    App(8, "claims", "station", assignment.endpoint, is_local=True),
     App(17, "gateway", "interface", gateway.interface),
     App(18, "route", "router", route.router),
     App(20, "tracking", "switch", tracking.switch),
     RULES,
     DEFAULTS,
-    App(23, "members", "station", members.station),
+    App(23, "members", "station", members.endpoint),
     App(24, "address groups", "prefix", members.prefix),
     App(25, "rule slots", "slot", rule_slots.slot),
-    App(40, "qos", "station", qos.station, is_local=True),
+    App(40, "qos", "station", qos.endpoint, is_local=True),
     App(41, "floating qos", "floating", qos.floating),
     App(27, "external", "network", external.network),
     App(28, "exit", "exit", exit.exit),
     App(74, "host uplink", "network", host_uplink.network),
-    App(29, "leaving", "station", leaving.station, is_local=True),
+    App(29, "leaving", "station", leaving.endpoint, is_local=True),
     App(30, "floating", "floating", floating.floating),
     App(73, "next hops outside", "router", way_out.next_hops),
     App(72, "shared floating", "floating", fronts.floating),
@@ -116,7 +116,7 @@ APPS: tuple[App, ...] = (
     App(60, "answers from outside", "network", uplink.network),
     App(76, "withheld addresses", "withheld", withheld.address),
     App(68, "physical network", "network", physical.network),
-    App(69, "endpoints on physical networks", "station", physical.station, is_local=True),
+    App(69, "endpoints on physical networks", "station", physical.endpoint, is_local=True),
     App(71, "routers on physical networks", "interface", physical.interface),
     SERVICES,
     App(66, "backends", "backends", balance.backends),
@@ -127,18 +127,18 @@ APPS: tuple[App, ...] = (
     App(42, "refusals", "switch", refusals.switch),
     App(37, "host services", "switch", host_services.switch),
     App(38, "host's addresses", "network", host_services.network),
-    App(39, "to host services", "station", host_services.station, is_local=True),
-    App(43, "DNS answers", "station", dns_answers.station, is_local=True),
+    App(39, "to host services", "station", host_services.endpoint, is_local=True),
+    App(43, "DNS answers", "station", dns_answers.endpoint, is_local=True),
     App(65, "answers to checks", "backends of port", host_services.checks),
-    App(70, "metadata", "station", metadata.station, is_local=True),
+    App(70, "metadata", "station", metadata.endpoint, is_local=True),
     App(61, "gateway hosts", "router", gateway_hosts.router),
     App(62, "peers", "switch", peers.switch),
     App(160, "tunnel probes", "switch", tunnel_probes.switch),
     App(63, "routers elsewhere", "router", remote_prefixes.router),
     App(64, "remote prefixes", "remote prefix", remote_prefixes.prefix),
-    App(75, "subports", "station", subports.station, is_local=True),
+    App(75, "subports", "station", subports.endpoint, is_local=True),
     App(150, "chains", "chain", chains.chain),
-    App(151, "ends of chains", "station", chains.station),
+    App(151, "ends of chains", "station", chains.endpoint),
     App(120, "ask", "switch", ask.switch),
     App(121, "asked networks", "network", ask.network),
     ASKED_SERVICES,
@@ -147,12 +147,12 @@ APPS: tuple[App, ...] = (
     App(130, "direct link", "switch", direct.switch),
     App(131, "direct hosts", "host", direct.host),
     App(132, "direct networks", "network", direct.network),
-    App(133, "direct endpoints", "station", direct.station),
+    App(133, "direct endpoints", "station", direct.endpoint),
     App(134, "hosts with numbered connections", "host", direct_connections.host),
     DIRECT_CONNECTIONS,
-    App(170, "restraints", "station", restraints.station, is_local=True),
+    App(170, "restraints", "station", restraints.endpoint, is_local=True),
     App(171, "meters of logs", "switch", verdicts.switch),
-    App(110, "mirrored ports", "station", mirrors.station, is_local=True),
+    App(110, "mirrored ports", "station", mirrors.endpoint, is_local=True),
     App(111, "mirrors", "mirror", mirrors.mirror),
     App(113, "tunnels to collectors", "host", mirrors.host),
 )
@@ -161,7 +161,7 @@ APPS: tuple[App, ...] = (
 OBSERVING: tuple[App, ...] = (
     App(80, "observations", "switch", observing.switch),
     App(81, "observed networks", "network", observing.network),
-    App(82, "observed endpoints", "station", observing.station),
+    App(82, "observed endpoints", "station", observing.endpoint),
 )
 """Apps that run only while the host is observed."""
 

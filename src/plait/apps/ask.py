@@ -134,15 +134,15 @@ def chain(lens: Lens, id: str) -> Iterator[Flow]:
             yield _ask(Table.CHAIN_END, returned, network)
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Let rules judge the packets from and to a known endpoint."""
-    station = lens.station(id)
-    network = None if station is None else _asked(lens, station.network)
-    if station is None or network is None:
+    endpoint = lens.endpoint(id)
+    network = None if endpoint is None else _asked(lens, endpoint.network)
+    if endpoint is None or network is None:
         return
-    macs = {station.mac_of(address) for address in station.ips if ":" in address}
+    macs = {endpoint.mac_of(address) for address in endpoint.ips if ":" in address}
     link_locals = (str(IPv6Address(link_local_number(mac_number(mac)))) for mac in macs)
-    yield from (_spare(*each) for each in _other_sides(lens, network, (*station.ips, *link_locals)))
+    yield from (_spare(*each) for each in _other_sides(lens, network, (*endpoint.ips, *link_locals)))
 
 
 def question(lens: Lens, id: str) -> Iterator[Flow]:

@@ -70,19 +70,19 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
         )
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Send an endpoint's announcements of the single addresses of its pairs to the agent."""
-    station = lens.station(id)
-    if station is None or station.ofport is None:
+    endpoint = lens.endpoint(id)
+    if endpoint is None or endpoint.ofport is None:
         return
-    network = lens.network(station.network)
+    network = lens.network(endpoint.network)
     uplink = None if network is None else lens.uplink(network)
     # On a physical network others have to know it, too.
     on = b"" if uplink is None else output(uplink)
     claim = apply(punt(Punt.CLAIM, DISCOVERY_BYTES), on)
-    for prefix, mac in station.pairs:
+    for prefix, mac in endpoint.pairs:
         address, _, bits = prefix.partition("/")
-        sender = {"in_port": station.ofport, "eth_src": mac_number(mac)}
+        sender = {"in_port": endpoint.ofport, "eth_src": mac_number(mac)}
         if bits == "32":
             number = ipv4_number(address)
             arp = {**sender, "eth_type": ETH_ARP, "arp_spa": number}

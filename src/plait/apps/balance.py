@@ -69,9 +69,9 @@ def backends(lens: Lens, id: str) -> Iterator[Flow]:
         return
     backends = lens.backends(id)
     here = [
-        (backend, station.ofport)
+        (backend, endpoint.ofport)
         for backend in backends
-        if (station := lens.station(backend.port)) is not None and station.ofport is not None
+        if (endpoint := lens.endpoint(backend.port)) is not None and endpoint.ofport is not None
     ]
     taking = taking_of(lens, service, backends)
     for address in service.ips:
@@ -125,8 +125,8 @@ def is_living(lens: Lens, service: Service, backend: Backend) -> bool:
 
     An unknown one counts as living until a packet has asked for the service, so its connections stay.
     """
-    station = lens.station(backend.port)
-    is_reached = station is not None and (station.host is None or lens.host(station.host) is not None)
+    endpoint = lens.endpoint(backend.port)
+    is_reached = endpoint is not None and (endpoint.host is None or lens.host(endpoint.host) is not None)
     if not is_reached and not lens.has_to_ask(service, backend):
         return False
     health = None if service.health is None else lens.backend_health(service.id, backend.port)

@@ -32,13 +32,13 @@ from plait.flows.registers import FIRST_CHOICE, NETWORK, POLICY, SECOND_CHOICE, 
 from plait.flows.vtep import tunnel_to
 from plait.model.chains import MAX_POSITION, Chain, Function, Member, OnFailure
 from plait.model.slots import port_prefixes
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.openflow.actions import apply, conjunction, goto, instructions, multipath, set_field
 from plait.wire.openflow.oxm import match
 
 _LOWEST_PRIORITY = 1000
-"""In L2: above all flows to stations."""
+"""In L2: above all flows to endpoints."""
 _TO_CHAIN = goto(Table.CHAIN)
 
 
@@ -53,29 +53,29 @@ def chain(lens: Lens, id: str) -> Iterator[Flow | Meter]:
         yield from course.from_members()
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """A station as a receiver: packets to it enter its chains, and find it again behind the last function."""
-    station = lens.station(id)
-    chains = lens.chains_of(station.groups) if station is not None and station.groups else ()
-    network = lens.network(station.network) if station is not None and chains else None
-    if station is None or network is None:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+    """An endpoint as a receiver: packets to it enter its chains, and return to it after the last function."""
+    endpoint = lens.endpoint(id)
+    chains = lens.chains_of(endpoint.groups) if endpoint is not None and endpoint.groups else ()
+    network = lens.network(endpoint.network) if endpoint is not None and chains else None
+    if endpoint is None or network is None:
         return
     for chain, direction in product(chains, Direction):
         number = lens.chain_number(chain.id)
-        if number is None or set(station.groups).isdisjoint(_ends(chain, direction)[1]):
+        if number is None or set(endpoint.groups).isdisjoint(_ends(chain, direction)[1]):
             continue
-        is_joined = lens.networks_of_functions(chain.id) <= set(lens.joined(station.network))
+        is_joined = lens.networks_of_functions(chain.id) <= set(lens.joined(endpoint.network))
         clause = apply(conjunction(_conjunction(number, direction, is_joined=is_joined), 1, 2))
-        for mac in {station.mac, *(mac for _, mac in station.macs)}:
+        for mac in {endpoint.mac, *(mac for _, mac in endpoint.macs)}:
             to_mac = match(**NETWORK.is_(network.vni), eth_dst=mac_number(mac))
             yield flow(Table.L2, _priority(chain, direction), to_mac, clause)
         if is_joined and lens.has_members_here(chain.id):
-            yield from _to_receiver(station, network.vni, step_mark(number, direction))
+            yield from _to_receiver(endpoint, network.vni, step_mark(number, direction))
 
 
-def _to_receiver(station: Station, vni: int, mark: int) -> Iterator[Flow]:
-    for address in station.ips:
-        found = apply(NETWORK.set(vni), set_field("eth_dst", mac_number(station.mac_of(address))))
+def _to_receiver(endpoint: ResolvedEndpoint, vni: int, mark: int) -> Iterator[Flow]:
+    for address in endpoint.ips:
+        found = apply(NETWORK.set(vni), set_field("eth_dst", mac_number(endpoint.mac_of(address))))
         asked = match(**STEP.is_(mark), **prefix_match(address, "dst"))
         yield flow(Table.CHAIN_END, 100, asked, instructions(found, goto(Table.L2)))
 
@@ -162,7 +162,7 @@ class _Course:
 
     def _way_to(self, function: Function, member: Member) -> bytes:
         """Return the instructions that send a packet to a member; none if its port is nowhere."""
-        entrance = self._lens.station(self._direction.way_through(member)[0])
+        entrance = self._lens.endpoint(self._direction.way_through(member)[0])
         network = None if entrance is None else self._lens.network(entrance.network)
         if entrance is None or network is None:
             return b""

@@ -33,8 +33,8 @@ from plait.flows.vtep import to_vtep, tunnel_to
 from plait.model.entities import MAX_VNI, Network
 from plait.model.segments import DirectLink, DirectRange
 from plait.model.view.direct import direct_address
-from plait.model.view.facets import DirectHere, Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import DirectHere, ResolvedEndpoint
 from plait.wire.internet import (
     ARP_REPLY,
     ETH_ARP,
@@ -154,18 +154,18 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
             yield flow(Table.DIRECT_JOINED, 100, pair, instructions(routed, goto(Table.L2)))
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """An endpoint with a number, here or elsewhere."""
-    station = lens.station(id)
-    if station is None or not station.direct_number:
+    endpoint = lens.endpoint(id)
+    if endpoint is None or not endpoint.direct_number:
         return
-    network, here = lens.network(station.network), here_of(lens)
+    network, here = lens.network(endpoint.network), here_of(lens)
     if network is None or not network.is_direct or here is None:
         return
-    if station.ofport is not None:
-        yield from _own_station(here, network, station, station.ofport)
+    if endpoint.ofport is not None:
+        yield from _own_endpoint(here, network, endpoint, endpoint.ofport)
     else:
-        yield from _far_station(lens, here, network, station)
+        yield from _far_endpoint(lens, here, network, endpoint)
 
 
 def shared_ranges(link: DirectLink, far: DirectLink) -> Iterator[tuple[DirectRange, DirectRange]]:
@@ -173,20 +173,20 @@ def shared_ranges(link: DirectLink, far: DirectLink) -> Iterator[tuple[DirectRan
     return ((own, theirs) for own in link.ranges if (theirs := far.range(own.version)) is not None)
 
 
-def _own_station(here: Here, network: Network, station: Station, ofport: int) -> Iterator[Flow]:
+def _own_endpoint(here: Here, network: Network, endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
     for own in here.link.ranges:
-        if (address := direct_address(station, own.version)) is None:
+        if (address := direct_address(endpoint, own.version)) is None:
             continue
         sent = match(in_port=ofport, **prefix_match(address, "src"))
-        noted = apply(SENDER_NUMBER.set(station.direct_number))
+        noted = apply(SENDER_NUMBER.set(endpoint.direct_number))
         yield flow(Table.DIRECT_SENDER, 100, sent, instructions(noted, goto(Table.DIRECT)))
         if own.is_single:
             continue
-        underlay = own.address(station.direct_number)
+        underlay = own.address(endpoint.direct_number)
         yield _answer(here, underlay)
         restored = apply(
             set_address("dst", address),
-            set_field("eth_dst", mac_number(station.mac)),
+            set_field("eth_dst", mac_number(endpoint.mac)),
             NETWORK.set(network.vni),
             FROM_TUNNEL.set(1),
         )
@@ -194,27 +194,27 @@ def _own_station(here: Here, network: Network, station: Station, ofport: int) ->
         yield flow(Table.DIRECT_TO, 100, to_it, instructions(restored, goto(Table.DIRECT_JOINED)))
 
 
-def _far_station(lens: Lens, here: Here, network: Network, station: Station) -> Iterator[Flow]:
-    living, far = lens.host(station.host or ""), lens.direct_link(station.host or "")
+def _far_endpoint(lens: Lens, here: Here, network: Network, endpoint: ResolvedEndpoint) -> Iterator[Flow]:
+    living, far = lens.host(endpoint.host or ""), lens.direct_link(endpoint.host or "")
     mtu_bytes = lens.mtu_bytes(network)
     if living is None or far is None or mtu_bytes is None:
         return
     largest = min(mtu_bytes + ETHERNET_HEADER_BYTES, _LARGEST_CHECKED_BYTES)
-    mac = mac_number(station.mac)
+    mac = mac_number(endpoint.mac)
     for own, theirs in shared_ranges(here.link, far):
-        address = direct_address(station, theirs.version)
-        if address is None or station.direct_number > theirs.last_number:
+        address = direct_address(endpoint, theirs.version)
+        if address is None or endpoint.direct_number > theirs.last_number:
             continue
         to_it = match(**NETWORK.is_(network.vni), eth_dst=mac, **prefix_match(address, "dst"))
         noted = apply(
             tunnel_to(living.vtep),
-            RECEIVER_NUMBER.set(station.direct_number),
+            RECEIVER_NUMBER.set(endpoint.direct_number),
             check_pkt_larger(largest, OVERSIZE.field, OVERSIZE.offset),
         )
         yield flow(Table.L2, 105, to_it, instructions(noted, goto(Table.DIRECT_SENDER)))
         if own.numbers_connections(theirs):
             continue
-        from_it = match(**prefix_match(theirs.address(station.direct_number), "src"))
+        from_it = match(**prefix_match(theirs.address(endpoint.direct_number), "src"))
         restored = apply(set_address("src", address), set_field("eth_src", mac), SENDER.set(network.vni))
         yield flow(Table.DIRECT_FROM, 100, from_it, instructions(restored, goto(Table.DIRECT_TO)))
 

@@ -22,8 +22,8 @@ from plait.flows.vtep import to_vtep
 from plait.model.direct import CONNECTION_NUMBERS, MESSAGE_PORT, DirectConnection
 from plait.model.entities import Network
 from plait.model.view.direct import direct_address
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_TCP, PROTO_UDP, TCP_ACK, TCP_FIN, TCP_RST
 from plait.wire.openflow.actions import WHOLE_PACKET, apply, goto, instructions, set_field
 from plait.wire.openflow.oxm import Value, match
@@ -52,7 +52,7 @@ class Ways(NamedTuple):
 
 
 class _End(NamedTuple):
-    station: Station
+    endpoint: ResolvedEndpoint
     network: Network
     address: str
 
@@ -114,15 +114,19 @@ def ways_of(lens: Lens, connection: DirectConnection) -> Ways | None:
     ours, theirs, leave = here.link.range(version), link.range(version), here.leave(link, version)
     if ours is None or theirs is None or leave is None:
         return None
-    if own.station.ofport is None or far.station.host != connection.host:
+    if own.endpoint.ofport is None or far.endpoint.host != connection.host:
         return None
     inside = (own.address, ends.own_port), (far.address, ends.far_port)
     outside = (ours.own, connection.number), (theirs.public, connection.far_port)
-    sent = {"in_port": own.station.ofport, **NETWORK.is_(far.network.vni), **_between(ends.protocol, *inside)}
+    sent = {
+        "in_port": own.endpoint.ofport,
+        **NETWORK.is_(far.network.vni),
+        **_between(ends.protocol, *inside),
+    }
     restored = (
         _written(ends.protocol, *reversed(inside)),
-        set_field("eth_src", mac_number(far.station.mac)),
-        set_field("eth_dst", mac_number(own.station.mac)),
+        set_field("eth_src", mac_number(far.endpoint.mac)),
+        set_field("eth_dst", mac_number(own.endpoint.mac)),
         NETWORK.set(own.network.vni) + SENDER.set(far.network.vni) + FROM_TUNNEL.set(1),
     )
     return Ways(
@@ -133,14 +137,14 @@ def ways_of(lens: Lens, connection: DirectConnection) -> Ways | None:
 
 
 def _end(lens: Lens, id: str, version: int) -> _End | None:
-    station = lens.station(id)
-    if station is None:
+    endpoint = lens.endpoint(id)
+    if endpoint is None:
         return None
-    network, address = lens.network(station.network), direct_address(station, version)
+    network, address = lens.network(endpoint.network), direct_address(endpoint, version)
     return (
         None
         if network is None or not network.is_direct or address is None
-        else _End(station, network, address)
+        else _End(endpoint, network, address)
     )
 
 

@@ -31,17 +31,17 @@ _MEASURED = instructions(
 )
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of an endpoint of this host whose DNS server is its own, or not known yet."""
-    station = lens.station(id)
-    port = None if station is None or station.ofport is None else lens.port(id)
-    if station is None or station.ofport is None or port is None or port.other_names is OtherNames.FORWARD:
+    endpoint = lens.endpoint(id)
+    port = None if endpoint is None or endpoint.ofport is None else lens.port(id)
+    if endpoint is None or endpoint.ofport is None or port is None or port.other_names is OtherNames.FORWARD:
         return
     services = lens.host_services()
     if services is None or not services.ofport or not services.has_names:
         return
-    for address, alias in aliases(station):
-        to_port = {**OUT_PORT.is_(station.ofport), **prefix_match(address, "dst"), "ip_proto": PROTO_UDP}
+    for address, alias in aliases(endpoint):
+        to_port = {**OUT_PORT.is_(endpoint.ofport), **prefix_match(address, "dst"), "ip_proto": PROTO_UDP}
         yield flow(Table.RESTORE, _PRIORITY, match(**to_port, udp_src=dns.PORT, ip_frag=(0, 1)), _MEASURED)
         family, bits = ("ipv6", 128) if ":" in address else ("ipv4", 32)
         turned = apply(
@@ -53,5 +53,5 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
         to_resolver = instructions(meter(meter_of_names(lens, id)), turned, goto(Table.DELIVER))
         yield flow(Table.DNS_ANSWER, 100, match(**to_port, **OVERSIZE.is_(0)), to_resolver)
         reply = match(**prefix_match(alias, "dst"), ip_proto=PROTO_UDP, udp_src=DNS_ANSWERS_PORT)
-        restored = apply(set_field("udp_src", dns.PORT), to_endpoint(station, station.ofport, address))
+        restored = apply(set_field("udp_src", dns.PORT), to_endpoint(endpoint, endpoint.ofport, address))
         yield flow(Table.HOST, 110, reply, instructions(restored, goto(Table.DELIVER)))

@@ -16,8 +16,8 @@ from plait.flows.zones import LAST_PORT, nat_zone
 from plait.model.entities import Network
 from plait.model.routers import RouterInterface
 from plait.model.topology import span
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import (
     apply,
@@ -41,16 +41,16 @@ class Inside(NamedTuple):
     filter: Filter
 
 
-def inside(lens: Lens, station: Station, address: str, external: Network) -> Inside | None:
-    """The ingress to an address of a station, if it is here and a router connects it to `external`."""
-    ofport = station.ofport
-    network, filter = lens.network(station.network), filter_of(lens, station)
-    gateway = gateway_of(lens, station.network, address, external)
+def inside(lens: Lens, endpoint: ResolvedEndpoint, address: str, external: Network) -> Inside | None:
+    """The ingress to an address of an endpoint, if it is here and a router connects it to `external`."""
+    ofport = endpoint.ofport
+    network, filter = lens.network(endpoint.network), filter_of(lens, endpoint)
+    gateway = gateway_of(lens, endpoint.network, address, external)
     if ofport is None or ofport > LAST_PORT or network is None or filter is None or gateway is None:
         return None
     if filter != UNFILTERED:
         filter = filter._replace(domain=0)
-    return Inside(station.mac_of(address), ofport, network, gateway, filter)
+    return Inside(endpoint.mac_of(address), ofport, network, gateway, filter)
 
 
 def gateway_of(lens: Lens, network: str, address: str, external: Network) -> RouterInterface | None:

@@ -9,8 +9,8 @@ from plait.apps.verdicts import is_stateful
 from plait.flows.pipeline import Table
 from plait.flows.registers import DOMAIN, NAT_ZONE, OUT_PORT, POLICY
 from plait.flows.zones import nat_zone
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import ct, resubmit
 
@@ -34,15 +34,15 @@ class Filter(NamedTuple):
 UNFILTERED = Filter()
 
 
-def filter_of(lens: Lens, station: Station) -> Filter | None:
+def filter_of(lens: Lens, endpoint: ResolvedEndpoint) -> Filter | None:
     """Return the filter of a port of this host; None while its policy is not known."""
-    if not station.policy:
+    if not endpoint.policy:
         return UNFILTERED
-    number, domain = lens.policy_number(station.policy), lens.domain(station.network)
-    are_known = all(lens.group(group) is not None for group in station.groups)
+    number, domain = lens.policy_number(endpoint.policy), lens.domain(endpoint.network)
+    are_known = all(lens.group(group) is not None for group in endpoint.groups)
     if not number or not domain or not are_known:
         return None
-    return Filter(number, domain, is_stateful(lens, station.groups))
+    return Filter(number, domain, is_stateful(lens, endpoint.groups))
 
 
 def receiver(ofport: int) -> bytes:

@@ -45,10 +45,10 @@ def floating_here(lens: Lens, id: str) -> FloatingHere | None:
     floating = lens.floating(id)
     if floating is None or floating.port_network is None or floating.inside is None:
         return None
-    external, station = lens.network(floating.network), lens.holder(floating.port_network, floating.inside)
+    external, endpoint = lens.network(floating.network), lens.holder(floating.port_network, floating.inside)
     if external is None or lens.uplink(external) is None:
         return None
-    to = None if station is None else inside(lens, station, floating.inside, external)
+    to = None if endpoint is None else inside(lens, endpoint, floating.inside, external)
     return None if to is None else FloatingHere(floating, external, floating.inside, to)
 
 

@@ -18,9 +18,9 @@ from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import NETWORK, POLICY, STEP
 from plait.model.chains import Function, Member
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
 from plait.model.view.metering import of_probes
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import apply, goto, instructions, set_field
 from plait.wire.openflow.oxm import match
@@ -37,14 +37,14 @@ def members_here(lens: Lens, function: Function) -> list[Member]:
 
 def is_living(lens: Lens, function: Function, member: Member) -> bool:
     """Whether both ports of a member are up on one host, and its probes have not failed."""
-    ingress, egress = map(lens.station, member.ports)
+    ingress, egress = map(lens.endpoint, member.ports)
     if ingress is None or egress is None or ingress.host != egress.host:
         return False
     health = None if function.probe_ms is None else lens.member_health(function, member)
     return health is None or health.is_alive
 
 
-def way_in(function: Function, entrance: Station, vni: int, direction: Direction) -> bytes:
+def way_in(function: Function, entrance: ResolvedEndpoint, vni: int, direction: Direction) -> bytes:
     """Return the instructions that hand a packet to a member's port on this host, past the port's groups."""
     assert entrance.ofport is not None
     source, destination = macs_into(function.mode, direction, entrance.mac)
@@ -74,7 +74,7 @@ def passage(
         yield from _probes(lens, function, exit, direction)
 
 
-def _out_of(exit: Station, direction: Direction, actions: bytes, table: Table) -> Iterator[Flow]:
+def _out_of(exit: ResolvedEndpoint, direction: Direction, actions: bytes, table: Table) -> Iterator[Flow]:
     """The policy is cleared, so that no packet enters a chain a second time."""
     assert exit.ofport is not None
     onward = apply(POLICY.set(0), set_field("eth_src", SIDE_MACS[direction]), actions)
@@ -86,7 +86,9 @@ def _out_of(exit: Station, direction: Direction, actions: bytes, table: Table) -
         yield flow(Table.PORT_SECURITY, _priority(exit) + 1, own, goto(Table.RESOLVE))
 
 
-def _probes(lens: Lens, function: Function, exit: Station, direction: Direction) -> Iterator[Flow | Meter]:
+def _probes(
+    lens: Lens, function: Function, exit: ResolvedEndpoint, direction: Direction
+) -> Iterator[Flow | Meter]:
     """Each function has a meter of its own, so that no other's flood makes it seem dead."""
     assert exit.ofport is not None
     number = None if function.probe_ms is None else lens.meter_number(of_probes(function.id))
@@ -100,11 +102,11 @@ def _probes(lens: Lens, function: Function, exit: Station, direction: Direction)
         yield flow(Table.PORT_SECURITY, _priority(exit) + 2, probe, to_agent)
 
 
-def _priority(exit: Station) -> int:
+def _priority(exit: ResolvedEndpoint) -> int:
     """Between a port's own addresses and its address pairs, or above the flow that admits everything."""
     return 96 if exit.security else 305
 
 
-def _here(lens: Lens, port: str) -> Station | None:
-    station = lens.station(port)
-    return station if station is not None and station.ofport is not None else None
+def _here(lens: Lens, port: str) -> ResolvedEndpoint | None:
+    endpoint = lens.endpoint(port)
+    return endpoint if endpoint is not None and endpoint.ofport is not None else None

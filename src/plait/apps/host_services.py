@@ -23,8 +23,8 @@ from plait.flows.punt import CHECK_METERS, NAMES_METER, Punt, meter_of_reader, p
 from plait.flows.registers import NETWORK, OUT_PORT
 from plait.model.host_address import RESOLVERS, checked_from, link_local, resolver_of
 from plait.model.services import Check, Service
-from plait.model.view.facets import HostServices, Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import HostServices, ResolvedEndpoint
 from plait.wire.internet import (
     ECHO_REQUEST_V6,
     ETH_IPV4,
@@ -88,22 +88,22 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
         yield flow(Table.RESOLVE, _PING_PRIORITY, match(**here), _TO_LOCAL)
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows between an endpoint of this host and the host's services."""
-    station = lens.station(id)
-    services = lens.host_services() if station is not None and station.ofport is not None else None
-    if services is None or station is None or station.ofport is None:
+    endpoint = lens.endpoint(id)
+    services = lens.host_services() if endpoint is not None and endpoint.ofport is not None else None
+    if services is None or endpoint is None or endpoint.ofport is None:
         return
-    for address, alias in aliases(station):
+    for address, alias in aliases(endpoint):
         if not services.ofport:
-            handed = apply(punt(Punt.NAME, _QUERY_BYTES, meter=meter_of_reader(station.ofport)))
-            yield from _names(lens, station, address, handed, (_BY_UDP,))
+            handed = apply(punt(Punt.NAME, _QUERY_BYTES, meter=meter_of_reader(endpoint.ofport)))
+            yield from _names(lens, endpoint, address, handed, (_BY_UDP,))
             continue
-        yield from_services(station, station.ofport, address, alias)
+        yield from_services(endpoint, endpoint.ofport, address, alias)
         if services.has_names:
             onward = apply(to_services(services, alias))
             asked = instructions(meter(meter_of_names(lens, id)), onward, _TO_DELIVER)
-            yield from _names(lens, station, address, asked, (_BY_UDP, _BY_TCP))
+            yield from _names(lens, endpoint, address, asked, (_BY_UDP, _BY_TCP))
 
 
 def meter_of_names(lens: Lens, port: str) -> int:
@@ -118,9 +118,9 @@ def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 
     Separate from the endpoint's other flows, which stay as they are when it becomes a backend or is removed.
     """
-    station = lens.station(id)
-    services = lens.host_services() if station is not None and station.ofport is not None else None
-    if services is None or station is None or station.ofport is None:
+    endpoint = lens.endpoint(id)
+    services = lens.host_services() if endpoint is not None and endpoint.ofport is not None else None
+    if services is None or endpoint is None or endpoint.ofport is None:
         return
     behind = [
         (backend, service, network)
@@ -131,9 +131,9 @@ def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     if not behind or not services.ofport:
         return
     checks_per_s = sum(1000 / service.health.interval_ms for _, service, _ in behind if service.health)
-    own = packets_per_s(CHECK_METERS[station.ofport], round(_PACKETS_OF_CHECK * max(checks_per_s, 1)))
+    own = packets_per_s(CHECK_METERS[endpoint.ofport], round(_PACKETS_OF_CHECK * max(checks_per_s, 1)))
     yield own
-    for address, alias in aliases(station):
+    for address, alias in aliases(endpoint):
         way = instructions(meter(own.id), apply(to_services(services, alias)), _TO_DELIVER)
         checked = {
             (checked_from(address, network, lens.subnets(network.id), service), _protocol(service))
@@ -141,18 +141,18 @@ def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
             if address in backend.ips
         }
         for source, check in sorted(checked):
-            answer = {**_sent(station.ofport, address), **_match(source, "dst")}
+            answer = {**_sent(endpoint.ofport, address), **_match(source, "dst")}
             for part in _answers(check, is_v6=":" in address):
                 yield flow(Table.RESOLVE, _TO_SERVICES_PRIORITY, match(**answer, **part), way)
 
 
-def aliases(station: Station) -> Iterator[tuple[str, str]]:
+def aliases(endpoint: ResolvedEndpoint) -> Iterator[tuple[str, str]]:
     """(address, alias) of an endpoint of this host; addresses too many to count have none."""
-    assert station.ofport is not None
+    assert endpoint.ofport is not None
     for version, alias in ((4, alias_v4), (6, alias_v6)):
-        addresses = [each for each in dict.fromkeys(station.ips) if (":" in each) == (version == 6)]
+        addresses = [each for each in dict.fromkeys(endpoint.ips) if (":" in each) == (version == 6)]
         for index, address in enumerate(addresses[:LINK_LOCAL]):
-            yield address, str(alias(station.ofport, index))
+            yield address, str(alias(endpoint.ofport, index))
 
 
 def to_services(services: HostServices, alias: str) -> bytes:
@@ -165,29 +165,29 @@ def _sent(ofport: int, address: str) -> dict[str, Any]:
     return {"in_port": ofport, **_match(address, "src")}
 
 
-def to_endpoint(station: Station, ofport: int, address: str) -> bytes:
+def to_endpoint(endpoint: ResolvedEndpoint, ofport: int, address: str) -> bytes:
     """Send a packet of the services to an endpoint's own address: the actions before DELIVER."""
-    mac = mac_number(station.mac_of(address))
+    mac = mac_number(endpoint.mac_of(address))
     return set_field(*_destination(address)) + set_field("eth_dst", mac) + OUT_PORT.set(ofport)
 
 
-def from_services(station: Station, ofport: int, address: str, alias: str) -> Flow:
+def from_services(endpoint: ResolvedEndpoint, ofport: int, address: str, alias: str) -> Flow:
     """The flow by which packets to `alias` reach an endpoint at its own address."""
-    way = apply(to_endpoint(station, ofport, address))
+    way = apply(to_endpoint(endpoint, ofport, address))
     return flow(Table.HOST, 100, match(**_match(alias, "dst")), instructions(way, _TO_DELIVER))
 
 
 def _names(
-    lens: Lens, station: Station, address: str, way: bytes, protocols: Iterable[dict[str, Any]]
+    lens: Lens, endpoint: ResolvedEndpoint, address: str, way: bytes, protocols: Iterable[dict[str, Any]]
 ) -> Iterator[Flow]:
     """Questions at the resolver of any subnet of the network, or at an address that is the same in all:
     which one an endpoint asks is up to it."""
-    assert station.ofport is not None
-    network = lens.network(station.network)
+    assert endpoint.ofport is not None
+    network = lens.network(endpoint.network)
     found = [] if network is None else [resolver_of(network, each) for each in lens.subnets(network.id)]
     found += (link_local(version=6), *RESOLVERS)
     for resolver in sorted({each for each in found if each is not None and _are_alike(each, address)}):
-        asked = {**_sent(station.ofport, address), **_match(resolver, "dst")}
+        asked = {**_sent(endpoint.ofport, address), **_match(resolver, "dst")}
         for protocol in protocols:
             yield flow(Table.RESOLVE, _TO_SERVICES_PRIORITY, match(**asked, **protocol), way)
 

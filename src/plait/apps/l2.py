@@ -23,33 +23,33 @@ _TO_RESTORE = goto(Table.RESTORE)
 _TO_TRANSPORT = goto(Table.TRANSPORT)
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows to one station."""
-    station = lens.station(id)
-    if station is None:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows to one endpoint."""
+    endpoint = lens.endpoint(id)
+    if endpoint is None:
         return
-    network = lens.network(station.network)
+    network = lens.network(endpoint.network)
     if network is None:
         return
-    macs = dict.fromkeys((station.mac, *dict(station.macs).values()))
-    if station.ofport is None:
+    macs = dict.fromkeys((endpoint.mac, *dict(endpoint.macs).values()))
+    if endpoint.ofport is None:
         if network.physical is not None:
             return  # It is on the wire: see `physical.py`.
-        host = lens.host(station.host or "")
+        host = lens.host(endpoint.host or "")
         if host is not None:
             way = _way_to(host.vtep)
             for mac in macs:
                 yield flow(Table.L2, 100, _destinations(network.vni)(mac_number(mac)), way)
         return
     destinations = [{**NETWORK.is_(network.vni), "eth_dst": mac_number(mac)} for mac in macs]
-    yield unknown_destination(station.ofport)
-    filter = filter_of(lens, station)
+    yield unknown_destination(endpoint.ofport)
+    filter = filter_of(lens, endpoint)
     if filter == UNFILTERED:
-        way = instructions(apply(receiver(station.ofport)), _TO_RESTORE)
+        way = instructions(apply(receiver(endpoint.ofport)), _TO_RESTORE)
         yield from (flow(Table.L2, 100, match(**each), way) for each in destinations)
     elif filter is not None:
         # Above the flow of a port that is not filtered, which may stand for a moment beside it.
-        way = apply(way_into(station.ofport, filter))
+        way = apply(way_into(endpoint.ofport, filter))
         for each, eth_type in product(destinations, ADMITTED_ETH_TYPES):
             yield flow(Table.L2, 110, match(**each, eth_type=eth_type), way)
 
@@ -62,7 +62,7 @@ def _destinations(vni: int) -> Callable[[int], bytes]:
 
 @lru_cache(maxsize=4096)
 def _way_to(vtep: str) -> bytes:
-    """Return the instructions that all stations of a host share."""
+    """Return the instructions that all endpoints of a host share."""
     return instructions(apply(tunnel_to(vtep)), _TO_TRANSPORT)
 
 

@@ -36,24 +36,26 @@ from plait.wire.openflow.oxm import Value, match
 _KNOWN: dict[str, Value] = {"ct_state": (State.TRACKED, State.TRACKED | State.NEW | State.INVALID)}
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Both families of one endpoint, by every router of its network that has egress."""
-    station = lens.station(id)
-    if station is None or station.ofport is None:
+    endpoint = lens.endpoint(id)
+    if endpoint is None or endpoint.ofport is None:
         return
-    for interface in lens.interfaces_on(station.network):
+    for interface in lens.interfaces_on(endpoint.network):
         router = lens.router(interface.router)
         if router is None or router.gateway is None:
             continue
         here = outside(lens, router.gateway.network)
         if here is None:
             continue
-        own = [address for address in station.ips if span(interface.prefix).covers(span(address))]
-        to = inside(lens, station, own[0], here.network) if own else None
+        own = [address for address in endpoint.ips if span(interface.prefix).covers(span(address))]
+        to = inside(lens, endpoint, own[0], here.network) if own else None
         if to is None:
             continue
         if interface.version == 6 and router.gateway.v6_way(interface.prefix) is V6Way.ROUTED:
-            beside = (each for each in lens.interfaces_on(station.network) if each.subnet == interface.subnet)
+            beside = (
+                each for each in lens.interfaces_on(endpoint.network) if each.subnet == interface.subnet
+            )
             others = filter(None, (lens.router(each.router) for each in beside if each.router != router.id))
             is_rivalled = any(each.gateway is not None for each in others)
             for address in own:

@@ -16,9 +16,9 @@ from plait.model.entities import Port
 from plait.model.external import Exit, FloatingAddress, Publication
 from plait.model.policy import Protocol
 from plait.model.routers import Router, RouterInterface
-from plait.model.view.facets import Key, KeyKind
 from plait.model.view.lens import Lens
 from plait.model.view.readers import Readers
+from plait.model.view.records import Key, KeyKind
 from plait.model.view.view import View
 from plait.wire.internet import PROTO_SCTP, PROTO_TCP, PROTO_UDP
 from plait.wire.openflow.mods import FlushConnections, OneWay

@@ -25,20 +25,20 @@ _LINK_LOCAL = "fe80::/64"
 _GROUPS_OF_THE_LINK = "ff02:"
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """The groups that a station's addresses are in."""
-    station = lens.station(id)
-    if station is None or not station.groups:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+    """The groups that an endpoint's addresses are in."""
+    endpoint = lens.endpoint(id)
+    if endpoint is None or not endpoint.groups:
         return
-    sets = _sets(lens, station.groups)
+    sets = _sets(lens, endpoint.groups)
     if not sets:
         return
-    for domain in lens.scopes(station.network):
-        for address in station.ips:
+    for domain in lens.scopes(endpoint.network):
+        for address in endpoint.ips:
             yield from _clauses(sets, address, in_domain(domain))
-    network = lens.network(station.network)
-    if network is not None and any(group.startswith(_GROUPS_OF_THE_LINK) for group in station.multicast):
-        mac = mac_number(station.mac)
+    network = lens.network(endpoint.network)
+    if network is not None and any(group.startswith(_GROUPS_OF_THE_LINK) for group in endpoint.multicast):
+        mac = mac_number(endpoint.mac)
         yield from _clauses(sets, _LINK_LOCAL, {**NETWORK.is_(network.vni)}, mac=mac)
 
 

@@ -19,8 +19,8 @@ from plait.flows.alias import LINK_LOCAL, alias_v6
 from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import Table
 from plait.flows.punt import meter_of_reader
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import PROTO_TCP, TCP_RST
 from plait.wire.openflow.actions import apply, goto, instructions, meter, set_field
 from plait.wire.openflow.oxm import match
@@ -38,14 +38,14 @@ _REFUSAL_PRIORITY = 110
 """In HOST, above all that goes to endpoints."""
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of one guest, in both directions."""
-    station = lens.station(id)
-    port = lens.port(id) if station is not None and station.ofport is not None else None
+    endpoint = lens.endpoint(id)
+    port = lens.port(id) if endpoint is not None and endpoint.ofport is not None else None
     services = lens.host_services() if port is not None and port.has_metadata else None
-    if station is None or station.ofport is None or services is None:
+    if endpoint is None or endpoint.ofport is None or services is None:
         return
-    ofport, mac = station.ofport, mac_number(services.mac)
+    ofport, mac = endpoint.ofport, mac_number(services.mac)
     answer = instructions(apply(set_field("eth_dst", mac)), _TO_ANSWER)
     for address in services.metadata:
         if ":" in address:
@@ -53,8 +53,8 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
         else:
             asked = match(in_port=ofport, **REQUEST, arp_tpa=ipv4_number(address))
         yield flow(Table.RESOLVE, HOST_PRIORITY, asked, answer)
-    beside = tuple(_link_local(station, ofport))
-    for own, alias in (*aliases(station), *beside):
+    beside = tuple(_link_local(endpoint, ofport))
+    for own, alias in (*aliases(endpoint), *beside):
         onward = apply(to_services(services, alias))
         way = instructions(meter(meter_of_reader(ofport).id), onward, _TO_DELIVER)
         for address in services.metadata:
@@ -63,14 +63,14 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
                 yield flow(Table.RESOLVE, _REQUEST_PRIORITY, match(**sent, **_REQUEST), way)
         yield flow(Table.HOST, _REFUSAL_PRIORITY, match(**prefix_match(alias, "dst"), **_REFUSAL), b"")
     for own, alias in beside:
-        yield from_services(station, ofport, own, alias)
+        yield from_services(endpoint, ofport, own, alias)
 
 
-def _link_local(station: Station, ofport: int) -> Iterator[tuple[str, str]]:
+def _link_local(endpoint: ResolvedEndpoint, ofport: int) -> Iterator[tuple[str, str]]:
     """(address, alias) of the link-local address that follows from the port's MAC, unless `aliases` has it.
 
     A guest asks from there at another link-local one (RFC 6724, 5).
     """
-    own = str(IPv6Address(link_local_number(mac_number(station.mac))))
-    if own not in station.ips and any(":" in each for each in station.ips):
+    own = str(IPv6Address(link_local_number(mac_number(endpoint.mac))))
+    if own not in endpoint.ips and any(":" in each for each in endpoint.ips):
         yield own, str(alias_v6(ofport, LINK_LOCAL))

@@ -27,8 +27,8 @@ from plait.flows.registers import FROM_TUNNEL, NETWORK, OUT_PORT
 from plait.flows.vtep import tunnel_to
 from plait.model.entities import LiveHost, Network, Transport
 from plait.model.mirrors import Collector, Copied, Mirroring
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_GRE, PROTO_UDP
 from plait.wire.openflow.actions import (
     apply,
@@ -54,16 +54,16 @@ def copies(lens: Lens, port: str, direction: Copied) -> bytes:
     return b"".join(clone(NETWORK.set(each.vni), _AS_NEW, resubmit(Table.MIRROR)) for each in mirrors)
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows for a source's ingress; `port_security.py` has its egress."""
-    station = lens.station(id)
-    if station is None or station.ofport is None or not (copied := copies(lens, id, Copied.INGRESS)):
+    endpoint = lens.endpoint(id)
+    if endpoint is None or endpoint.ofport is None or not (copied := copies(lens, id, Copied.INGRESS)):
         return
-    to_port = OUT_PORT.is_(station.ofport)
+    to_port = OUT_PORT.is_(endpoint.ofport)
     delivered = apply(copied, output_reg(OUT_PORT.field, 0, 16))
-    yield flow(Table.DELIVER, 102, match(**to_port), instructions(qos.receiving(lens, station), delivered))
+    yield flow(Table.DELIVER, 102, match(**to_port), instructions(qos.receiving(lens, endpoint), delivered))
     # The port does not receive its own multicast.
-    yield flow(Table.DELIVER, 103, match(**to_port, in_port=station.ofport), b"")
+    yield flow(Table.DELIVER, 103, match(**to_port, in_port=endpoint.ofport), b"")
 
 
 def mirror(lens: Lens, id: str) -> Iterator[Flow]:
@@ -74,7 +74,7 @@ def mirror(lens: Lens, id: str) -> Iterator[Flow]:
     first, is_sending = parts[0], any(map(lens.has_source_here, parts))
     if first.tunnel is not None and is_sending:
         yield from _to_collector(lens, first.vni, first.tunnel, here)
-    target = None if first.target is None else lens.station(first.target.port)
+    target = None if first.target is None else lens.endpoint(first.target.port)
     network = None if target is None else lens.network(target.network)
     if target is None or network is None:
         return
@@ -95,7 +95,9 @@ def host(lens: Lens, id: str) -> Iterator[Flow]:
         yield flow(Table.MIRROR, 120, match(**sent, ip_proto=PROTO_UDP, udp_dst=port), b"")
 
 
-def _to_port(lens: Lens, of: Mirroring, target: Station, ofport: int, network: Network) -> Iterator[Flow]:
+def _to_port(
+    lens: Lens, of: Mirroring, target: ResolvedEndpoint, ofport: int, network: Network
+) -> Iterator[Flow]:
     port = lens.port(target.id)
     if port is None or port.project != of.project:
         return

@@ -29,8 +29,8 @@ from plait.flows.registers import LINK, NETWORK, OUT_PORT
 from plait.flows.vtep import tunnel_to
 from plait.model.entities import Network
 from plait.model.qos import Way
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import apply, clone, ct, group, output, resubmit
 from plait.wire.openflow.mods import GroupType, bucket
@@ -96,13 +96,13 @@ def copies_to(lens: Lens, network: Network, members: Iterable[str]) -> Iterator[
     here: dict[int, Copy] = {}
     there: set[str] = set()
     for member in members:
-        station = lens.station(member)
-        if station is None:
+        endpoint = lens.endpoint(member)
+        if endpoint is None:
             continue
-        if station.ofport is not None:
-            if (filter := filter_of(lens, station)) is not None:
-                here[station.ofport] = _delivered(lens, station, station.ofport, filter)
-        elif station.host is not None and (host := lens.host(station.host)) is not None:
+        if endpoint.ofport is not None:
+            if (filter := filter_of(lens, endpoint)) is not None:
+                here[endpoint.ofport] = _delivered(lens, endpoint, endpoint.ofport, filter)
+        elif endpoint.host is not None and (host := lens.host(endpoint.host)) is not None:
             there.add(host.vtep)
     yield from (copy for _, copy in sorted(here.items()))
     if network.physical is not None:
@@ -112,13 +112,13 @@ def copies_to(lens: Lens, network: Network, members: Iterable[str]) -> Iterator[
     yield from (Copy(tunnel_to(vtep) + resubmit(Table.TRANSPORT)) for vtep in sorted(there))
 
 
-def _delivered(lens: Lens, station: Station, port: int, filter: Filter) -> Copy:
+def _delivered(lens: Lens, endpoint: ResolvedEndpoint, port: int, filter: Filter) -> Copy:
     """A copy for a port of this host, as fast as it may receive."""
     if filter.policy and filter.is_stateful:
         return Copy(way_into(port, filter), changes_packet=False, is_last=True)
     following = Table.UNTRACKED if filter.policy else Table.DELIVER
     actions = filter.marks + OUT_PORT.set(port)
-    if is_limited(lens, station, Way.INGRESS) or lens.mirrors_of(station.id):
+    if is_limited(lens, endpoint, Way.INGRESS) or lens.mirrors_of(endpoint.id):
         return Copy(actions + ct(zone=ZONE_OF_RECEIVER, table=following), changes_packet=False, is_last=True)
     return Copy(actions + resubmit(following))
 

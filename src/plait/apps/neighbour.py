@@ -13,28 +13,28 @@ from plait.wire.openflow.oxm import match
 _TO_L2 = goto(Table.L2)
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """The addresses of a station, of the families that its network has a router or a service for.
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+    """The addresses of an endpoint, of the families that its network has a router or a service for.
 
     No flows while packets can't reach it, so that senders receive an ICMP error.
     """
-    station = lens.station(id)
-    if station is None:
+    endpoint = lens.endpoint(id)
+    if endpoint is None:
         return
-    versions = lens.served_versions(station.network)
-    for interface in lens.interfaces_on(station.network):
+    versions = lens.served_versions(endpoint.network)
+    for interface in lens.interfaces_on(endpoint.network):
         versions.add(interface.version)
-    network = lens.network(station.network) if versions else None
-    if network is None or (station.host is not None and lens.host(station.host) is None):
+    network = lens.network(endpoint.network) if versions else None
+    if network is None or (endpoint.host is not None and lens.host(endpoint.host) is None):
         return
-    for address in station.ips:
+    for address in endpoint.ips:
         if ":" not in address and 4 in versions:
             key = key_of(network.vni, 4, ipv4_number(address))
         elif ":" in address and 6 in versions:
             key = key_of(network.vni, 6, ipv6_number(address))
         else:
             continue
-        mac = mac_number(station.mac_of(address))
+        mac = mac_number(endpoint.mac_of(address))
         yield Flow(key, instructions(apply(set_field("eth_dst", mac)), _TO_L2))
 
 

@@ -28,8 +28,8 @@ from plait.model.entities import Endpoint, Port
 from plait.model.observation import Filter, LiveProbe, Observation, Selector, Verdict
 from plait.model.policy import Protocol
 from plait.model.slots import port_prefixes
-from plait.model.view.facets import Key, Observed
 from plait.model.view.lens import Lens
+from plait.model.view.records import Key, Observed
 from plait.model.view.view import View
 from plait.wire.internet import (
     ETH_ARP,
@@ -143,10 +143,10 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
                 yield from _passing(each, table, _in_network(lens, id, prefixes, sides))
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """The project of a port of this host, and any endpoint that a filter names."""
-    port, ofport, station = lens.port(id), lens.ofport(id), lens.station(id)
-    known = station or port
+    port, ofport, endpoint = lens.port(id), lens.ofport(id), lens.endpoint(id)
+    known = endpoint or port
     if known is None:
         return
     if port is not None and ofport is not None:

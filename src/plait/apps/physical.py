@@ -68,25 +68,25 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     yield from _in(lens, network, uplink)
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """The path of replies to an endpoint here, and of packets of others here that leave their networks."""
-    station = lens.station(id)
-    network = None if station is None else lens.network(station.network)
+    endpoint = lens.endpoint(id)
+    network = None if endpoint is None else lens.network(endpoint.network)
     uplink = None if network is None else lens.uplink(network)
-    if station is None or station.ofport is None or network is None or uplink is None:
+    if endpoint is None or endpoint.ofport is None or network is None or uplink is None:
         return
-    mac = mac_number(station.mac)
+    mac = mac_number(endpoint.mac)
     answered = {**NETWORK.is_(network.vni), "in_port": uplink, "eth_dst": mac}
     for answer in ({"eth_type": ETH_ARP}, {**_ND, "icmpv6_type": ND_NEIGHBOUR_ADVERTISEMENT}):
-        yield flow(Table.RESOLVE, 210, match(**answered, **answer), apply(output(station.ofport)))
-    for address in station.ips:
+        yield flow(Table.RESOLVE, 210, match(**answered, **answer), apply(output(endpoint.ofport)))
+    for address in endpoint.ips:
         if ":" not in address:
             yield watch_sender(network.vni, ipv4_number(address), in_port=uplink)
     if lens.gateways_to(network.id):
-        for address in station.ips:
-            yield here_too(network, of_address(address, "dst"), mac_number(station.mac_of(address)))
+        for address in endpoint.ips:
+            yield here_too(network, of_address(address, "dst"), mac_number(endpoint.mac_of(address)))
         # The answer of a published port may have come by a tunnel.
-        for own in dict.fromkeys(map(station.mac_of, station.ips)):
+        for own in dict.fromkeys(map(endpoint.mac_of, endpoint.ips)):
             came_back = match(**NETWORK.is_(network.vni), eth_dst=mac_number(own))
             yield flow(Table.ENTER, 11, came_back, goto(Table.L2))
 

@@ -27,8 +27,8 @@ from plait.flows.punt import Punt, meter_of_asker, punt
 from plait.flows.registers import NAT_ZONE, NETWORK
 from plait.flows.zones import nat_zone
 from plait.model.mirrors import Copied
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import (
     ETH_ARP,
     ETH_IPV4,
@@ -52,32 +52,32 @@ _SHOWN_BYTES = ETHERNET_HEADER_BYTES + 40
 """The part of a refused packet that identifies its sender."""
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Classification and admission of a port that is plugged in here."""
-    station = lens.station(id)
-    if station is None or station.ofport is None:
+    endpoint = lens.endpoint(id)
+    if endpoint is None or endpoint.ofport is None:
         return
-    network, filter = lens.network(station.network), filter_of(lens, station)
+    network, filter = lens.network(endpoint.network), filter_of(lens, endpoint)
     if network is None or filter is None:
         return
-    port = station.ofport
+    port = endpoint.ofport
     # A tenant's VLAN tag would not survive the tunnel's tables: untagged frames only.
     untagged = {"in_port": port, "vlan_vid": 0}
-    bounded = qos.sending(lens, station)
+    bounded = qos.sending(lens, endpoint)
     copied = mirrors.copies(lens, id, Copied.EGRESS)
     sent = copied + NETWORK.set(network.vni) + NAT_ZONE.set(nat_zone(port)) + filter.marks
     yield flow(Table.CLASSIFY, 100, match(**untagged), instructions(bounded, apply(sent), _TO_SECURITY))
-    if (dscp := qos.dscp(lens, station)) is not None:
+    if (dscp := qos.dscp(lens, endpoint)) is not None:
         marked = instructions(bounded, apply(sent, set_field("ip_dscp", dscp)), _TO_SECURITY)
         for eth_type in (ETH_IPV4, ETH_IPV6):
             yield flow(Table.CLASSIFY, 110, match(**untagged, eth_type=eth_type), marked)
-    if not station.security:
+    if not endpoint.security:
         yield flow(Table.PORT_SECURITY, 300, match(in_port=port), _TO_RESOLVE)
-        yield from _note_senders(station, port)
+        yield from _note_senders(endpoint, port)
         return
-    mac = mac_number(station.mac)
+    mac = mac_number(endpoint.mac)
     speaks_v4 = speaks_v6 = False
-    for address in station.ips:
+    for address in endpoint.ips:
         if ":" in address:
             speaks_v6 = True
             yield _admit_v6(port, mac, ipv6_number(address))
@@ -87,16 +87,16 @@ def station(lens: Lens, id: str) -> Iterator[Flow]:
     if speaks_v6:
         yield _admit_v6(port, mac, link_local_number(mac))
         yield from _admit_questions(port, mac)
-    asks = any(subnet.dhcp and subnet.version == 4 for subnet in lens.subnets(station.network))
+    asks = any(subnet.dhcp and subnet.version == 4 for subnet in lens.subnets(endpoint.network))
     if speaks_v4 and (asks or network.physical is not None):
         yield _admit_dhcp(port, mac)
-    for prefix, pair_mac in station.pairs:
+    for prefix, pair_mac in endpoint.pairs:
         yield from _admit_pair(port, mac_number(pair_mac), prefix, on_wire=network.physical is not None)
-        if pair_mac != station.mac and prefix.partition("/")[0] not in station.ips:
+        if pair_mac != endpoint.mac and prefix.partition("/")[0] not in endpoint.ips:
             yield from _note_sender(port, mac_number(pair_mac), prefix)
-    yield from _admit_pairs_of_v6(station, port)
+    yield from _admit_pairs_of_v6(endpoint, port)
     yield refused(port)
-    if not speaks_v6 and all(":" not in prefix for prefix, _ in station.pairs):
+    if not speaks_v6 and all(":" not in prefix for prefix, _ in endpoint.pairs):
         yield without_ipv6(port)
 
 
@@ -203,13 +203,13 @@ def _note_sender(port: int, mac: int, prefix: str) -> Iterator[Flow]:
     yield flow(Table.PORT_SECURITY, 95, asked, _noted(port))
 
 
-def _note_senders(station: Station, port: int) -> Iterator[Flow]:
+def _note_senders(endpoint: ResolvedEndpoint, port: int) -> Iterator[Flow]:
     """Without port security: all questions, but those from addresses that are known."""
     solicitation = {**_ND, "icmpv6_type": ND_NEIGHBOUR_SOLICITATION}
     for question in ({"eth_type": ETH_ARP}, solicitation):
         yield flow(Table.PORT_SECURITY, 310, match(in_port=port, **question), _noted(port))
-    for address in station.ips:
-        sent = {"in_port": port, "eth_src": mac_number(station.mac_of(address))}
+    for address in endpoint.ips:
+        sent = {"in_port": port, "eth_src": mac_number(endpoint.mac_of(address))}
         if ":" in address:
             known = match(**sent, **solicitation, ipv6_src=ipv6_number(address))
         else:
@@ -222,13 +222,13 @@ def _noted(port: int) -> bytes:
     return instructions(apply(punt(Punt.NEW_SENDER, _SHOWN_BYTES, meter=meter_of_asker(port))), _TO_RESOLVE)
 
 
-def _admit_pairs_of_v6(station: Station, port: int) -> Iterator[Flow]:
+def _admit_pairs_of_v6(endpoint: ResolvedEndpoint, port: int) -> Iterator[Flow]:
     """Admit the packets that IPv6 address pairs need: from their MACs' link-local addresses, solicitations
     from ::, and unsolicited advertisements of single addresses to all nodes (RFC 4861, 7.2.6)."""
-    for mac in sorted({mac_number(mac) for prefix, mac in station.pairs if ":" in prefix}):
+    for mac in sorted({mac_number(mac) for prefix, mac in endpoint.pairs if ":" in prefix}):
         yield _admit_v6(port, mac, link_local_number(mac))
         yield from _admit_questions(port, mac)
-    for prefix, pair_mac in station.pairs:
+    for prefix, pair_mac in endpoint.pairs:
         if prefix.endswith("/128"):
             yield flow(
                 Table.PORT_SECURITY,

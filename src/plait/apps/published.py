@@ -31,8 +31,8 @@ from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost, Network
 from plait.model.external import Publication
 from plait.model.policy import Protocol
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETH_IPV4, ETH_IPV6, PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP
 from plait.wire.openflow.actions import apply, goto, instructions, move, nat, set_field
 from plait.wire.openflow.oxm import Value, match
@@ -51,9 +51,9 @@ def publication(lens: Lens, id: str) -> Iterator[Flow]:
         return
     for target in publication.inside:
         port = lens.receiver(publication, target)
-        if port is not None and (station := lens.station(port)) is not None and target in station.ips:
-            yield from _at_this_host(lens, publication, external, station, target)
-            yield from _from_another(lens, publication, external, station, target)
+        if port is not None and (endpoint := lens.endpoint(port)) is not None and target in endpoint.ips:
+            yield from _at_this_host(lens, publication, external, endpoint, target)
+            yield from _from_another(lens, publication, external, endpoint, target)
 
 
 def mark_of(publication: str) -> int:
@@ -82,20 +82,20 @@ def forwarded(external: Network, mark: int, version: int) -> dict[str, Value]:
 
 
 def _at_this_host(
-    lens: Lens, publication: Publication, external: Network, station: Station, target: str
+    lens: Lens, publication: Publication, external: Network, endpoint: ResolvedEndpoint, target: str
 ) -> Iterator[Flow]:
     front = front_of(lens, publication, 6 if ":" in target else 4)
-    network = lens.network(station.network)
+    network = lens.network(endpoint.network)
     if front is None or network is None:
         return
-    if station.ofport is not None:
-        to = inside(lens, station, target, external)
+    if endpoint.ofport is not None:
+        to = inside(lens, endpoint, target, external)
         if to is None:
             return
         translated = nat("dst", first=ip_address(target).packed, first_port=publication.target_port)
         fits, way = going_into(lens, network), delivered(to, translated)
     else:
-        host = lens.host(station.host or "")
+        host = lens.host(endpoint.host or "")
         if host is None:
             return
         # Both MTUs have to be large enough: the tunnel, and the network where it ends.
@@ -115,9 +115,9 @@ def _at_this_host(
 
 
 def _from_another(
-    lens: Lens, publication: Publication, external: Network, station: Station, target: str
+    lens: Lens, publication: Publication, external: Network, endpoint: ResolvedEndpoint, target: str
 ) -> Iterator[Flow]:
-    to = inside(lens, station, target, external)
+    to = inside(lens, endpoint, target, external)
     here = lens.here()
     if to is None or here is None:
         return

@@ -179,16 +179,16 @@ def _targets(backends: tuple[Backend, ...], address: str) -> Iterator[tuple[Back
 
 def _way(lens: Lens, published: _Published, backend: Backend, target: str, commit: bytes) -> bytes | None:
     """Return the actions that send a packet to a backend; None while it can't be reached."""
-    station = lens.station(backend.port)
-    if station is None:
+    endpoint = lens.endpoint(backend.port)
+    if endpoint is None:
         return None
-    if station.ofport is not None:
-        to = inside(lens, station, target, published.external)
+    if endpoint.ofport is not None:
+        to = inside(lens, endpoint, target, published.external)
         if to is None:
             return None
         translated = nat("dst", first=ip_address(target).packed, first_port=published.target)
         return delivered(to, translated, before=commit)
-    host = lens.host(station.host or "")
+    host = lens.host(endpoint.host or "")
     if host is None:
         return None
     there = apply(
@@ -206,8 +206,8 @@ def _from_another(lens: Lens, published: _Published, version: int) -> Iterator[F
     here = lens.here()
     address = "::" if version == 6 else "0.0.0.0"
     for backend, target in _targets(lens.backends(published.service.id), address):
-        station = lens.station(backend.port)
-        to = None if station is None else inside(lens, station, target, published.external)
+        endpoint = lens.endpoint(backend.port)
+        to = None if endpoint is None else inside(lens, endpoint, target, published.external)
         if to is None or here is None:
             continue
         translated = nat("dst", first=ip_address(target).packed, first_port=published.target)

@@ -14,9 +14,9 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import OUT_PORT
 from plait.model.external import uplink_mtu_bytes
 from plait.model.qos import MAX_KBIT_S, Limit, Qos, Way
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
 from plait.model.view.metering import of_floating, of_port
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETHERNET_HEADER_BYTES
 from plait.wire.openflow import actions
 from plait.wire.openflow.actions import apply, instructions, output_reg
@@ -32,17 +32,17 @@ _FRAMES_MIN = 2
 """A burst of less than a frame would let nothing pass."""
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """The meters of a port that is plugged in here, and its ingress; `port_security.py` has its egress."""
-    station = lens.station(id)
-    if station is None or station.ofport is None:
+    endpoint = lens.endpoint(id)
+    if endpoint is None or endpoint.ofport is None:
         return
     for way in Way:
-        if (meter := _of_port(lens, station, way)) is not None:
+        if (meter := _of_port(lens, endpoint, way)) is not None:
             yield meter
             if way is Way.INGRESS:
                 bounded = actions.meter(meter.id), apply(output_reg(OUT_PORT.field, 0, 16))
-                yield flow(Table.DELIVER, 100, match(**OUT_PORT.is_(station.ofport)), instructions(*bounded))
+                yield flow(Table.DELIVER, 100, match(**OUT_PORT.is_(endpoint.ofport)), instructions(*bounded))
 
 
 def floating(lens: Lens, id: str) -> Iterator[Meter]:
@@ -52,15 +52,15 @@ def floating(lens: Lens, id: str) -> Iterator[Meter]:
             yield meter
 
 
-def sending(lens: Lens, station: Station) -> bytes:
+def sending(lens: Lens, endpoint: ResolvedEndpoint) -> bytes:
     """The instruction by which a port's packets come in; nothing where they are not bounded."""
-    meter = _of_port(lens, station, Way.EGRESS)
+    meter = _of_port(lens, endpoint, Way.EGRESS)
     return b"" if meter is None else actions.meter(meter.id)
 
 
-def receiving(lens: Lens, station: Station) -> bytes:
+def receiving(lens: Lens, endpoint: ResolvedEndpoint) -> bytes:
     """The instruction by which packets go out to a port; nothing where they are not bounded."""
-    meter = _of_port(lens, station, Way.INGRESS)
+    meter = _of_port(lens, endpoint, Way.INGRESS)
     return b"" if meter is None else actions.meter(meter.id)
 
 
@@ -70,39 +70,39 @@ def through(lens: Lens, floating: str, way: Way) -> bytes:
     return b"" if meter is None else actions.meter(meter.id)
 
 
-def is_limited(lens: Lens, station: Station, way: Way) -> bool:
+def is_limited(lens: Lens, endpoint: ResolvedEndpoint, way: Way) -> bool:
     """Whether a meter may drop packets of a port of this host."""
-    return _of_port(lens, station, way) is not None
+    return _of_port(lens, endpoint, way) is not None
 
 
-def dscp(lens: Lens, station: Station) -> int | None:
+def dscp(lens: Lens, endpoint: ResolvedEndpoint) -> int | None:
     """Return the DSCP value for a port's IP packets; None leaves the endpoint's own."""
-    qos = _qos(lens, station)
+    qos = _qos(lens, endpoint)
     return None if qos is None else qos.dscp
 
 
-def _qos(lens: Lens, station: Station) -> Qos | None:
+def _qos(lens: Lens, endpoint: ResolvedEndpoint) -> Qos | None:
     """Return a port's own QoS, or else its network's."""
-    port, network = lens.port(station.id), lens.network(station.network)
+    port, network = lens.port(endpoint.id), lens.network(endpoint.network)
     if port is not None and port.qos is not None:
         return port.qos
     return None if network is None else network.qos
 
 
-def _of_port(lens: Lens, station: Station, way: Way) -> Meter | None:
-    qos, network = _qos(lens, station), lens.network(station.network)
+def _of_port(lens: Lens, endpoint: ResolvedEndpoint, way: Way) -> Meter | None:
+    qos, network = _qos(lens, endpoint), lens.network(endpoint.network)
     if qos is None or network is None or (limit := qos.limit(way)) is None:
         return None
-    return _meter(lens, of_port(station.id, way), limit, lens.mtu_bytes(network))
+    return _meter(lens, of_port(endpoint.id, way), limit, lens.mtu_bytes(network))
 
 
 def _of_floating(lens: Lens, id: str, way: Way) -> Meter | None:
     floating = lens.floating(id)
     if floating is None or floating.port_network is None or floating.inside is None or floating.qos is None:
         return None
-    limit, station = floating.qos.limit(way), lens.holder(floating.port_network, floating.inside)
+    limit, endpoint = floating.qos.limit(way), lens.holder(floating.port_network, floating.inside)
     external = lens.network(floating.network)
-    if limit is None or external is None or station is None:
+    if limit is None or external is None or endpoint is None:
         return None
     return _meter(lens, of_floating(id, way), limit, uplink_mtu_bytes(external))
 

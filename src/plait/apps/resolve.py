@@ -1,8 +1,8 @@
 """ARP and ND: every address of a network is known, so the sender's own host answers.
 
-request for a station's address --> put its MAC into eth_dst --> ANSWER turns the packet around
+request for an endpoint's address --> put its MAC into eth_dst --> ANSWER turns the packet around
 request for an unknown address  --> the agent asks again for the endpoint, once one of `answers` is there
-its owner asking for itself (a probe, RFC 5227; DAD, RFC 4862, 5.4) --> drop: no other station has it
+its owner asking for itself (a probe, RFC 5227; DAD, RFC 4862, 5.4) --> drop: no other endpoint has it
 
 All addresses share the large flows of ANSWER, so an address takes 32 bytes of instructions instead of 208.
 Addresses are half of a host's flows.
@@ -37,21 +37,21 @@ _WATCH_PRIORITY = 90
 _TO_ANSWER = goto(Table.ANSWER)
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
-    """Answers for every address of a station, here or elsewhere, as long as packets can reach it."""
-    station = lens.station(id)
-    if station is None:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+    """Answers for every address of an endpoint, here or elsewhere, as long as packets can reach it."""
+    endpoint = lens.endpoint(id)
+    if endpoint is None:
         return
-    network = lens.network(station.network)
-    if network is None or (station.host is not None and lens.host(station.host) is None):
+    network = lens.network(endpoint.network)
+    if network is None or (endpoint.host is not None and lens.host(endpoint.host) is None):
         return
-    here = station.ofport is not None
+    here = endpoint.ofport is not None
     if network.physical is not None and not here:
         return  # Its own host answers, on the wire.
     macs: set[int] = set()
     known: set[int] = set()
-    for address in station.ips:
-        mac = mac_number(station.mac_of(address))
+    for address in endpoint.ips:
+        mac = mac_number(endpoint.mac_of(address))
         answer = apply(set_field("eth_dst", mac)) + _TO_ANSWER
         if ":" in address:
             macs.add(mac)

@@ -23,19 +23,19 @@ from plait.wire.openflow.oxm import match
 _NEW = State.TRACKED | State.NEW, State.TRACKED | State.NEW | State.RELATED
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Yield the flows that throttle a port that is plugged in here."""
-    station = lens.station(id)
-    if station is None or station.ofport is None or (restraint := lens.restraint(id)) is None:
+    endpoint = lens.endpoint(id)
+    if endpoint is None or endpoint.ofport is None or (restraint := lens.restraint(id)) is None:
         return
     if restraint.is_crowded:
-        yield from no_new_connections(station.ofport)
+        yield from no_new_connections(endpoint.ofport)
     for each in restraint.meters:
         yield packets_per_s(each.id, each.packets_per_s, burst=each.burst)
         if each.reason == Punt.ASK:
-            yield flow(Table.ASK, 110, match(in_port=station.ofport), instructions(meter(each.id), WAIT))
+            yield flow(Table.ASK, 110, match(in_port=endpoint.ofport), instructions(meter(each.id), WAIT))
         else:
-            sent = match(in_port=station.ofport, **PUNTED_FOR.is_(each.reason))
+            sent = match(in_port=endpoint.ofport, **PUNTED_FOR.is_(each.reason))
             yield flow(Table.SHARE, 100, sent, meter(each.id))
 
 

@@ -58,7 +58,7 @@ def router(lens: Lens, id: str) -> Iterator[Flow]:
     # Packets from routers elsewhere are at most as large as the MTU of their VNI.
     largest_bytes = (lens.mtu_bytes(segment_between(router)) or 0) if router.speaks_bgp else 0
     for interface in interfaces:
-        # Include the other routers on the subnet: they have no station either that a packet could be sent to.
+        # Include the other routers on the subnet: they, too, have no endpoint that a packet could go to.
         others = lens.interfaces_on(interface.network)
         for address in (each.address for each in others if each.subnet == interface.subnet):
             own = match(**of_router, **prefix_match(address, "dst"))

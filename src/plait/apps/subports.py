@@ -19,13 +19,13 @@ from plait.wire.openflow.actions import apply, output, pop_vlan, push_vlan, set_
 from plait.wire.openflow.oxm import match
 
 
-def station(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield both directions of a subport of this host, while its parent has one."""
-    subport = lens.station(id)
+    subport = lens.endpoint(id)
     if subport is None or subport.ofport is None:
         return
     port = lens.port(id)
-    parent = None if port is None or port.parent is None else lens.station(port.parent)
+    parent = None if port is None or port.parent is None else lens.endpoint(port.parent)
     if port is None or port.vlan is None or parent is None or parent.ofport is None:
         return
     tag, end = TAGGED | port.vlan, trunk_end(subport.ofport)

@@ -21,8 +21,8 @@ from plait.flows.reasons import asks_for_own_address
 from plait.flows.registers import CAUSE, OVERSIZE, TAP
 from plait.model.observation import Cause, Reason
 from plait.model.policy import Direction, Rule
-from plait.model.view.facets import Key
 from plait.model.view.lens import Lens
+from plait.model.view.records import Key
 from plait.wire.openflow.actions import clone, decode_instructions, goto, resubmit
 from plait.wire.openflow.instructions import with_first_action
 from plait.wire.openflow.oxm import decode_match

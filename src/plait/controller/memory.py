@@ -3,7 +3,7 @@
 With it the next controller compiles the same flows, and notices a store that the host does not know. It is in
 `external_ids` of the table Open_vSwitch, which ovs-vswitchd does not read.
 
-Rule 1: only facets that the host itself decides are read back, because the host can write there, too.
+Rule 1: only records that the host itself decides are read back, because the host can write there, too.
 
 It is written a moment after the flows, so a controller that dies in between costs its successor some
 flow-mods.

@@ -12,7 +12,7 @@ from plait.agent.punts.wiring import SwitchOutlet
 from plait.agent.switch.underlay import REFRESH_S
 from plait.flows.vtep import tunnel_to
 from plait.model.entities import LiveHost
-from plait.model.view.facets import Key, Tunnels
+from plait.model.view.records import Key, Tunnels
 from plait.wire.openflow.actions import output
 
 _FRAME = bytes(60)

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 import msgspec
 
 from plait.model.entities import Endpoint, LiveHost
-from plait.model.view.facets import PeerStates, RemotePrefix
+from plait.model.view.records import PeerStates, RemotePrefix
 
 
 class ForeignEndpoint(msgspec.Struct, frozen=True):

@@ -34,12 +34,12 @@ def restored(view: View, compiler: Compiler, trace: Trace) -> Restored | None:
         return None
     # The last flows are those of L2, DIRECT_SENDER and DIRECT; the endpoints own the first two.
     owners = (compiler.flows[each.flow.key].owner.id for each in trace.steps[-3:-1] if each.flow)
-    receiver, sender = (station for id in owners if (station := view.station(id)))
+    receiver, sender = (endpoint for id in owners if (endpoint := view.endpoint(id)))
     fields, host = dict(end.packet.fields), receiver.host or ""
     version = 4 if "ipv4_dst" in fields else 6
-    for side, station in (("src", sender), ("dst", receiver)):
-        fields[f"ipv{version}_{side}"] = int(ip_address(direct_address(station, version) or 0))
-        fields[f"eth_{side}"] = mac_number(station.mac)
+    for side, endpoint in (("src", sender), ("dst", receiver)):
+        fields[f"ipv{version}_{side}"] = int(ip_address(direct_address(endpoint, version) or 0))
+        fields[f"eth_{side}"] = mac_number(endpoint.mac)
     link, network = view.direct_links[host], view.get(Network, receiver.network)
     theirs = link.range(version)
     if theirs is None or network is None:

@@ -15,7 +15,7 @@ from plait.flows.pipeline import Table
 from plait.flows.tracker import Ends
 from plait.intent.lookup.stored_view import Stored
 from plait.model.policy import Action, Direction, Rule
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.wire.internet import ETH_IPV6
 from plait.wire.openflow.decode import decode_instructions
 from plait.wire.openflow.match_text import match_text

@@ -26,7 +26,7 @@ from plait.flows.tracker import Ends, Tracker, ends_of
 from plait.model.chains import Step as StepOfChain
 from plait.model.entities import Endpoint, LiveHost, Network, Transport, TransportChoice
 from plait.model.routers import Router
-from plait.model.view.facets import Attachment, Tunnels, Uplinks
+from plait.model.view.records import Attachment, Tunnels, Uplinks
 from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import View
 from plait.wire.internet import ETH_IPV6

@@ -19,7 +19,7 @@ from plait.model.routers import Router
 from plait.model.segments import physical_of
 from plait.model.topology import span
 from plait.model.verdict import Attempt
-from plait.model.view.facets import PeerStates
+from plait.model.view.records import PeerStates
 from plait.model.view.router_peers import first_living
 from plait.model.view.way import external_routes, no_router_on
 

@@ -30,7 +30,7 @@ from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Port
 from plait.model.services import Service
-from plait.model.view.facets import Neighbour
+from plait.model.view.records import Neighbour
 from plait.model.view.way import FirstHop, Way
 from plait.store.api import Store
 from plait.wire.internet import ETHERNET_HEADER_BYTES

@@ -23,7 +23,7 @@ from plait.intent.lookup.stored_view import Stored
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network
-from plait.model.view.facets import Neighbour
+from plait.model.view.records import Neighbour
 from plait.store.api import Store
 
 

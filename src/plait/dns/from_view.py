@@ -18,8 +18,8 @@ from plait.model.dns_names import names_of_service
 from plait.model.entities import OtherNames
 from plait.model.services import Backend
 from plait.model.view.autoconfiguration import named
-from plait.model.view.facets import Key, KeyKind
 from plait.model.view.lens import Lens
+from plait.model.view.records import Key, KeyKind
 
 KIND_OF: Mapping[KeyKind, str] = {
     "network": NETWORK,
@@ -49,12 +49,12 @@ def source_of(key: EntryKey) -> Key:
 
 def _client(lens: Lens, ofport: str) -> Client | None:
     port = lens.port_at(int(ofport))
-    station = None if port is None else lens.station(port)
-    if port is None or station is None:
+    endpoint = None if port is None else lens.endpoint(port)
+    if port is None or endpoint is None:
         return None
     record = lens.port(port)
     other_names = OtherNames.FORWARD if record is None else record.other_names
-    return Client(station.network, lens.networks_beside(port), other_names)
+    return Client(endpoint.network, lens.networks_beside(port), other_names)
 
 
 def _network(lens: Lens, id: str) -> NamedNetwork | None:
@@ -68,10 +68,10 @@ def _network(lens: Lens, id: str) -> NamedNetwork | None:
 
 
 def _endpoint(lens: Lens, id: str) -> NamedEndpoint | None:
-    station = lens.station(id)
-    if station is None or not station.names:
+    endpoint = lens.endpoint(id)
+    if endpoint is None or not endpoint.names:
         return None
-    return NamedEndpoint(station.network, station.names, named(station))
+    return NamedEndpoint(endpoint.network, endpoint.names, named(endpoint))
 
 
 def _service(lens: Lens, id: str) -> NamedService | None:
@@ -92,11 +92,11 @@ def _service(lens: Lens, id: str) -> NamedService | None:
 
 def _is_living(lens: Lens, backend: Backend) -> bool:
     """Whether it gets new connections: what its host says of it, and whether there still is such a host."""
-    station = lens.station(backend.port)
+    endpoint = lens.endpoint(backend.port)
     health = lens.backend_health(backend.service, backend.port)
-    if backend.is_draining or station is None or (health is not None and not health.is_alive):
+    if backend.is_draining or endpoint is None or (health is not None and not health.is_alive):
         return False
-    return station.host is None or lens.host(station.host) is not None
+    return endpoint.host is None or lens.host(endpoint.host) is not None
 
 
 _MAKERS: Mapping[str, Callable[[Lens, str], Entry | None]] = {

@@ -7,7 +7,7 @@
 So a port's zones begin and end with the port, and its connections are found by zone.
 """
 
-from plait.model.view.facets import LAST_OFPORT
+from plait.model.view.records import LAST_OFPORT
 
 LAST_PORT = LAST_OFPORT
 _TRANSLATED = 0x4000

@@ -31,8 +31,8 @@ from plait.intent.external.publishing import PortNumber
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import DEFAULT_PROJECT, Network, Port, PortState
-from plait.model.view.facets import Attachment, Key
 from plait.model.view.lens import Lens
+from plait.model.view.records import Attachment, Key
 from plait.net import links
 from plait.net.links import LinkUnusable
 from plait.net.threads import to_its_end

@@ -23,7 +23,7 @@ from plait.frontends.attachments import REFUSALS, TROUBLE, Attached, Attachments
 from plait.intent import PortSpec
 from plait.intent.errors import Taken
 from plait.model.entities import DEFAULT_PROJECT, Port
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.net import links
 from plait.net.links import LinkUnusable
 from plait.net.threads import to_its_end

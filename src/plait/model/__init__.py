@@ -6,6 +6,6 @@ codec.py     their versioned JSON
 topology.py, verdict.py
              which networks the routers connect, and which connections the rules allow
 
-view/        the part of the model that one host needs: single facts arrive (facets.py), the view joins
+view/        the part of the model that one host needs: single facts arrive (records.py), the view joins
              them (view.py), and apps read the result (lens.py)
 """

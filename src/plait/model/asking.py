@@ -20,7 +20,7 @@ class About(StrEnum):
 class Question(msgspec.Struct, frozen=True, gc=False):
     """A lookup of the endpoints of a network that have `subject`, which is canonical text.
 
-    As a facet it is an open lookup: the agent watches the answer, so later packets need no new lookup.
+    In a view it is an open lookup: the agent watches the answer, so later packets need no new lookup.
     """
 
     network: str
@@ -33,6 +33,6 @@ class Question(msgspec.Struct, frozen=True, gc=False):
 
 
 class Asking(msgspec.Struct, frozen=True, gc=False):
-    """The facet of a network with on-demand lookup: the view has only the endpoints that were looked up."""
+    """The record of a network with on-demand lookup: the view has only the endpoints that were looked up."""
 
     network: str

@@ -13,7 +13,7 @@ Counters could name the flows in use, too, but would have to be read all the tim
 host's services or for a physical network, wait for the last flow.
 """
 
-from plait.apps import WAYS_TO_STATIONS
+from plait.apps import WAYS_TO_ENDPOINTS
 from plait.apps.assignment import DISCOVERY_BYTES
 from plait.apps.resolve import OWNER_PRIORITY, REQUEST, SOLICITATION
 from plait.compile import app_of
@@ -21,7 +21,7 @@ from plait.flows.flow import flow
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import FROM_TUNNEL
-from plait.model.view.facets import Attachment
+from plait.model.view.records import Attachment
 from plait.model.view.view import View
 from plait.reconcile.switch import CanWait
 from plait.wire.openflow.actions import apply
@@ -41,7 +41,7 @@ SCAFFOLD = (
     flow(Table.L2, _ABOVE_ASKING, match(**FROM_TUNNEL.is_(0)), _TELL_AGENT),
 )
 
-_POSTPONED_APPS = frozenset(app.number for app in WAYS_TO_STATIONS)
+_POSTPONED_APPS = frozenset(app.number for app in WAYS_TO_ENDPOINTS)
 
 
 def can_wait(view: View) -> CanWait:

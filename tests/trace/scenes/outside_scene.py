@@ -22,11 +22,11 @@ from plait.model.entities import FixedAddress, LiveHost, Network, Subnet, Transp
 from plait.model.external import Exit, FloatingAddress, Publication, RouterGateway, V6Way
 from plait.model.policy import Protocol
 from plait.model.routers import Router, RouterInterface
-from plait.model.view.facets import Change, Neighbour, Tunnels, Uplinks
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Change, Neighbour, Tunnels, Uplinks
 from plait.model.view.view import View
 
-from .scene import Station, known
+from .scene import SceneEndpoint, known
 
 VTEPS = {"h1": "172.16.0.1", "h2": "172.16.0.2"}
 TUNNELS = {Transport.VXLAN: 101}
@@ -48,8 +48,8 @@ FLOATING_MAC = {4: "02:f0:00:00:00:04", 6: "02:f0:00:00:00:06"}
 CLIENT = ("203.0.113.9", "2001:db8:9::9")
 
 
-class Inside(Station, frozen=True):
-    """A station; those of web and twin have the same addresses."""
+class Inside(SceneEndpoint, frozen=True):
+    """An endpoint; those of web and twin have the same addresses."""
 
     @property
     def ip(self) -> str:
@@ -64,7 +64,7 @@ A = Inside("a", "web", 10, host="h1", ofport=1)
 C = Inside("c", "web", 12, host="h1", ofport=2)
 X = Inside("x", "twin", 10, host="h1", ofport=3)
 B = Inside("b", "web", 11, host="h2", ofport=1)
-STATIONS = (A, B, C, X)
+ENDPOINTS = (A, B, C, X)
 
 
 def of(version: int, both: tuple[str, str]) -> str:
@@ -100,7 +100,7 @@ def _external(host: str) -> list[Change]:
     return changes
 
 
-def _published(number: int, protocol: Protocol, to: Station, host: str | None = None) -> Publication:
+def _published(number: int, protocol: Protocol, to: SceneEndpoint, host: str | None = None) -> Publication:
     return Publication(
         id=f"p{number}",
         name=f"p{number}",
@@ -150,7 +150,7 @@ def view_of(host: str, *more: Change) -> View:
         router = Router(id=name, name=name, vni=vni, gateway=RouterGateway(network="wan", v6=v6))
         changes.append(Change(Router, name, router))
     changes += _external(host)
-    for each in STATIONS:
+    for each in ENDPOINTS:
         changes += known(each if each.host == host else msgspec.structs.replace(each, ofport=None))
     view.apply(renumber(view, view.apply([*changes, *more])))
     return view

@@ -11,10 +11,10 @@ routes of r1 10.9.0.0/16, fd00:9::/64 by m and n; 10.8.0.0/16, fd00:8::/64 by no
 from plait.compile import Compiler, compile_all
 from plait.model.entities import LiveHost, Network, Transport
 from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
-from plait.model.view.facets import Change, Tunnels
+from plait.model.view.records import Change, Tunnels
 from plait.model.view.view import View
 
-from .scene import ME, TUNNELS, VTEPS, Station, known
+from .scene import ME, TUNNELS, VTEPS, SceneEndpoint, known
 
 NETWORKS = (
     Network(id="web", name="web", vni=100),
@@ -27,8 +27,8 @@ ROUTER_OF = {"web": "r1", "db": "r1", "far": "r2", "lost": "r2", "twin": "r3"}
 VNI = {"r1": 1001, "r2": 1002, "r3": 1003}
 
 
-class Routed(Station, frozen=True):
-    """A station whose addresses are those of its network's subnets."""
+class Routed(SceneEndpoint, frozen=True):
+    """An endpoint whose addresses are those of its network's subnets."""
 
     @property
     def ip(self) -> str:
@@ -49,7 +49,7 @@ X = Routed("x", "twin", 10, ofport=4)
 X2 = Routed("x2", "twin", 20, host="h2")
 M = Routed("m", "web", 15, ofport=5, security=False)
 N = Routed("n", "db", 25, host="h3")
-STATIONS = (A, A2, B, B2, F, F2, X, X2, M, N)
+ENDPOINTS = (A, A2, B, B2, F, F2, X, X2, M, N)
 
 
 def interfaces() -> list[RouterInterface]:
@@ -92,11 +92,11 @@ def routes(way: tuple[Routed, ...] = (M, N)) -> tuple[StaticRoute, ...]:
 def world(*more: Change) -> View:
     """The view of h1."""
     view = View(ME)
-    view.apply([*facets(), *more])
+    view.apply([*records(), *more])
     return view
 
 
-def facets() -> list[Change]:
+def records() -> list[Change]:
     """All that h1 knows."""
     changes = [Change(Network, network.id, network) for network in NETWORKS]
     changes += [Change(LiveHost, name, LiveHost(name=name, vtep=vtep)) for name, vtep in VTEPS.items()]
@@ -108,7 +108,7 @@ def facets() -> list[Change]:
     for one, other in (("r1", "r2"), ("r2", "r1"), ("r3", "r1")):
         peering = Peering(router=one, peer=other)
         changes.append(Change(Peering, peering.id, peering))
-    for each in STATIONS:
+    for each in ENDPOINTS:
         changes += known(each)
     return changes
 

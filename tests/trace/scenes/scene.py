@@ -13,8 +13,8 @@ from plait.compile import Compiler, compile_all
 from plait.flows.flow import Flow
 from plait.flows.trace import Switch
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Transport
-from plait.model.view.facets import Attachment, Change, Tunnels
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Attachment, Change, Tunnels
 from plait.model.view.view import View
 
 ME = "h1"
@@ -23,7 +23,7 @@ VTEPS = {"h1": "172.16.0.1", "h2": "172.16.0.2", "h3": "fd01::3"}
 GROUPS = ("239.1.1.1", "ff05::1:1")
 
 
-class Station(msgspec.Struct, frozen=True):
+class SceneEndpoint(msgspec.Struct, frozen=True):
     """An endpoint; `number` makes its addresses. `ofport` where it is plugged in here."""
 
     name: str
@@ -52,15 +52,15 @@ class Station(msgspec.Struct, frozen=True):
         return f"fe80::ff:fe00:{self.number:x}"
 
 
-A = Station("a", "red", 1, ofport=1)
-B = Station("b", "red", 2, ofport=2, multicast=GROUPS)
-R = Station("r", "red", 11, host="h2", multicast=GROUPS)
-S = Station("s", "red", 12, host="h3", multicast=GROUPS)
-C = Station("c", "blue", 1, ofport=3)
-T = Station("t", "blue", 2, host="h2")
-D = Station("d", "green", 4, ofport=4, security=False)
-U = Station("u", "green", 14, host="h2")
-STATIONS = (A, B, R, S, C, T, D, U)
+A = SceneEndpoint("a", "red", 1, ofport=1)
+B = SceneEndpoint("b", "red", 2, ofport=2, multicast=GROUPS)
+R = SceneEndpoint("r", "red", 11, host="h2", multicast=GROUPS)
+S = SceneEndpoint("s", "red", 12, host="h3", multicast=GROUPS)
+C = SceneEndpoint("c", "blue", 1, ofport=3)
+T = SceneEndpoint("t", "blue", 2, host="h2")
+D = SceneEndpoint("d", "green", 4, ofport=4, security=False)
+U = SceneEndpoint("u", "green", 14, host="h2")
+ENDPOINTS = (A, B, R, S, C, T, D, U)
 NETWORKS = (
     Network(id="red", name="red", vni=100),
     Network(id="blue", name="blue", vni=200, transport=Transport.GENEVE),
@@ -68,13 +68,13 @@ NETWORKS = (
 )
 
 
-def world(stations: Iterable[Station] = STATIONS) -> View:
+def world(endpoints: Iterable[SceneEndpoint] = ENDPOINTS) -> View:
     """The view of h1."""
     view = View(ME)
     changes = [Change(Network, network.id, network) for network in NETWORKS]
     changes += [Change(LiveHost, name, LiveHost(name=name, vtep=vtep)) for name, vtep in VTEPS.items()]
     changes.append(Change(Tunnels, "", Tunnels(tuple(sorted(TUNNELS.items())))))
-    for each in stations:
+    for each in endpoints:
         changes += known(each)
     view.apply(renumber(view, view.apply(changes)))
     return view
@@ -85,8 +85,8 @@ def unattended(host: str) -> Change:
     return Change(LiveHost, host, LiveHost(name=host, vtep=VTEPS[host], is_unattended=True))
 
 
-def known(each: Station) -> list[Change]:
-    """Return the records that h1 has of a station, which is plugged in here or on another host."""
+def known(each: SceneEndpoint) -> list[Change]:
+    """Return the records that h1 has of an endpoint, which is plugged in here or on another host."""
     if each.ofport is None:
         return _elsewhere(each)
     port = Port(
@@ -105,7 +105,7 @@ def known(each: Station) -> list[Change]:
     ]
 
 
-def _elsewhere(each: Station) -> list[Change]:
+def _elsewhere(each: SceneEndpoint) -> list[Change]:
     endpoint = Endpoint(
         network=each.network,
         port=each.name,
@@ -124,6 +124,6 @@ def switch(compiler: Compiler) -> Switch:
     return Switch(flows, groups, TUNNELS.values())
 
 
-def compiled(stations: Iterable[Station] = STATIONS) -> Compiler:
+def compiled(endpoints: Iterable[SceneEndpoint] = ENDPOINTS) -> Compiler:
     """Everything that h1 wants of its switch."""
-    return compile_all(world(stations))
+    return compile_all(world(endpoints))

@@ -13,8 +13,8 @@ from plait.compile import Compiler
 from plait.model.entities import FixedAddress, Subnet
 from plait.model.policy import Protocol
 from plait.model.services import Backend, BackendHealth, Check, HealthCheck, Service, ServicePort
-from plait.model.view.facets import Change
 from plait.model.view.numbering import renumber
+from plait.model.view.records import Change
 from plait.model.view.view import View
 
 from .routed_scene import A2, B2, B, Routed, interfaces, world
@@ -36,12 +36,12 @@ SHOP = Service(
 )
 
 
-def backend(station: Routed, *slots: int, service: str = "shop") -> Backend:
+def backend(endpoint: Routed, *slots: int, service: str = "shop") -> Backend:
     return Backend(
         service=service,
-        port=station.name,
-        network=station.network,
-        ips=(station.ip, station.ip6),
+        port=endpoint.name,
+        network=endpoint.network,
+        ips=(endpoint.ip, endpoint.ip6),
         slots=slots,
     )
 

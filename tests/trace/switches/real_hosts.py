@@ -17,7 +17,7 @@ from plait.flows.packet import Packet, exact_text
 from plait.flows.pipeline import Table
 from plait.intent.lookup.stored_view import TUNNEL_OFPORTS
 from plait.model.entities import Network
-from plait.model.view.facets import Attachment
+from plait.model.view.records import Attachment
 
 from .real_switch import OpenVSwitch, RealSwitch, RealTrace
 

@@ -12,7 +12,7 @@ from plait.model import codec
 from plait.model.entities import LiveHost, Network, Port, Subnet
 from plait.model.policy import AddressEntry, Direction, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
-from plait.model.view.facets import Change, Facet
+from plait.model.view.records import Change, ViewRecord
 from plait.reach.api import Interest
 from plait.reach.hosts import living_hosts
 from plait.store import keys
@@ -21,7 +21,7 @@ from plait.store.memory import MemoryStore
 
 from .scene import until
 
-FOLLOWED: tuple[type[Facet], ...] = (
+FOLLOWED: tuple[type[ViewRecord], ...] = (
     Port,
     Network,
     Subnet,
@@ -134,8 +134,8 @@ class Host:
         """Wait until all requested records but endpoints have arrived."""
         await until(lambda: not {name for name in self.engine.gate.awaited if not name.startswith("reach")})
 
-    def ids(self, facet: type[Facet]) -> set[str]:
-        return {each.id for each in self.view.all(facet)}  # type: ignore[type-var]
+    def ids(self, record: type[ViewRecord]) -> set[str]:
+        return {each.id for each in self.view.all(record)}  # type: ignore[type-var]
 
     def watched(self) -> set[str]:
         return {prefix for call, prefix in self.store.asked if call == "watch"}

@@ -15,7 +15,7 @@ from plait.flows.punt import Punt
 from plait.model.direct import MESSAGE_PORT, DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.segments import DirectRange
-from plait.model.view.facets import Attachment, Change, DirectHere, Uplinks
+from plait.model.view.records import Attachment, Change, DirectHere, Uplinks
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.direct import Accept, Message, Offer, decode_message, encode_message
 

@@ -12,7 +12,7 @@ from plait.compile import compile_all
 from plait.model.entities import Endpoint, LiveHost, Network, Port, Transport
 from plait.model.policy import Direction, Group, Rule
 from plait.model.qos import Qos
-from plait.model.view.facets import Attachment, Change, Key, Tunnels
+from plait.model.view.records import Attachment, Change, Key, Tunnels
 from plait.reconcile.switch import PutMeter
 
 MANY = 5 * PORTION

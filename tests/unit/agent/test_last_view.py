@@ -4,7 +4,7 @@ from plait.agent.feeds.reach import ReachFeed
 from plait.model.entities import Network
 from plait.model.policy import Action, AddressEntry, Group, Rule
 from plait.model.routers import Router, StaticRoute
-from plait.model.view.facets import Attachment, Change, Key, Number
+from plait.model.view.records import Attachment, Change, Key, Number
 from plait.reach.watch import WatchReach
 from plait.store.memory import MemoryStore
 

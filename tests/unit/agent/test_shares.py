@@ -12,7 +12,7 @@ from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.punt import NAMES_METER, POOL_OF, Punt
 from plait.model.entities import FixedAddress, Network, Port
-from plait.model.view.facets import Attachment, Change, HostServices, Restraint
+from plait.model.view.records import Attachment, Change, HostServices, Restraint
 from plait.protocols.shares import Tenant, crowded
 from plait.wire.openflow.actions import meter
 

@@ -6,7 +6,7 @@ from plait.apps.observing import Lane
 from plait.apps.taps import Tap, number_of
 from plait.model.entities import Network
 from plait.model.observation import Cause, Observation, Reason, Stage
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 from plait.model.view.view import View
 from plait.wire.conversation import Conversation
 
@@ -24,12 +24,12 @@ def dropped(reason: Reason, port: int) -> Tapped:
 
 
 def test_a_host_without_the_project_changes_no_flow() -> None:
-    assert watch_of("other").facet() is None
+    assert watch_of("other").record() is None
 
 
 def test_a_report_is_bounded_and_has_the_rare_cause_and_is_written_once() -> None:
     watch = watch_of("default")
-    assert watch.facet() is not None
+    assert watch.record() is not None
     for port in range(1000):
         watch.receive(dropped(Reason.NO_ROUTE, port), Lane.DROP, 100)
     watch.receive(dropped(Reason.NO_ROUTE, 0), Lane.COUNTER, 100)

@@ -13,7 +13,7 @@ from plait.model.entities import FixedAddress, LiveHost
 from plait.model.external import Exit
 from plait.model.policy import Protocol
 from plait.model.services import BackendHealth
-from plait.model.view.facets import PeerStates
+from plait.model.view.records import PeerStates
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.open import open_store

@@ -10,7 +10,7 @@ from plait.dns.entries import Client, EntryKey, NamedEndpoint, NamedNetwork, Nam
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
 from plait.model.policy import Protocol
 from plait.model.services import Backend, BackendHealth, Service, ServicePort
-from plait.model.view.facets import Attachment, Change
+from plait.model.view.records import Attachment, Change
 
 SERVICE = Service(
     id="s",
@@ -34,8 +34,8 @@ class Feed:
         self.entries: dict[EntryKey, object] = {}
         self.changes_sent = 0
 
-    def change(self, facet: Any, id: str, value: Any) -> None:
-        self.engine.change([Change(facet, id, value)])
+    def change(self, record: Any, id: str, value: Any) -> None:
+        self.engine.change([Change(record, id, value)])
         while self.feeding.is_stale:
             for each in self.feeding.changes():
                 self.changes_sent += 1

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from plait.agent.punts.tunnel_probes import answer_probe
 from plait.apps.tunnel_probes import way_to
 from plait.model.entities import LiveHost, Transport
-from plait.model.view.facets import Change, Tunnels
+from plait.model.view.records import Change, Tunnels
 from plait.model.view.view import View
 from plait.wire.errors import MalformedMessage
 from plait.wire.tunnel_probe import MAX_BYTES, MIN_BYTES, TunnelProbe, decode_probe, encode_probe

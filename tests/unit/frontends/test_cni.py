@@ -18,7 +18,7 @@ from plait.frontends.cni.result import added
 from plait.frontends.endpoint_config import Dns, InterfaceConfig
 from plait.model.entities import Port
 from plait.model.qos import Qos
-from plait.model.view.facets import LAST_OFPORT
+from plait.model.view.records import LAST_OFPORT
 from plait.net.links import End, Route
 
 MAC = "02:00:00:00:00:05"

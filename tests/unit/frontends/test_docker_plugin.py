@@ -14,7 +14,7 @@ from plait.frontends.docker.plugin import Plugin
 from plait.frontends.docker.protocol import GENERIC
 from plait.intent import PortSpec
 from plait.model.entities import Port
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 from plait.store.memory import MemoryStore
 
 NETWORK, ENDPOINT = "1" * 64, "2" * 64

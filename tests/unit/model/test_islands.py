@@ -2,7 +2,7 @@
 
 from plait.model.entities import Network
 from plait.model.routers import Peering, Router, RouterInterface
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 from plait.model.view.view import View
 
 

@@ -2,8 +2,8 @@
 
 from plait.model.external import Publication
 from plait.model.policy import Protocol
-from plait.model.view.facets import Change
 from plait.model.view.needs import needs, published_here
+from plait.model.view.records import Change
 from plait.model.view.view import View
 
 

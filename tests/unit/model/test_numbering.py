@@ -4,8 +4,8 @@ from plait.model.entities import FixedAddress, Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.policy import Action, Direction, Rule
 from plait.model.qos import Qos
-from plait.model.view.facets import Attachment, Change, Number
 from plait.model.view.numbering import give_back, renumber
+from plait.model.view.records import Attachment, Change, Number
 from plait.model.view.view import CONJUNCTION, METER, MULTICAST, POLICY, View
 
 

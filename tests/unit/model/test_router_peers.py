@@ -5,7 +5,7 @@ from itertools import permutations
 from plait.model.entities import Endpoint, Network, Port
 from plait.model.external import RouterGateway
 from plait.model.routers import Router, RouterInterface
-from plait.model.view.facets import Change, Facet
+from plait.model.view.records import Change, ViewRecord
 from plait.model.view.router_peers import first_living, in_order, peers
 from plait.model.view.view import View
 
@@ -19,7 +19,7 @@ def view_of(host: str, *endpoints: str, hosts: tuple[str, ...] = HOSTS) -> View:
     interface = RouterInterface(
         router="r", network="n", subnet="s", prefix="10.0.0.0/24", address="10.0.0.1", mac="02:00:00:00:00:01"
     )
-    changes: list[tuple[type[Facet], str, Facet]] = [
+    changes: list[tuple[type[ViewRecord], str, ViewRecord]] = [
         (Network, "n", Network(id="n", name="n", vni=100)),
         (Router, "r", router),
         (RouterInterface, interface.id, interface),

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from plait.model.entities import Network, Subnet
-from plait.model.view.facets import Change, HostServices
 from plait.model.view.lens import Lens
+from plait.model.view.records import Change, HostServices
 from plait.model.view.view import View
 from plait.protocols.subnets import with_resolvers
 

@@ -143,8 +143,8 @@ def _gateway(row: Row) -> str | None:
         return None
     prefix, gateway = checks.prefix(row["cidr"]), checks.ip(row["gateway_ip"])
     ends = (prefix.network_address, prefix.broadcast_address) if prefix.version == 4 else ()
-    is_station = prefix.num_addresses <= 2 or gateway not in ends
-    return str(gateway) if is_station and _is_next_hop(row["gateway_ip"], prefix) else None
+    is_endpoint = prefix.num_addresses <= 2 or gateway not in ends
+    return str(gateway) if is_endpoint and _is_next_hop(row["gateway_ip"], prefix) else None
 
 
 def _is_next_hop(address: str, prefix: checks.IPNetwork) -> bool:

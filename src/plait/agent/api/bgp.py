@@ -11,7 +11,7 @@ from plait.model.codec import encode
 from plait.model.entities import Endpoint, LiveHost, Network
 from plait.model.routers import Router
 from plait.model.topology import span
-from plait.model.view.facets import RemotePrefix
+from plait.model.view.records import RemotePrefix
 from plait.reach.api import ReachUnavailable
 from plait.reach.evpn.table import is_foreign
 from plait.reach.opening import Inspect

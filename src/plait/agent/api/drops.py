@@ -16,8 +16,8 @@ from plait.compile import cookie, cookies_of
 from plait.flows.pipeline import Table
 from plait.flows.policy_match import ADMIT
 from plait.model.qos import Way
-from plait.model.view.facets import Attachment, Key, Number, Restraint, Station
 from plait.model.view.metering import of_port
+from plait.model.view.records import Attachment, Key, Number, ResolvedEndpoint, Restraint
 from plait.model.view.view import METER
 from plait.net.openflow import OpenFlowConnection
 from plait.wire.openflow.multipart import FlowStats, MeterStats
@@ -37,28 +37,30 @@ _CROWDED, _FLOODING = "too_many_connections", "too_many_requests"
 REASONS = (*_OF_PORT, *_OF_POLICY, "too_fast", _CROWDED, _FLOODING)
 
 
-async def dropped(engine: Engine, connection: OpenFlowConnection, station: Station) -> dict[str, Any]:
+async def dropped(
+    engine: Engine, connection: OpenFlowConnection, endpoint: ResolvedEndpoint
+) -> dict[str, Any]:
     """The packets of a port of this host that were dropped, by reason.
 
     Packets that no rule allows are counted for all ports in the same security groups together:
     `denied_for_ports` is the number of these ports.
     """
-    ofport = station.ofport
+    ofport = endpoint.ofport
     assert ofport is not None
     denied = 0
-    if station.policy:
-        of_defaults = cookie(DEFAULTS.number, Key("policy", station.policy))
+    if endpoint.policy:
+        of_defaults = cookie(DEFAULTS.number, Key("policy", endpoint.policy))
         flows = await connection.dump_flows(cookie=of_defaults, cookie_mask=_WHOLE_COOKIE)
         denied = sum(each.n_packets for each in flows if _denies(each))
-    owners = {of_port(station.id, way) for way in Way}
+    owners = {of_port(endpoint.id, way) for way in Way}
     metered = (each for each in engine.view.members("numbers", METER).values() if isinstance(each, Number))
     numbers = {each.number for each in metered if each.owner in owners}
     meters = await connection.dump_meter_stats()
-    restraint = engine.view.get(Restraint, station.id)
+    restraint = engine.view.get(Restraint, endpoint.id)
     return {
         **await _of_port(connection, ofport),
         "denied_by_default": denied,
-        "denied_for_ports": len(engine.view.members("policy", station.policy)) if station.policy else 0,
+        "denied_for_ports": len(engine.view.members("policy", endpoint.policy)) if endpoint.policy else 0,
         "too_fast": sum(each.n_dropped_packets for each in meters if each.meter_id in numbers),
         **({} if restraint is None else await _of_restraint(connection, restraint, ofport, meters)),
     }

@@ -19,7 +19,7 @@ from plait.flows.flow import Flow, Group, Meter
 from plait.flows.pipeline import table_name
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.policy import Rule
-from plait.model.view.facets import Attachment, PeerStates
+from plait.model.view.records import Attachment, PeerStates
 from plait.model.view.view import METER
 from plait.net.appctl import AppctlError, appctl
 from plait.net.stream import Unreachable
@@ -169,13 +169,15 @@ class Inspection:
         connection = self._programming.connection
         if connection is None:
             raise NotNow("the switch is not connected: see `plait status`")
-        station = self._engine.view.station(str(request.get("port")))
-        is_here = station is not None and station.ofport is not None
-        drops = await dropped(self._engine, connection, station) if is_here and station is not None else None
+        endpoint = self._engine.view.endpoint(str(request.get("port")))
+        is_here = endpoint is not None and endpoint.ofport is not None
+        drops = (
+            await dropped(self._engine, connection, endpoint) if is_here and endpoint is not None else None
+        )
         junctions = self._machine.junctions if is_here else None
-        past = None if junctions is None or station is None else junctions.counters(station.id)
-        if drops is not None and self._machine.budgets is not None and station is not None:
-            drops |= self._machine.budgets.dropped(station.id)
+        past = None if junctions is None or endpoint is None else junctions.counters(endpoint.id)
+        if drops is not None and self._machine.budgets is not None and endpoint is not None:
+            drops |= self._machine.budgets.dropped(endpoint.id)
         return {"host": self._engine.view.host, "dropped": drops, "past_switch": past}
 
     async def peers(self, request: Answer) -> Answer:

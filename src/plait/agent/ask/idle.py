@@ -22,7 +22,7 @@ from plait.flows.registers import NETWORK
 from plait.model.asking import About, Asking, Question
 from plait.model.entities import Endpoint, Network
 from plait.model.services import Service
-from plait.model.view.facets import Change, Key
+from plait.model.view.records import Change, Key
 from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
 from plait.reach.api import Place
 from plait.store import keys

@@ -26,7 +26,7 @@ from plait.apps.l2 import ways
 from plait.apps.resolve import answers
 from plait.model.asking import About, Question
 from plait.model.entities import Network
-from plait.model.view.facets import Change, Key
+from plait.model.view.records import Change, Key
 from plait.reach.api import Place
 from plait.retry import Retry
 from plait.store.api import StoreError

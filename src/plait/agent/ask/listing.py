@@ -18,7 +18,7 @@ from plait.agent.engine import Engine
 from plait.model.asking import About, Question
 from plait.model.entities import Port, ReachMode
 from plait.model.view.autoconfiguration import is_link_local
-from plait.model.view.facets import Key, Station
+from plait.model.view.records import Key, ResolvedEndpoint
 from plait.model.view.view import View
 from plait.retry import Retry
 from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError
@@ -84,22 +84,22 @@ class Listing:
 def listed_keys(view: View) -> set[str]:
     """Return the keys that list this host's endpoints in networks with on-demand lookup."""
     networks = view.members("reach", ReachMode.ASK)
-    stations = (each for network in networks for each in view.members("plugged in", network).values())
+    endpoints = (each for network in networks for each in view.members("plugged in", network).values())
     return {
-        f"{listed_prefix(question)}{station.id}/{view.host}"
-        for station in stations
-        if isinstance(station, Station)
-        for question in _unclaimed(view, station)
+        f"{listed_prefix(question)}{endpoint.id}/{view.host}"
+        for endpoint in endpoints
+        if isinstance(endpoint, ResolvedEndpoint)
+        for question in _unclaimed(view, endpoint)
     }
 
 
-def _unclaimed(view: View, station: Station) -> Iterator[Question]:
-    """Yield the questions that a station answers, and its port's claims do not."""
-    network, port = station.network, view.get(Port, station.id)
-    further = [each for each in station.ips if port is not None and each not in port.ips]
+def _unclaimed(view: View, endpoint: ResolvedEndpoint) -> Iterator[Question]:
+    """Yield the questions that an endpoint answers, and its port's claims do not."""
+    network, port = endpoint.network, view.get(Port, endpoint.id)
+    further = [each for each in endpoint.ips if port is not None and each not in port.ips]
     yield from (Question(network, About.ADDRESS, address) for address in further)
-    yield from (Question(network, About.MAC, mac) for _, mac in station.macs)
+    yield from (Question(network, About.MAC, mac) for _, mac in endpoint.macs)
     # Packets wait for rules only if their other side is in a subnet, or link-local.
     is_outside = any(not is_link_local(each) and not subnets_with(view, network, each) for each in further)
-    if station.multicast or is_outside:
+    if endpoint.multicast or is_outside:
         yield Question(network, About.COMMON)

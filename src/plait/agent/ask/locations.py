@@ -16,7 +16,7 @@ from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.reach import ReachFeed
 from plait.model.asking import Asking
 from plait.model.entities import Endpoint, LiveHost, Port
-from plait.model.view.facets import Change, Key
+from plait.model.view.records import Change, Key
 from plait.reach.api import Place
 from plait.reach.records import rank_of
 from plait.reach.watch_events import endpoint_at

@@ -1,6 +1,6 @@
 """The handover of networks between the reach planes and on-demand lookup.
 
-Rule 1: a network gets its facet `Asking` in the turn in which it enters the view, so rules are never applied
+Rule 1: a network gets its record `Asking` in the turn in which it enters the view, so rules are never applied
 to its packets without a lookup.
 Rule 2: a network is handed over only once the new side has all that it needs.
 Rule 3: the endpoints of the last view are followed again, so a restart changes no flow.
@@ -15,7 +15,7 @@ from plait.agent.feeds.intent import reach_of
 from plait.agent.feeds.reach import ReachFeed
 from plait.model.asking import Asking
 from plait.model.entities import Endpoint, Network
-from plait.model.view.facets import Change, Key
+from plait.model.view.records import Change, Key
 from plait.reach.api import Place
 
 SOURCE = "endpoints that were asked for"
@@ -77,7 +77,7 @@ class AskedNetworks:
         self._wake.set()
 
     def _mark(self) -> None:
-        """Add the facet to the wanted networks, and remove it from deleted or fully watched ones."""
+        """Add the record to the wanted networks, and remove it from deleted or fully watched ones."""
         view, wanted = self._engine.view, self.wanted()
         marked = {each.network for each in view.all(Asking)}
         gone = {id for id in marked - wanted if view.get(Network, id) is None}

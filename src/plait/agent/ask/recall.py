@@ -17,7 +17,7 @@ from plait.flows.registers import ASKED, NETWORK
 from plait.model.asking import About, Asking, Question
 from plait.model.entities import Network
 from plait.model.services import Service
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.net.openflow import OpenFlowConnection
 from plait.wire.openflow.multipart import FlowStats
 from plait.wire.openflow.oxm import decode_match, match

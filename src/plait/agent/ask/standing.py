@@ -10,8 +10,8 @@ from plait.model.external import Publication
 from plait.model.mirrors import Mirroring
 from plait.model.routers import Router
 from plait.model.services import Service
-from plait.model.view.facets import KeyKind, LearnedAddresses
 from plait.model.view.needs import published_here
+from plait.model.view.records import KeyKind, LearnedAddresses
 from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import View
 from plait.reach.api import Place

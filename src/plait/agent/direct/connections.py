@@ -28,8 +28,8 @@ from plait.flows.registers import NETWORK
 from plait.flows.vtep import tunnel_to
 from plait.model.direct import MESSAGE_PORT, ConnectionEnds, DirectConnection
 from plait.model.entities import LiveHost, Network
-from plait.model.view.facets import Change, Key, Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import Change, Key, ResolvedEndpoint
 from plait.protocols.direct_connections import SWEEP_S, DirectConnections, Forward, Store, Tell
 from plait.wire.conversation import decode_conversation
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
@@ -96,12 +96,12 @@ class NumberedConnections:
             self._connections.send(receiver.host, ends, punted.frame, monotonic())
             self._wake.set()
 
-    def _receiver(self, punted: Punted) -> Station | None:
+    def _receiver(self, punted: Punted) -> ResolvedEndpoint | None:
         """Return the endpoint of another host that has a packet's destination MAC in its network."""
         view = self._engine.view
         for each in view.members("direct macs", punted.frame[:6].hex(":")).values():
             if (
-                isinstance(each, Station)
+                isinstance(each, ResolvedEndpoint)
                 and (network := view.get(Network, each.network))
                 and network.vni == punted.vni
             ):
@@ -127,8 +127,8 @@ class NumberedConnections:
         """Ignore an offer whose endpoints the view has elsewhere. A repeated offer may match."""
         view, version = self._engine.view, 4 if len(datagram.source) == 4 else 6
         client, server, link = (
-            view.station(offer.client),
-            view.station(offer.server),
+            view.endpoint(offer.client),
+            view.endpoint(offer.server),
             view.direct_links.get(host),
         )
         theirs = None if link is None else link.range(version)

@@ -22,8 +22,8 @@ from plait.apps.direct import Here, here_of
 from plait.model.entities import LiveHost
 from plait.model.segments import DirectLink
 from plait.model.view.direct import conflicts
-from plait.model.view.facets import Change, DirectHere, Key, KeyKind
 from plait.model.view.lens import Lens
+from plait.model.view.records import Change, DirectHere, Key, KeyKind
 from plait.wire.openflow.actions import output
 from plait.wire.resolution import Sender, decode_answer, encode_question
 

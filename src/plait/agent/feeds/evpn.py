@@ -4,7 +4,7 @@ from plait.agent.engine import Engine
 from plait.model.entities import Network
 from plait.model.routers import Router, RouterInterface
 from plait.model.topology import span
-from plait.model.view.facets import Change, Key, RemotePrefix
+from plait.model.view.records import Change, Key, RemotePrefix
 from plait.reach.evpn.routes import Learner, RoutedSubnet, Segment
 from plait.reach.evpn.segments import Learned, Segments
 

@@ -35,8 +35,8 @@ from plait.agent.feeds.sources import (
 )
 from plait.model import host_uplink
 from plait.model.entities import LiveHost, Network
-from plait.model.view.facets import Change, Key, Uplinks
 from plait.model.view.needs import Needs, Place, needs
+from plait.model.view.records import Change, Key, Uplinks
 from plait.reach.api import Interest
 from plait.reach.hosts import HostDown, HostsKnown, HostUp, Living, living_hosts
 from plait.store.api import Store

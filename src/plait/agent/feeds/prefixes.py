@@ -18,7 +18,7 @@ from plait.agent.engine import MOMENT_S, Engine
 from plait.agent.feeds.records import Records
 from plait.agent.feeds.sources import Items, PortsSource, Source, SourceId, of_view
 from plait.model.services import Backend
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 from plait.retry import Retry
 from plait.store.api import Store, StoreError
 from plait.store.follow import Available, Changes, Full, Together, Unavailable, follow, read_together
@@ -97,7 +97,7 @@ class PrefixFollower:
 
     def _can_wait(self, changes: list[Change]) -> bool:
         """Whether to determine the needed sources later, once for all changes until then."""
-        are_backends = bool(changes) and all(change.facet is Backend for change in changes)
+        are_backends = bool(changes) and all(change.type is Backend for change in changes)
         if not are_backends or not self._is_settled():
             self._is_recompute_due = False
             return False

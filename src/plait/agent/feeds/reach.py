@@ -12,7 +12,7 @@ from plait.agent.feeds.bursts import DELAY_S, Bursts
 from plait.agent.feeds.intent import reach_of
 from plait.model.asking import Asking
 from plait.model.entities import Endpoint
-from plait.model.view.facets import Change, Key
+from plait.model.view.records import Change, Key
 from plait.reach.api import (
     Announced,
     Away,

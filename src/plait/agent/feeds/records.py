@@ -1,11 +1,11 @@
-"""Records of the store as facets. An unreadable record is logged once, and the previous one stays."""
+"""Decoding of the store's records. An unreadable record is logged once, and the previous one stays."""
 
 import structlog
 
 from plait.agent.faults import Faults
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.view.facets import Change, Recorded
+from plait.model.view.records import Change, Recorded
 
 log = structlog.get_logger("plait.intent")
 

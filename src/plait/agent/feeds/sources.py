@@ -1,4 +1,4 @@
-"""The kinds of sources that an agent follows in the store: each has a prefix there, and facets in the view.
+"""The kinds of sources that an agent follows in the store: each has a prefix there, and records in the view.
 
     ports of this host   bound/<host>/           Port
     network              net/<n>/                Network, Subnet, FloatingAddress, Publication, Mirroring;
@@ -12,7 +12,7 @@
     external networks    external/               which networks are outside, and where
     metadata of a port   metadata/<port>/        Metadata
 
-Rule 1: one source for each facet.
+Rule 1: one source for each record.
 Rule 2: security groups enter the view whole. A security group waits until its chains and the address groups
 of its rules were read. A port that moves to groups that were not read yet waits, too, and keeps its present
 rules.
@@ -37,8 +37,8 @@ from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.segments import physical_of
 from plait.model.services import Backend, BackendHealth, Service
-from plait.model.view.facets import Attachment, Change, Recorded, Uplinks
 from plait.model.view.needs import Place
+from plait.model.view.records import Attachment, Change, Recorded, Uplinks
 from plait.model.view.view import View
 from plait.store import keys
 from plait.store.api import Store
@@ -47,7 +47,7 @@ Items = Mapping[str, bytes | None]
 """Values by their keys without the prefix; None: removed."""
 
 Subject = tuple[type[Recorded], str]
-"""The facet that a record becomes."""
+"""The type and id of a record in the view."""
 
 SourceId = tuple[type["Source"], str]
 """The identity of a source: its kind, and the id of its object."""
@@ -131,11 +131,11 @@ class Source(ABC):
 
     @abstractmethod
     def _subject(self, rest: str) -> Subject | None:
-        """Return the facet and id of a record, by its key alone; None if the view has no use for it."""
+        """Return the type and id of a record, by its key alone; None if the view has no use for it."""
 
     @abstractmethod
     def _in_view(self) -> Iterator[Subject]:
-        """The facets of this source in the view."""
+        """The records of this source in the view."""
 
 
 class PortsSource(Source):
@@ -461,7 +461,7 @@ class MetadataSource(Source):
 
 
 def of_view(view: View) -> set[SourceId]:
-    """Return the sources of the facets in the view, except for the host's ports."""
+    """Return the sources of the records in the view, except for the host's ports."""
     networks = {network.id for network in view.all(Network)}.union(
         view.sets("subnets"),
         view.sets("floating of network"),

@@ -26,7 +26,7 @@ from plait.agent.health.verdicts import Verdicts
 from plait.agent.punts.view_cache import ViewCache
 from plait.model.entities import Port
 from plait.model.services import Backend, BackendHealth
-from plait.model.view.facets import Attachment, Key
+from plait.model.view.records import Attachment, Key
 from plait.protocols.health import Course, Finding
 from plait.store.api import Store
 

@@ -14,8 +14,8 @@ from plait.agent.punts.router_advertisements import Send
 from plait.model.entities import Problem, Subnet
 from plait.model.external import Exit, silent_gateway
 from plait.model.host_uplink import is_host_uplink
-from plait.model.view.facets import Withheld
 from plait.model.view.lens import Lens
+from plait.model.view.records import Withheld
 from plait.protocols.unanswered_probes import UnansweredProbes
 from plait.wire.openflow.actions import output
 from plait.wire.resolution import Sender, decode_answer, encode_question

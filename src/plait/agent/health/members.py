@@ -28,7 +28,7 @@ from plait.model import codec
 from plait.model.chains import Function, Member, MemberHealth, Step
 from plait.model.entities import Port
 from plait.model.services import Check, HealthCheck
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.protocols.health import Course, Finding
 from plait.store import keys
 from plait.store.api import Item, Put, Store, Write
@@ -145,16 +145,16 @@ class MemberProbes:
 
     def _way(self, of: _Probed) -> object | None:
         """Return a value that changes when the probes' path changes; None while the switch has no path."""
-        stations = [self._engine.view.station(port) for port in of.member.ports]
-        ofports = [each.ofport for each in stations if each is not None and each.ofport is not None]
-        if len(ofports) < len(stations) or not self._engine.is_in_force(Key("step", of.step)):
+        endpoints = [self._engine.view.endpoint(port) for port in of.member.ports]
+        ofports = [each.ofport for each in endpoints if each is not None and each.ofport is not None]
+        if len(ofports) < len(endpoints) or not self._engine.is_in_force(Key("step", of.step)):
             return None
         return None if (switch := self._switch()) is None else (switch, *ofports)
 
     def _send(self, probed: _Probed, direction: Direction) -> Onward | None:
         """Return the probe or its answer, and await it. It is IPv6 if the ingress port has only that."""
-        ingress = self._engine.view.station(probed.member.ingress)
-        entrance = self._engine.view.station(direction.way_through(probed.member)[0])
+        ingress = self._engine.view.endpoint(probed.member.ingress)
+        entrance = self._engine.view.endpoint(direction.way_through(probed.member)[0])
         if ingress is None or entrance is None or entrance.ofport is None:
             return None
         self._awaited[probed.member.ingress] = direction

@@ -16,8 +16,8 @@ from plait.agent.engine import Engine
 from plait.apps.tunnel_probes import way_to
 from plait.model.entities import LiveHost, Network, Port, Problem, Transport
 from plait.model.tunnels import RETURNS_ECHOES
-from plait.model.view.facets import Key
 from plait.model.view.lens import Lens
+from plait.model.view.records import Key
 from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
 from plait.protocols.host_probes import next_on_ring
 from plait.protocols.unanswered_probes import UnansweredProbes

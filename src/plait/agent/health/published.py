@@ -17,7 +17,7 @@ from plait.agent.engine import Engine
 from plait.model.entities import Port, Problem
 from plait.model.external import Publication
 from plait.model.policy import Protocol
-from plait.model.view.facets import Attachment
+from plait.model.view.records import Attachment
 from plait.net.listeners import ListeningSocket, listeners_in
 from plait.protocols.unanswered_probes import UnansweredProbes
 

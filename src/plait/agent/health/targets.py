@@ -8,8 +8,8 @@ from plait.agent.health.probing import Probe
 from plait.apps.host_services import aliases
 from plait.model.host_address import checked_from
 from plait.model.services import Backend, HealthCheck, Service
-from plait.model.view.facets import Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 
 
 class Checked(msgspec.Struct, frozen=True):
@@ -45,17 +45,17 @@ def _checked(lens: Lens, backend: Backend) -> Checked | None:
     if backend.declared is not None and backend.declared.is_drained:
         # A check that failed during the container's start would count for an interval after it is healthy.
         return None
-    station = lens.station(backend.port)
-    if station is None or station.ofport is None or lens.host_services() is None:
+    endpoint = lens.endpoint(backend.port)
+    if endpoint is None or endpoint.ofport is None or lens.host_services() is None:
         return Checked(service.id, backend.port, service.health, ())
-    probes = _probes(lens, station, backend, service, service.health, service.checked_port)
+    probes = _probes(lens, endpoint, backend, service, service.health, service.checked_port)
     return Checked(service.id, backend.port, service.health, tuple(probes))
 
 
 def _probes(
-    lens: Lens, station: Station, backend: Backend, service: Service, check: HealthCheck, port: int
+    lens: Lens, endpoint: ResolvedEndpoint, backend: Backend, service: Service, check: HealthCheck, port: int
 ) -> Iterator[Probe]:
-    known = dict(aliases(station))
+    known = dict(aliases(endpoint))
     network = lens.network(backend.network)
     if network is None:
         return

@@ -18,7 +18,7 @@ from plait.agent.report.own_records import OwnRecords
 from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.services import BackendHealth
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.store import keys
 from plait.store.api import Delete, Item, Put, Store, Write
 

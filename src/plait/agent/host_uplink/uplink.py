@@ -26,7 +26,7 @@ from plait.intent.errors import NotUp, Taken
 from plait.model.external import Publication
 from plait.model.host_uplink import PHYSICAL, Listener
 from plait.model.mesh import Encryption
-from plait.model.view.facets import Key, KeyKind, Uplinks
+from plait.model.view.records import Key, KeyKind, Uplinks
 from plait.net import nftables
 from plait.net.host_services import digest_of
 from plait.net.host_uplink import firewalls, link

@@ -21,7 +21,7 @@ from plait.agent.mesh.questions import TUNNELS
 from plait.intent.errors import some
 from plait.model.entities import LiveHost
 from plait.model.mesh import MIGRATION_COMPONENT
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.store import keys
 from plait.store.api import Store, StoreError
 

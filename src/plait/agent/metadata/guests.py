@@ -11,8 +11,8 @@ from plait.apps.host_services import aliases
 from plait.flows.alias import port_of
 from plait.model.entities import Port
 from plait.model.metadata import Metadata
-from plait.model.view.facets import Attachment, Key
 from plait.model.view.lens import Lens
+from plait.model.view.records import Attachment, Key
 from plait.protocols.lease import default_router
 from plait.protocols.metadata import Guest, Interface
 from plait.protocols.subnets import with_resolvers
@@ -69,8 +69,8 @@ class Guests:
 
     def _address(self, port: Port, alias: str) -> str:
         """The address behind the alias, or the port's first one behind that of a link-local address."""
-        station = self._engine.view.station(port.id)
-        own = () if station is None else aliases(station)
+        endpoint = self._engine.view.endpoint(port.id)
+        own = () if endpoint is None else aliases(endpoint)
         return next((address for address, each in own if each == alias), next(iter(port.ips), ""))
 
     def _beside(self, asker: Asker) -> Iterator[Port]:

@@ -15,7 +15,7 @@ from plait.agent.report.presence import Presence
 from plait.agent.report.statuses import Statuses
 from plait.agent.shares.budgets import Budgets
 from plait.model.entities import LiveHost, Network, Port, PortState
-from plait.model.view.facets import PeerPorts, PeerStates
+from plait.model.view.records import PeerPorts, PeerStates
 from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.vswitch.types import USERSPACE

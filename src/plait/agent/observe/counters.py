@@ -9,7 +9,7 @@ from plait.model.entities import Port
 from plait.model.external import FloatingAddress
 from plait.model.observation import Cause, Filter, Observation, Reason, Selector
 from plait.model.policy import Direction, Protocol
-from plait.model.view.facets import Observed
+from plait.model.view.records import Observed
 from plait.model.view.view import METER, View
 from plait.wire.openflow.multipart import MeterStats
 

@@ -25,7 +25,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Port
 from plait.model.observation import LEASE_S, MIN_INTERVAL_S, Observation, Stage
-from plait.model.view.facets import Attachment, Change, Key, Observed
+from plait.model.view.records import Attachment, Change, Key, Observed
 from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
 from plait.store import keys
 from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError
@@ -119,7 +119,7 @@ class Observations:
 
     def _update_view(self) -> None:
         has = {each.observation.id: each for each in self._engine.view.all(Observed)}
-        wanted = dict.fromkeys(has) | {id: watch.facet() for id, watch in self._watches.items()}
+        wanted = dict.fromkeys(has) | {id: watch.record() for id, watch in self._watches.items()}
         if changes := [Change(Observed, id, each) for id, each in wanted.items() if each != has.get(id)]:
             self._engine.change(changes)
 

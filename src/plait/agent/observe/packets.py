@@ -9,8 +9,8 @@ from plait.intent.lookup.names import record_key
 from plait.model.entities import Endpoint, Network, Port
 from plait.model.observation import Cause, End, Reason, Sample, Verdict
 from plait.model.policy import Direction
-from plait.model.view.facets import Key
 from plait.model.view.lens import Lens
+from plait.model.view.records import Key
 from plait.model.view.view import View
 from plait.wire.conversation import Conversation, decode_any
 from plait.wire.openflow.oxm import decode_match
@@ -61,8 +61,8 @@ class Endpoints:
         sender = self._view.port_at(fields.get("in_port", 0))
         receiver = self._view.port_at(fields.get(OUT_PORT.field, 0)) if packet.tap & Tap.AT_RECEIVER else None
         if cause == Cause(Reason.NO_GROUP, Direction.INGRESS):
-            station = self._view.station(receiver or "")
-            if station is None or station.policy:
+            endpoint = self._view.endpoint(receiver or "")
+            if endpoint is None or endpoint.policy:
                 return None
         vni = fields.get(NETWORK.field, 0)
         return Sample(
@@ -81,8 +81,8 @@ class Endpoints:
 
     def reports_to(self, project: str, port: str | None) -> bool:
         """Return whether the host of a port reports the port's verdicts to observers of `project`."""
-        station = self._view.station(port or "")
-        network = None if station is None else self._view.get(Network, station.network)
+        endpoint = self._view.endpoint(port or "")
+        network = None if endpoint is None else self._view.get(Network, endpoint.network)
         is_ours = port is not None and record_key(Port, port) is not None  # Not one of a rack, by EVPN.
         return is_ours and network is not None and network.project == project and network.physical is None
 
@@ -92,8 +92,8 @@ class Endpoints:
         if vni not in self._networks:
             return None
         for network in (self._networks[vni], *Lens(self._view).joined(self._networks[vni])):
-            if (station := self._view.holder(network, address)) is not None:
-                return station.id
+            if (endpoint := self._view.holder(network, address)) is not None:
+                return endpoint.id
             if network not in self._elsewhere:
                 members = self._view.members("endpoints", network).values()
                 endpoints = (each for each in members if isinstance(each, Endpoint))

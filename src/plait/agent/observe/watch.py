@@ -16,7 +16,7 @@ from plait.model.entities import Network, Port
 from plait.model.observation import Cause, Observation, Reason, Report, Sample, Stage, Verdict
 from plait.model.policy import Action, Direction, Group, Rule
 from plait.model.verdict import default_of
-from plait.model.view.facets import Observed
+from plait.model.view.records import Observed
 from plait.model.view.view import View
 
 _GENERAL = (*map(Cause, Reason), *(Cause(Reason.NO_GROUP, each) for each in Direction))
@@ -41,7 +41,7 @@ class Watch:
         self._samples: dict[Sample, tuple[float, int]] = {}
         self._sampled_at: dict[Cause, float] = {}
 
-    def facet(self) -> Observed | None:
+    def record(self) -> Observed | None:
         """Return the observation for the view; None while this host has nothing of its project.
 
         A cause keeps its counter to the end, so that the last drops of a removed rule are not lost.

@@ -32,9 +32,9 @@ from plait.model.addresses import mac_of
 from plait.model.entities import Network
 from plait.model.external import Exit, FloatingAddress
 from plait.model.routers import Router
-from plait.model.view.facets import Attachment, Change, Key, Withheld
 from plait.model.view.lens import Lens
 from plait.model.view.readers import Readers
+from plait.model.view.records import Attachment, Change, Key, Withheld
 from plait.protocols.address_probes import AddressProbes
 from plait.protocols.neighbours import Where
 from plait.wire.openflow.actions import output
@@ -177,7 +177,7 @@ class AddressConflicts:
         return new, gone
 
     def _read(self, owner: Key) -> dict[Where, str]:
-        """Return an owner's addresses here with their MACs, and note the facets that they depend on."""
+        """Return an owner's addresses here with their MACs, and note the records that they depend on."""
         lens = Lens(self._engine.view)
         found = {
             Where(id, address): mac
@@ -213,12 +213,12 @@ def _of_router(lens: Lens, id: str) -> _Addresses:
         yield from ((gateway.network, each.address, gateway.mac) for each in gateway.addresses)
 
 
-def _of_station(lens: Lens, id: str) -> _Addresses:
+def _of_endpoint(lens: Lens, id: str) -> _Addresses:
     """Yield the port's own addresses. Those of its address pairs pass between machines on purpose."""
-    station = lens.station(id)
-    port = None if station is None or station.ofport is None else lens.port(id)
-    if station is not None and port is not None:
-        yield from ((port.network, each, station.mac_of(each)) for each in port.ips)
+    endpoint = lens.endpoint(id)
+    port = None if endpoint is None or endpoint.ofport is None else lens.port(id)
+    if endpoint is not None and port is not None:
+        yield from ((port.network, each, endpoint.mac_of(each)) for each in port.ips)
 
 
-_OWNERS = {"exit": _of_exit, "floating": _of_floating, "router": _of_router, "station": _of_station}
+_OWNERS = {"exit": _of_exit, "floating": _of_floating, "router": _of_router, "station": _of_endpoint}

@@ -1,6 +1,6 @@
 """The owner of an address that several ports may use (address pairs): the port that announced it last.
 
-Rule 1: a claim is a facet of the port, so that it is announced, compiled and kept on disk like its own
+Rule 1: a claim is a record of the port, so that it is announced, compiled and kept on disk like its own
 addresses.
 Rule 2: between hosts the order is the reach plane's: a port that was announced with an address gives it up
 when another port is announced with it. A claim that is not announced yet will be later than all announced
@@ -17,7 +17,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.punts.punted import Punted
 from plait.model.entities import Endpoint, Port
-from plait.model.view.facets import Change, Claim, Key
+from plait.model.view.records import Change, Claim, Key
 from plait.wire.announcement import decode_announcement
 
 log = structlog.get_logger("plait.punts")
@@ -86,15 +86,15 @@ class Claims:
     def _addresses_lost_to(self, rival: str) -> list[tuple[str, str]]:
         """(own port, address) that an endpoint of another host was announced with after the port was."""
         view = self._engine.view
-        station = view.station(rival)
+        endpoint = view.endpoint(rival)
         lost = []
         for port, address in self._all():
             rivals = self._rivals.setdefault((port.network, address), set())
             has_it = (
-                station is not None
-                and station.ofport is None
-                and station.network == port.network
-                and address in station.ips
+                endpoint is not None
+                and endpoint.ofport is None
+                and endpoint.network == port.network
+                and address in endpoint.ips
             )
             if not has_it:
                 rivals.discard(rival)

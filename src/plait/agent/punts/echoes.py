@@ -21,7 +21,7 @@ from plait.flows.registers import NETWORK, ROUTER
 from plait.model.entities import Network, Port
 from plait.model.external import Exit
 from plait.model.routers import Router
-from plait.model.view.facets import Number
+from plait.model.view.records import Number
 from plait.model.view.view import SHARED_ZONE
 from plait.wire.fragment import in_fragments
 from plait.wire.icmp_echo import identifier, reply, with_identifier

@@ -20,7 +20,7 @@ from plait.agent.engine import Engine
 from plait.agent.punts.router_advertisements import PORTS_AT_ONCE, Send
 from plait.model.routers import RouterInterface
 from plait.model.services import Service
-from plait.model.view.facets import Key, KeyKind, Station
+from plait.model.view.records import Key, KeyKind, ResolvedEndpoint
 from plait.model.view.view import View
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.openflow.actions import output
@@ -66,8 +66,8 @@ class EndpointAnnouncements:
     def _on_dirty(self, dirty: set[Key]) -> None:
         for key in dirty:
             if key.kind == "gained":
-                station, _, address = key.id.partition("/")
-                self._gain(Key("station", station), address)
+                endpoint, _, address = key.id.partition("/")
+                self._gain(Key("station", endpoint), address)
             elif key.kind == "lost":
                 network, address, mac = key.id.split("/")
                 self._lose((network, address), mac)
@@ -111,7 +111,7 @@ class EndpointAnnouncements:
         ofports = [
             each.ofport
             for each in neighbours
-            if isinstance(each, Station) and each.ofport is not None and each.id != owner.id
+            if isinstance(each, ResolvedEndpoint) and each.ofport is not None and each.id != owner.id
         ]
         for at in range(0, len(ofports), PORTS_AT_ONCE):
             await self._send(frame, b"".join(map(output, ofports[at : at + PORTS_AT_ONCE])))
@@ -131,11 +131,11 @@ def _remember(of: OrderedDict[tuple[str, str], T], place: tuple[str, str], what:
         of.popitem(last=False)
 
 
-def _station(view: View, id: str) -> Holder | None:
-    station = view.station(id)
-    if station is None:
+def _endpoint(view: View, id: str) -> Holder | None:
+    endpoint = view.endpoint(id)
+    if endpoint is None:
         return None
-    return Holder(station.network, {each: station.mac_of(each) for each in station.ips})
+    return Holder(endpoint.network, {each: endpoint.mac_of(each) for each in endpoint.ips})
 
 
 def _service(view: View, id: str) -> Holder | None:
@@ -149,7 +149,7 @@ def _interface(view: View, id: str) -> Holder | None:
 
 
 _HOLDERS: dict[KeyKind, Callable[[View, str], Holder | None]] = {
-    "station": _station,
+    "station": _endpoint,
     "service": _service,
     "interface": _interface,
 }

@@ -15,7 +15,7 @@ from itertools import islice
 from plait.agent.engine import Engine
 from plait.agent.punts.router_advertisements import Send
 from plait.model.entities import Port
-from plait.model.view.facets import Attachment, Key
+from plait.model.view.records import Attachment, Key
 from plait.protocols.identity import link_local, service_mac
 from plait.wire.membership_query import igmp_query, mld_query
 from plait.wire.openflow.actions import output
@@ -68,10 +68,10 @@ class EndpointQueries:
         self._wake.set()
 
     async def _ask(self, id: str) -> None:
-        port, station = self._engine.view.get(Port, id), self._engine.view.station(id)
-        if port is not None and station is not None and station.ofport is not None:
+        port, endpoint = self._engine.view.get(Port, id), self._engine.view.endpoint(id)
+        if port is not None and endpoint is not None and endpoint.ofport is not None:
             for question in questions(port):
-                await self._send(question, output(station.ofport))
+                await self._send(question, output(endpoint.ofport))
 
 
 def questions(port: Port) -> Iterator[bytes]:

@@ -20,7 +20,7 @@ from plait.model.entities import Network, Port, Transport
 from plait.model.external import uplink_mtu_bytes
 from plait.model.routers import Router, RouterInterface, segment_between
 from plait.model.topology import span
-from plait.model.view.facets import Tunnels
+from plait.model.view.records import Tunnels
 from plait.model.view.view import View
 from plait.wire.icmp import IcmpError, Offender, icmp_error, offender, too_big
 from plait.wire.openflow.actions import resubmit

@@ -31,7 +31,7 @@ from plait.model.asking import About, Question
 from plait.model.entities import Endpoint, Network, Port, Subnet
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local, is_made_at, is_of_another_mac, is_of_mac
-from plait.model.view.facets import Change, Key, LearnedAddresses
+from plait.model.view.records import Change, Key, LearnedAddresses
 from plait.protocols.allowance import Allowance
 from plait.protocols.identity import service_mac
 from plait.wire.announcement import Announcement, encode_announcement
@@ -225,10 +225,10 @@ class Learning:
         """Whether a port gives up an address that `rival` has, too; see rules 2 and 3."""
         if rival == Key("station", port.id):
             return False
-        station = self._engine.view.station(rival.id) if rival.kind == "station" else None
-        if station is None or address not in station.learned:
+        endpoint = self._engine.view.endpoint(rival.id) if rival.kind == "station" else None
+        if endpoint is None or address not in endpoint.learned:
             return True
-        return rival.id < port.id or (mac != port.mac and station.mac_of(address) == mac)
+        return rival.id < port.id or (mac != port.mac and endpoint.mac_of(address) == mac)
 
     def _may_have(self, port: Port, address: str, mac: str) -> bool:
         subnets = self._subnets(port)
@@ -250,9 +250,9 @@ class Learning:
 
     def _is_behind(self, id: str, mac: str) -> bool:
         """Whether a machine was learned behind another endpoint."""
-        station = self._engine.view.station(id)
-        return station is not None and any(
-            address in station.learned and other == mac for address, other in station.macs
+        endpoint = self._engine.view.endpoint(id)
+        return endpoint is not None and any(
+            address in endpoint.learned and other == mac for address, other in endpoint.macs
         )
 
     def _subnets(self, port: Port) -> list[Subnet]:

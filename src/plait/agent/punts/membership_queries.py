@@ -15,8 +15,8 @@ from plait.agent.punts.router_advertisements import Send
 from plait.flows.address_numbers import packed
 from plait.flows.punt import Punt
 from plait.model.routers import Router
-from plait.model.view.facets import Change, Key, KeyKind, Restraint, Subscription
 from plait.model.view.lens import Lens
+from plait.model.view.records import Change, Key, KeyKind, Restraint, Subscription
 from plait.protocols.identity import link_local
 from plait.protocols.querier import ROUND_S, Querier
 from plait.wire.membership import decode_reports
@@ -96,14 +96,14 @@ class MembershipQueries:
 
     async def _ask(self, port: str) -> None:
         """Ask for both families, also for one that the router lacks: its groups would end otherwise."""
-        station = self._engine.view.station(port)
-        if station is None or station.ofport is None:
+        endpoint = self._engine.view.endpoint(port)
+        if endpoint is None or endpoint.ofport is None:
             return
-        interfaces = Lens(self._engine.view).multicast_interfaces(station.network)
+        interfaces = Lens(self._engine.view).multicast_interfaces(endpoint.network)
         if not interfaces:
             return
         first = min(interfaces, key=lambda each: each.version)
         mac = bytes.fromhex(first.mac.replace(":", ""))
         source = packed(first.address) if first.version == 4 else bytes(4)
-        await self._send(igmp_query(mac, source, self._interval_s), output(station.ofport))
-        await self._send(mld_query(mac, link_local(mac), self._interval_s), output(station.ofport))
+        await self._send(igmp_query(mac, source, self._interval_s), output(endpoint.ofport))
+        await self._send(mld_query(mac, link_local(mac), self._interval_s), output(endpoint.ofport))

@@ -4,7 +4,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.punts.punted import Punted
-from plait.model.view.facets import Change, Subscription
+from plait.model.view.records import Change, Subscription
 from plait.wire.membership import decode_reports
 
 log = structlog.get_logger("plait.punts")
@@ -14,7 +14,7 @@ MAX_GROUPS = 64
 
 
 class Memberships:
-    """Notes memberships as facets. Sends no answers."""
+    """Notes memberships as records. Sends no answers."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine

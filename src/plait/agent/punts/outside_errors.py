@@ -17,8 +17,8 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.model.entities import Network
 from plait.model.external import Exit, FloatingAddress
-from plait.model.view.facets import Uplinks
 from plait.model.view.lens import Lens
+from plait.model.view.records import Uplinks
 from plait.model.view.view import View
 from plait.wire.icmp import IcmpError, Offender, icmp_error, offender
 from plait.wire.openflow.actions import resubmit

@@ -7,7 +7,7 @@ from plait.agent.punts.learning import Learning
 from plait.agent.punts.punted import Punted
 from plait.model.entities import Port
 from plait.model.view.autoconfiguration import is_link_local
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.wire.origin import Origin, origin_of
 
 log = structlog.get_logger("plait.punts")
@@ -45,12 +45,12 @@ class RefusedSenders:
 
     def _kind(self, port: Port, origin: Origin) -> str | None:
         """Return the kind of a foreign address in the packet; None if there is nothing to log."""
-        address, station = origin.address, self._engine.view.station(port.id)
-        if station is None:
+        address, endpoint = origin.address, self._engine.view.endpoint(port.id)
+        if endpoint is None:
             return None
-        if origin.mac not in (port.mac, *dict(station.pairs).values()):
+        if origin.mac not in (port.mac, *dict(endpoint.pairs).values()):
             return "MAC"
-        if address is None or address in _UNSPECIFIED or address in station.ips:
+        if address is None or address in _UNSPECIFIED or address in endpoint.ips:
             return None
         is_v6 = ":" in address
         # From any link-local address it may ask, and then it has it; nothing else makes it the port's.

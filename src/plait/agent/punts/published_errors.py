@@ -16,9 +16,9 @@ from plait.flows.registers import HAS_ICMP_MTU, ICMP_MTU, NETWORK, SERVICE
 from plait.flows.vtep import tunnel_to
 from plait.model.entities import LiveHost, Network
 from plait.model.external import Publication
-from plait.model.view.facets import Number, Station
 from plait.model.view.indexes import number_outside
 from plait.model.view.lens import Lens
+from plait.model.view.records import Number, ResolvedEndpoint
 from plait.model.view.view import SERVICE as SERVICE_NUMBERS
 from plait.model.view.view import SHARED_ZONE
 from plait.wire.errors import MalformedMessage
@@ -50,8 +50,8 @@ class PublishedErrors:
                 if each.service is not None:
                     return self._to_a_backend(punted, each)
                 ports = (view.receiver(each, inside) for inside in each.inside)
-                if (station := view.station(next(filter(None, ports), ""))) is not None:
-                    return self._onward(punted, each, station)
+                if (endpoint := view.endpoint(next(filter(None, ports), ""))) is not None:
+                    return self._onward(punted, each, endpoint)
         return None
 
     def _is_at(self, publication: Publication, address: bytes) -> bool:
@@ -59,11 +59,11 @@ class PublishedErrors:
         front = front_of(Lens(self._engine.view), publication, _VERSIONS[len(address)])
         return front is not None and ip_address(front.address).packed == address
 
-    def _onward(self, punted: Punted, publication: Publication, station: Station) -> Onward | None:
+    def _onward(self, punted: Punted, publication: Publication, endpoint: ResolvedEndpoint) -> Onward | None:
         as_published = NETWORK.set(punted.vni) + set_field("eth_src", mark_of(publication.id))
-        if station.ofport is not None:
+        if endpoint.ofport is not None:
             return Onward(punted.frame, as_published + resubmit(Table.ENTER))
-        host = self._engine.view.get(LiveHost, station.host or "")
+        host = self._engine.view.get(LiveHost, endpoint.host or "")
         if host is None:
             return None
         return Onward(punted.frame, as_published + tunnel_to(host.vtep) + resubmit(Table.TRANSPORT))

@@ -11,7 +11,7 @@ from plait.agent.engine import Engine
 from plait.agent.punts.punted import Onward, Punted
 from plait.apps.resolve import answers
 from plait.flows.pipeline import Table
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.protocols.unanswered import Question, Unanswered
 from plait.wire.openflow.actions import resubmit
 from plait.wire.resolution import decode_question

@@ -15,8 +15,8 @@ from plait.agent.engine import Engine
 from plait.agent.punts.punted import Punted
 from plait.agent.punts.view_cache import ViewCache
 from plait.model.entities import Network, Port
-from plait.model.view.facets import Attachment, Key, Station
 from plait.model.view.lens import Lens
+from plait.model.view.records import Attachment, Key, ResolvedEndpoint
 from plait.protocols.router_advertisements import Schedule, advertisements_of, withdrawals
 from plait.protocols.subnets import with_resolvers
 from plait.wire.openflow.actions import output
@@ -106,7 +106,7 @@ class RouterAdvertisements:
             id = self._engine.view.port_at(ofport)
             port = None if id is None else self._engine.view.get(Port, id)
             # The port may be disabled: then it is plugged in, and no endpoint.
-            if port is None or not (own := _own(port)) or self._engine.view.station(port.id) is None:
+            if port is None or not (own := _own(port)) or self._engine.view.endpoint(port.id) is None:
                 continue
             advertisements = self._current(port.network, own)
             if advertisements:
@@ -153,8 +153,11 @@ class RouterAdvertisements:
         """The switch's ports of own endpoints that speak IPv6, by the subnets of their addresses."""
         audiences: dict[Own, list[int]] = {}
         view = self._engine.view
-        for id, station in view.members("plugged in", network).items():
-            port, ofport = view.get(Port, id), station.ofport if isinstance(station, Station) else None
+        for id, endpoint in view.members("plugged in", network).items():
+            port, ofport = (
+                view.get(Port, id),
+                endpoint.ofport if isinstance(endpoint, ResolvedEndpoint) else None,
+            )
             if port is not None and ofport is not None and (own := _own(port)):
                 audiences.setdefault(own, []).append(ofport)
         return audiences

@@ -27,9 +27,9 @@ from plait.model.entities import Network
 from plait.model.external import Exit, FloatingAddress, V6Way
 from plait.model.routers import Router
 from plait.model.topology import span
-from plait.model.view.facets import Attachment, Key, Uplinks
 from plait.model.view.lens import Lens
 from plait.model.view.readers import Readers
+from plait.model.view.records import Attachment, Key, Uplinks
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.openflow.actions import output
 
@@ -129,7 +129,7 @@ class UplinkAnnouncements:
                 self._here.pop(owner, None)
 
     def _of(self, owner: Key) -> frozenset[AddressBinding]:
-        """Return an owner's addresses here now, and note the facets that they depend on."""
+        """Return an owner's addresses here now, and note the records that they depend on."""
         lens = Lens(self._engine.view)
         bindings = _OWNERS[owner.kind](lens, owner.id)
         found = frozenset(each for each in bindings if not lens.withheld(f"{each.network}/{each.address}"))
@@ -167,15 +167,15 @@ def _of_floating(lens: Lens, id: str) -> Iterator[AddressBinding]:
         yield AddressBinding(floating.network, floating.address, floating.mac)
 
 
-def _of_station(lens: Lens, id: str) -> Iterator[AddressBinding]:
+def _of_endpoint(lens: Lens, id: str) -> Iterator[AddressBinding]:
     """Its addresses on a physical network, and those that are routed untranslated: its host answers there."""
-    station = lens.station(id)
-    if station is None or station.ofport is None:
+    endpoint = lens.endpoint(id)
+    if endpoint is None or endpoint.ofport is None:
         return
-    network = lens.network(station.network)
+    network = lens.network(endpoint.network)
     if network is not None and lens.uplink(network) is not None:
-        yield from (AddressBinding(network.id, each, station.mac_of(each)) for each in station.ips)
-    for interface in lens.interfaces_on(station.network):
+        yield from (AddressBinding(network.id, each, endpoint.mac_of(each)) for each in endpoint.ips)
+    for interface in lens.interfaces_on(endpoint.network):
         router = lens.router(interface.router) if interface.version == 6 else None
         if router is None or router.gateway is None:
             continue
@@ -184,9 +184,9 @@ def _of_station(lens: Lens, id: str) -> Iterator[AddressBinding]:
         here = outside(lens, router.gateway.network)
         if here is None:
             continue
-        for address in station.ips:
+        for address in endpoint.ips:
             is_own = span(interface.prefix).covers(span(address))
-            if is_own and inside(lens, station, address, here.network) is not None:
+            if is_own and inside(lens, endpoint, address, here.network) is not None:
                 yield AddressBinding(here.network.id, address, here.exit.mac)
 
 
@@ -200,4 +200,4 @@ def _of_router(lens: Lens, id: str) -> Iterator[AddressBinding]:
     yield from (AddressBinding(external.id, each.address, gateway.mac) for each in gateway.addresses)
 
 
-_OWNERS = {"exit": _of_exit, "floating": _of_floating, "router": _of_router, "station": _of_station}
+_OWNERS = {"exit": _of_exit, "floating": _of_floating, "router": _of_router, "station": _of_endpoint}

@@ -1,4 +1,4 @@
-"""Neighbours on external networks: resolved through the uplink, kept as facets, and confirmed while in use.
+"""Neighbours on external networks: resolved through the uplink, kept as records, and confirmed while in use.
 
     UPLINK knows no MAC --> asked, the packet waits --> answer --> Neighbour --> flow; the packet is sent on
                                                    \\-> none   --> ICMP error to its sender
@@ -28,7 +28,7 @@ from plait.flows.registers import NETWORK
 from plait.model.addresses import mac_of
 from plait.model.entities import Network, Subnet
 from plait.model.external import Exit
-from plait.model.view.facets import Change, Key, Neighbour, Uplinks, Withheld
+from plait.model.view.records import Change, Key, Neighbour, Uplinks, Withheld
 from plait.protocols.neighbours import Ask, Forgotten, Learned, Neighbours, Pass, Unreachable, Where
 from plait.wire.errors import MalformedMessage
 from plait.wire.icmp import IcmpError, icmp_error, offender
@@ -124,8 +124,8 @@ class UplinkNeighbours:
             match each:
                 case Learned(where, mac):
                     log.info("neighbour outside", network=where.network, address=where.address, mac=mac)
-                    facet = Neighbour(where.network, where.address, mac)
-                    changes.append(Change(Neighbour, facet.id, facet))
+                    record = Neighbour(where.network, where.address, mac)
+                    changes.append(Change(Neighbour, record.id, record))
                 case Forgotten(where):
                     log.info("neighbour outside is gone", network=where.network, address=where.address)
                     changes.append(Change(Neighbour, f"{where.network}/{where.address}", None))

@@ -1,12 +1,12 @@
-"""A cache of values derived from the view. Each is kept until a facet that it depends on changes."""
+"""A cache of values derived from the view. Each is kept until a record that it depends on changes."""
 
 from collections.abc import Callable, Hashable
 from typing import Generic, TypeVar
 
 from plait.agent.engine import Engine
-from plait.model.view.facets import Key
 from plait.model.view.lens import Lens
 from plait.model.view.readers import Readers
+from plait.model.view.records import Key
 
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")

@@ -15,7 +15,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.model.entities import Barriers, LiveHost
 from plait.model.policy import Group
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.net.appctl import AppctlError, appctl
 from plait.net.stream import Unreachable
 from plait.net.vswitch.types import USERSPACE
@@ -89,8 +89,8 @@ class BarrierReport:
 
     def _admit(self) -> None:
         for group in list(self._early.values()):
-            stations = ((self._engine.view.station(port), groups) for port, groups in group.awaited)
-            if all(station is None or set(station.groups) == set(groups) for station, groups in stations):
+            endpoints = ((self._engine.view.endpoint(port), groups) for port, groups in group.awaited)
+            if all(endpoint is None or set(endpoint.groups) == set(groups) for endpoint, groups in endpoints):
                 self._wanted[group.id] = self._early.pop(group.id).barrier
 
     def _has_all_flows(self) -> bool:

@@ -12,7 +12,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.entities import LiveHost
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.store.api import Store, StoreError
 
 log = structlog.get_logger("plait.deaths")

@@ -29,8 +29,8 @@ from plait.model.external import Exit
 from plait.model.host_uplink import PHYSICAL, is_host_uplink
 from plait.model.routers import Router
 from plait.model.segments import physical_of
-from plait.model.view.facets import Key, KeyKind, Uplinks, Withheld
 from plait.model.view.needs import published_here
+from plait.model.view.records import Key, KeyKind, Uplinks, Withheld
 from plait.model.view.view import View
 from plait.retry import Retry
 from plait.store import keys

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from plait.agent.engine import Engine
 from plait.model.entities import LiveHost, Transport
 from plait.model.tunnels import other_ports
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 
 
 class HostRecord:

@@ -17,7 +17,7 @@ from plait.model.policy import Group, Rule
 from plait.model.segments import physical_of
 from plait.model.slots import slots_of
 from plait.model.view.announced import endpoint_of
-from plait.model.view.facets import Attachment, Key, Tunnels, Uplinks
+from plait.model.view.records import Attachment, Key, Tunnels, Uplinks
 
 
 class Devices(Protocol):
@@ -72,7 +72,7 @@ class Judge:
             is_behind = self._engine.switch.pending or self._engine.behind
             return None if is_behind else self._not_up(port, PortState.DOWN, disabled)
         reason = self._devices.problem(port)
-        if port.parent is not None and reason is None and view.station(port.parent) is None:
+        if port.parent is not None and reason is None and view.endpoint(port.parent) is None:
             parent = view.get(Port, port.parent)
             called = port.parent if parent is None else parent.name
             return self._not_up(port, PortState.DOWN, f"its parent {called!r} is not plugged in, or disabled")
@@ -86,8 +86,8 @@ class Judge:
             return self._not_up(
                 port, PortState.DOWN, f"waiting for an interface with external_ids:iface-id={wanted}"
             )
-        network, station = view.get(Network, port.network), view.station(id)
-        if network is None or station is None or not self.is_switch_ready:
+        network, endpoint = view.get(Network, port.network), view.endpoint(id)
+        if network is None or endpoint is None or not self.is_switch_ready:
             return None
         unknown = [group for group in port.groups if view.get(Group, group) is None]
         if not all(map(self._is_group_complete, unknown)):
@@ -104,7 +104,7 @@ class Judge:
         elif network.transport not in dict((view.get(Tunnels, "") or Tunnels()).ofports):
             reason = f"this host has no {network.transport} tunnels: see option transports, and status"
             return self._not_up(port, PortState.ERROR, reason)
-        owners = (Key("station", id), *self._policy_owners(station.policy))
+        owners = (Key("station", id), *self._policy_owners(endpoint.policy))
         failures = self._engine.compiler.failures
         if failures and (failed := [failures[owner] for owner in owners if owner in failures]):
             return self._not_up(port, PortState.ERROR, f"the port exceeds a limit of OpenFlow: {failed[0]}")
@@ -113,7 +113,7 @@ class Judge:
             return self._not_up(
                 port, PortState.ERROR, f"the switch refuses {counted(len(refused), 'flow')}: {refused[0]}"
             )
-        if not self._is_confirmed(Key("station", id)) or not self._is_in_force(station.policy):
+        if not self._is_confirmed(Key("station", id)) or not self._is_in_force(endpoint.policy):
             return None
         status = PortStatus(
             port=id,
@@ -123,7 +123,7 @@ class Judge:
             took_ms=self._took_ms(port),
             mtu_bytes=view.mtu_bytes(network),
         )
-        return Verdict(status, endpoint_of(port, view.host, station.multicast, station))
+        return Verdict(status, endpoint_of(port, view.host, endpoint.multicast, endpoint))
 
     # -- flows
 

@@ -17,7 +17,7 @@ from plait.agent.engine import Engine
 from plait.agent.report.port_state import Devices, Judge, Verdict
 from plait.agent.report.statuses import Statuses
 from plait.model.entities import Endpoint, Port, PortState, PortStatus
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.reach.api import Reach, ReachUnavailable
 from plait.retry import Retry
 from plait.store.api import Store

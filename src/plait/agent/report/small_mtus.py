@@ -13,7 +13,7 @@ from time import monotonic
 from plait.agent.engine import Engine
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.model.view.view import View
 from plait.net.netlink import route_mtu_bytes
 

@@ -1,4 +1,4 @@
-"""The resolver's entries, derived from the view, and again when a facet that they depend on changes."""
+"""The resolver's entries, derived from the view, and again when a record that they depend on changes."""
 
 from collections.abc import Callable, Collection
 from itertools import islice
@@ -6,9 +6,9 @@ from itertools import islice
 from plait.agent.engine import Engine
 from plait.dns.entries import CLIENT, Entry, EntryChange, EntryKey
 from plait.dns.from_view import entry_of, key_of, source_of
-from plait.model.view.facets import Key
 from plait.model.view.lens import Lens
 from plait.model.view.readers import Readers
+from plait.model.view.records import Key
 
 PORTION = 200
 """Entries worked out in one turn: some milliseconds."""
@@ -46,7 +46,7 @@ class EntryFeed:
             del self._stale[key]
             lens = Lens(self._engine.view)
             entry = entry_of(lens, key)
-            # Leave out the facets with this entry's own name: their changes are noticed anyway.
+            # Leave out the records with this entry's own name: their changes are noticed anyway.
             lens.reads.discard(source_of(key))
             self._readers.remember(key, lens.reads)
             if entry != self._entries.get(key):

@@ -10,7 +10,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.model.entities import Port
-from plait.model.view.facets import Key, Station
+from plait.model.view.records import Key, ResolvedEndpoint
 from plait.net.fastpath.shares import Shares
 
 log = structlog.get_logger("plait.shares")
@@ -65,14 +65,14 @@ class Budgets:
     def _follow(self, id: str) -> None:
         view, device = self._view, self._devices[id]
         port = view.get(Port, id)
-        if self.shares is None or port is None or view.station(id) is None:
+        if self.shares is None or port is None or view.endpoint(id) is None:
             return
         senders = id, *view.members("subports", id)
         if any(view.members("steps of port", each) for each in senders):
             self.shares.release(device)
             return
-        stations = (station for station in map(view.station, senders) if station is not None)
-        prefixes = (prefix for station in stations for prefix in _sources(station))
+        endpoints = (endpoint for endpoint in map(view.endpoint, senders) if endpoint is not None)
+        prefixes = (prefix for endpoint in endpoints for prefix in _sources(endpoint))
         try:
             self.shares.bound(device, prefixes, port.project, is_running=id in self._running)
             self._faults.clear("budgets")
@@ -84,9 +84,9 @@ class Budgets:
         self._running.discard(id)
 
 
-def _sources(station: Station) -> Iterator[str]:
+def _sources(endpoint: ResolvedEndpoint) -> Iterator[str]:
     """Yield the prefixes that port security lets a port send from."""
-    if station.security:
-        yield from (*station.ips, *(prefix for prefix, _ in station.pairs), _LINK_LOCAL)
+    if endpoint.security:
+        yield from (*endpoint.ips, *(prefix for prefix, _ in endpoint.pairs), _LINK_LOCAL)
     else:
         yield _ANY_SOURCE

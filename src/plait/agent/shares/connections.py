@@ -22,7 +22,7 @@ from plait.agent.metrics.switch import conntrack_room
 from plait.agent.shares.restraints import Restraints, tenant_at
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost
-from plait.model.view.facets import Attachment
+from plait.model.view.records import Attachment
 from plait.net import conntrack
 from plait.net.appctl import AppctlError, appctl
 from plait.net.stream import Unreachable

@@ -7,7 +7,7 @@ from itertools import count
 from plait.agent.engine import Engine
 from plait.flows.punt import FIRST_OWN_METER, Punt
 from plait.model.entities import Port
-from plait.model.view.facets import Change, OwnMeter, Restraint
+from plait.model.view.records import Change, OwnMeter, Restraint
 from plait.model.view.view import View
 from plait.protocols.shares import Tenant
 
@@ -19,7 +19,7 @@ Rates = Mapping[tuple[str, int], tuple[int, int]]
 
 
 class Restraints:
-    """The only writer of the facet `Restraint`. It starts with those in the state cache."""
+    """The only writer of the record `Restraint`. It starts with those in the state cache."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine

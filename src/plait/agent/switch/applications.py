@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from plait.agent.engine import Engine
 from plait.model.chains import Step
 from plait.model.entities import Port
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.net.vswitch import Vswitch
 from plait.net.vswitch.applications import Application
 

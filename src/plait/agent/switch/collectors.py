@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterable
 
 from plait.model.entities import LiveHost, Network, Transport
 from plait.model.mirrors import Collector, Encapsulation, Mirroring, collector_of
-from plait.model.view.facets import Change, CollectorPorts, Key
 from plait.model.view.mirrored import collectors
+from plait.model.view.records import Change, CollectorPorts, Key
 from plait.model.view.view import View
 from plait.net.vswitch import Vswitch
 

@@ -28,7 +28,7 @@ from plait.agent.switch.zones import Zones
 from plait.flows.alias import SERVICES_MAC
 from plait.flows.zones import SPARE
 from plait.model.entities import Network, Port
-from plait.model.view.facets import Attachment, Change, HostServices, Key, Uplinks
+from plait.model.view.records import Attachment, Change, HostServices, Key, Uplinks
 from plait.net.links import LinkUnusable
 from plait.net.openflow import OpenFlowConnection
 from plait.net.ovsdb import ConnectionLost

@@ -26,10 +26,10 @@ from plait.model import qos
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.segments import place_of
-from plait.model.view.facets import Key, Uplinks
 from plait.model.view.lens import Lens
 from plait.model.view.metering import FLOATING
 from plait.model.view.mirrored import is_tapped
+from plait.model.view.records import Key, Uplinks
 from plait.net import links
 from plait.net.fastpath import junction
 from plait.net.fastpath.junction import Indexes, Junction
@@ -255,7 +255,7 @@ class Junctions:
     def _set_learning(self, id: str) -> None:
         """Learn the flows of a port, unless the switch measures its limits, or steers it through a chain."""
         view, indexes = self._engine.view, self._indexes.get(self._devices[id])
-        port, station = view.get(Port, id), view.station(id)
+        port, endpoint = view.get(Port, id), view.endpoint(id)
         network = None if port is None else view.get(Network, port.network)
         if port is not None and is_tapped(view, port):
             self._mirrored.add(id)
@@ -264,15 +264,15 @@ class Junctions:
         self._budgets.bound(id, indexes.device)
         lens = Lens(view)
         is_free = (
-            station is not None
-            and not (lens.chains_of(station.groups) or view.members("steps of port", id))
+            endpoint is not None
+            and not (lens.chains_of(endpoint.groups) or view.members("steps of port", id))
             and id not in self._mirrored
-            and not any(is_limited(lens, station, way) for way in qos.Way)
+            and not any(is_limited(lens, endpoint, way) for way in qos.Way)
             and not any(
                 isinstance(of, FloatingAddress) and of.port == id for of in view.members(*FLOATING).values()
             )
         )
-        mark = None if station is None else dscp(lens, station)
+        mark = None if endpoint is None else dscp(lens, endpoint)
         segment = (view.get(Uplinks, "") or Uplinks()).segment(network)
         with suppress(OSError):  # If the map is full, the port learns nothing.
             self.programs.change_port(

@@ -18,7 +18,7 @@ from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.reconnect import Reconnect
 from plait.apps.mappings import Mapping, Translations, mapping_of, owners, text_of
 from plait.flows.zones import FIRST_SHARED, LAST_PORT, nat_zone
-from plait.model.view.facets import Attachment, Change, Key, Number
+from plait.model.view.records import Attachment, Change, Key, Number
 from plait.model.view.view import MAPPING
 from plait.net.openflow import SwitchUnavailable
 from plait.wire.openflow.mods import FlushConnections

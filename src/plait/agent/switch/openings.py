@@ -15,7 +15,7 @@ from contextlib import suppress
 
 from plait.agent.engine import Engine
 from plait.model.policy import Action, Group, Rule
-from plait.model.view.facets import Key, Observed
+from plait.model.view.records import Key, Observed
 from plait.net.fastpath.programs import Programs
 
 TICK_S = 0.25

@@ -16,8 +16,8 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.flow import Flow
 from plait.flows.trace import NotSimulated, Switch
 from plait.model.entities import Port, Transport
-from plait.model.view.facets import Uplinks
 from plait.model.view.lens import Lens
+from plait.model.view.records import Uplinks
 from plait.net.fastpath import entries
 from plait.net.fastpath.entries import WIRE, Total, unmapped
 from plait.wire.internet import PROTO_TCP
@@ -77,9 +77,9 @@ def _entrances(engine: Engine, flow: entries.Flow, devices: Mapping[int, str]) -
         if tunnel is not None:
             yield tunnel, 0, flow.at & ~WIRE
     elif (port := view.get(Port, devices.get(flow.at, ""))) is not None:
-        station = view.station(port.id)
-        if station is not None and station.ofport is not None:
-            yield station.ofport, mac_number(port.mac), 0
+        endpoint = view.endpoint(port.id)
+        if endpoint is not None and endpoint.ofport is not None:
+            yield endpoint.ofport, mac_number(port.mac), 0
     else:
         for _, ofport in (view.get(Uplinks, "") or Uplinks()).ofports:
             yield ofport, 0, 0

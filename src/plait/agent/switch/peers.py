@@ -16,7 +16,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.model.entities import LiveHost
 from plait.model.routers import Router
-from plait.model.view.facets import Change, Key, KeyKind, PeerPorts, PeerStates
+from plait.model.view.records import Change, Key, KeyKind, PeerPorts, PeerStates
 from plait.model.view.router_peers import gateway_hosts, peers
 from plait.net.vswitch import PeerPort, Vswitch
 

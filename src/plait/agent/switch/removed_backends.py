@@ -16,8 +16,8 @@ from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.reconnect import Reconnect
 from plait.apps.removed_backends import Served, connections, ended, served
 from plait.model.services import Backend, Service
-from plait.model.view.facets import Key
 from plait.model.view.lens import Lens
+from plait.model.view.records import Key
 from plait.net.openflow import SwitchUnavailable
 from plait.wire.openflow.mods import FlushConnections
 

@@ -18,8 +18,8 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.model.entities import LiveHost
-from plait.model.view.facets import Key, RemotePrefix
 from plait.model.view.mirrored import collectors
+from plait.model.view.records import Key, RemotePrefix
 from plait.net.source_address import ANY_HOST, source_towards
 from plait.net.threads import to_its_end
 

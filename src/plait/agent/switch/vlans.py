@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from plait.agent.engine import Engine
 from plait.model.entities import Network
 from plait.model.segments import place_of
-from plait.model.view.facets import Key, KeyKind
+from plait.model.view.records import Key, KeyKind
 from plait.net.vswitch import UplinkPort, Vswitch
 
 _USES: tuple[KeyKind, ...] = ("ports of network", "gateways to", "publications")

@@ -15,7 +15,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.model.entities import LiveHost, Network
-from plait.model.view.facets import DirectHere, Key
+from plait.model.view.records import DirectHere, Key
 from plait.net import links
 from plait.net.appctl import control_socket
 from plait.net.fastpath.libbpf import Direction, detach

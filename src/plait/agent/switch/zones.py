@@ -20,7 +20,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.switch.access import SwitchAccess
 from plait.flows.zones import nat_zone
-from plait.model.view.facets import Attachment, Change, Number
+from plait.model.view.records import Attachment, Change, Number
 from plait.model.view.view import ZONE
 from plait.net.openflow import OpenFlowConnection, SwitchUnavailable
 from plait.wire.openflow.batch import ModError

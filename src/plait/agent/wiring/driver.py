@@ -63,7 +63,7 @@ from plait.model.mirrors import MIRRORS
 from plait.model.observation import OBSERVES
 from plait.model.routers import ROUTES_MULTICAST
 from plait.model.tunnels import ANSWERS_PROBES, RETURNS_ECHOES
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.net.vswitch import BridgeInfo, Underlay, UplinkPort
 from plait.net.vswitch.types import USERSPACE
 from plait.reach.api import Interest

@@ -11,7 +11,7 @@ from plait.agent.feeds.known_store import KnownStore
 from plait.agent.last_view import from_disk, known_from_disk, known_to_disk, records_of, to_disk
 from plait.agent.options.config import Config
 from plait.model.entities import Entity, Port
-from plait.model.view.facets import Change, RemotePrefix
+from plait.model.view.records import Change, RemotePrefix
 from plait.model.view.view import ZONE
 from plait.reach.opening import Plane
 from plait.retry import LAST_RETRY_S
@@ -76,12 +76,12 @@ class RecalledView:
         changes = list(from_disk(records))
         if Plane.EVPN not in self._config.reach:
             # No plane would ever withdraw it.
-            changes = [change for change in changes if change.facet is not RemotePrefix]
+            changes = [change for change in changes if change.type is not RemotePrefix]
         self.engine.change(changes)
         self._is_recalled = True
         self._is_whole = any(isinstance(change.value, Entity) for change in changes)
         if changes:
-            log.info("last view read", facets=len(changes), ports=self.engine.view.count(Port))
+            log.info("last view read", records=len(changes), ports=self.engine.view.count(Port))
         return self._is_whole
 
     async def run(self) -> None:

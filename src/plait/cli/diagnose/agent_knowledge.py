@@ -10,7 +10,7 @@ from plait.cli.session import Session
 from plait.diagnose.agent_knowledge import NOTHING, AgentKnowledge, ForeignEndpoint
 from plait.model.codec import decode
 from plait.model.entities import Endpoint, LiveHost
-from plait.model.view.facets import PeerStates, RemotePrefix
+from plait.model.view.records import PeerStates, RemotePrefix
 
 TIMEOUT_S = 5.0
 

@@ -29,7 +29,7 @@ from plait.frontends.engines import labels
 from plait.frontends.http import HttpError
 from plait.intent import IntentError
 from plait.model.services import Service
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreError

@@ -16,8 +16,8 @@ from plait.agent.frontend import Site
 from plait.model.docker import NO_REMOTE_NAMES
 from plait.model.entities import Endpoint, OtherNames, Port
 from plait.model.host_address import RESOLVERS, any_resolver, resolver_of
-from plait.model.view.facets import Key
 from plait.model.view.lens import Lens
+from plait.model.view.records import Key
 
 COMPONENT = "container names"
 

@@ -14,8 +14,8 @@ from plait.intent import IntentError
 from plait.intent.errors import Stale
 from plait.model.codec import decode
 from plait.model.services import Backend, Declaration, Readiness, Service
-from plait.model.view.facets import Key
 from plait.model.view.lens import Lens
+from plait.model.view.records import Key
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreError

@@ -33,8 +33,8 @@ from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.topology import span
 from plait.model.view.announced import endpoint_of
-from plait.model.view.facets import Change, PeerStates, RemotePrefix
 from plait.model.view.needs import Place, needs
+from plait.model.view.records import Change, PeerStates, RemotePrefix
 from plait.model.view.view import View
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Item, Store

@@ -19,7 +19,10 @@ from plait.model.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.view.autoconfiguration import replaced
-from plait.model.view.facets import (
+from plait.model.view.mirrored import collectors
+from plait.model.view.needs import Needs, Place, needs
+from plait.model.view.numbering import renumber
+from plait.model.view.records import (
     Attachment,
     Change,
     Claim,
@@ -37,9 +40,6 @@ from plait.model.view.facets import (
     Tunnels,
     Uplinks,
 )
-from plait.model.view.mirrored import collectors
-from plait.model.view.needs import Needs, Place, needs
-from plait.model.view.numbering import renumber
 from plait.model.view.router_peers import gateway_hosts, peers
 from plait.model.view.view import DIRECT, View
 from plait.reach.records import Records

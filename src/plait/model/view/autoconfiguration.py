@@ -8,7 +8,7 @@ from ipaddress import IPv6Address
 
 from plait.model.addresses import interface_number
 from plait.model.entities import Port, Subnet
-from plait.model.view.facets import Station
+from plait.model.view.records import ResolvedEndpoint
 
 LINK_LOCAL = 0xFE80 << 48
 """The upper half of fe80::/64."""
@@ -55,16 +55,16 @@ def mac_of_link_local(address: str) -> str | None:
     return mac if is_of_mac(mac, address) else None
 
 
-def named(station: Station) -> tuple[str, ...]:
-    """Return the addresses that a station's names resolve to.
+def named(endpoint: ResolvedEndpoint) -> tuple[str, ...]:
+    """Return the addresses that an endpoint's names resolve to.
 
     Addresses that the endpoint replaced are left out, and so are the temporary ones that it generated.
     """
-    if not station.learned:
-        return station.ips
-    own = tuple(each for each in station.ips if each not in station.learned)
-    instead = replaced(station.mac, own, station.learned)
-    return *(each for each in own if each not in instead), *_lasting(station.learned).values()
+    if not endpoint.learned:
+        return endpoint.ips
+    own = tuple(each for each in endpoint.ips if each not in endpoint.learned)
+    instead = replaced(endpoint.mac, own, endpoint.learned)
+    return *(each for each in own if each not in instead), *_lasting(endpoint.learned).values()
 
 
 def replaced(mac: str, own: Iterable[str], made: Collection[str]) -> dict[str, str]:

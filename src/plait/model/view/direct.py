@@ -11,7 +11,7 @@ from hashlib import blake2b
 from plait.model.entities import LiveHost
 from plait.model.segments import LAST_NUMBER, OWN_NUMBER, DirectLink
 from plait.model.topology import Span, span
-from plait.model.view.facets import Station
+from plait.model.view.records import ResolvedEndpoint
 
 
 def usable_links(hosts: Collection[LiveHost]) -> dict[str, DirectLink]:
@@ -42,10 +42,10 @@ def conflicts(hosts: Collection[LiveHost]) -> Iterator[tuple[str, str]]:
             around.append((place, name))
 
 
-def direct_address(station: Station, version: int) -> str | None:
+def direct_address(endpoint: ResolvedEndpoint, version: int) -> str | None:
     """Return the endpoint's first address of an IP version, which its underlay address represents."""
-    own = (each for each in station.ips if (":" in each) == (version == 6))
-    return next((each for each in own if station.mac_of(each) == station.mac), None)
+    own = (each for each in endpoint.ips if (":" in each) == (version == 6))
+    return next((each for each in own if endpoint.mac_of(each) == endpoint.mac), None)
 
 
 def numbers_of(link: DirectLink, current: Mapping[str, int], ports: Set[str]) -> dict[str, int]:

@@ -1,4 +1,4 @@
-"""Sets that a view keeps beside its facets, so that the cost of reading depends on the size of the result.
+"""Sets that a view keeps beside its records, so that the cost of reading depends on the size of the result.
 
 A set has a key, like everything that can be read; a change of a member marks its old and its new sets as
 dirty. A set exists while it has members: `move` returns those that appeared or became empty.
@@ -15,9 +15,9 @@ from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.slots import other_side, slots_of
-from plait.model.view.facets import Attachment, Facet, Key, KeyKind, Number, Station
+from plait.model.view.records import Attachment, Key, KeyKind, Number, ResolvedEndpoint, ViewRecord
 
-Members = Mapping[str, Facet | Station]
+Members = Mapping[str, ViewRecord | ResolvedEndpoint]
 
 
 def _of_port(port: Port) -> Iterator[Key]:
@@ -176,21 +176,21 @@ def holders(network: str, address: str) -> Key:
     return Key("holders", f"{network}/{address}")
 
 
-def of_station(station: Station) -> Iterator[Key]:
+def of_endpoint(endpoint: ResolvedEndpoint) -> Iterator[Key]:
     """The sets that an endpoint is in."""
-    if station.ofport is not None:
-        yield Key("plugged in", station.network)
-        yield from (holders(station.network, address) for address in station.ips)
-    if station.direct_number and station.host is not None:
-        yield Key("direct macs", station.mac)
-    if station.multicast:
-        yield Key("subscribers", station.network)
-    if station.policy:
-        yield Key("policy", station.policy)
-        yield Key("filtered", station.network)
+    if endpoint.ofport is not None:
+        yield Key("plugged in", endpoint.network)
+        yield from (holders(endpoint.network, address) for address in endpoint.ips)
+    if endpoint.direct_number and endpoint.host is not None:
+        yield Key("direct macs", endpoint.mac)
+    if endpoint.multicast:
+        yield Key("subscribers", endpoint.network)
+    if endpoint.policy:
+        yield Key("policy", endpoint.policy)
+        yield Key("filtered", endpoint.network)
 
 
-SETS_OF: Mapping[type[Facet], Callable[..., Iterator[Key]]] = {
+SETS_OF: Mapping[type[ViewRecord], Callable[..., Iterator[Key]]] = {
     Network: _of_network,
     Asking: _of_asking,
     Port: _of_port,
@@ -220,7 +220,7 @@ class Indexes:
     """Sets of members by id, by kind and id of the set."""
 
     def __init__(self) -> None:
-        self._sets: dict[KeyKind, dict[str, dict[str, Facet | Station]]] = {}
+        self._sets: dict[KeyKind, dict[str, dict[str, ViewRecord | ResolvedEndpoint]]] = {}
 
     def members(self, kind: KeyKind, id: str) -> Members:
         """Return the members of a set; a set that does not exist has none."""
@@ -233,8 +233,8 @@ class Indexes:
     def move(
         self,
         id: str,
-        before: Facet | Station | None,
-        after: Facet | Station | None,
+        before: ViewRecord | ResolvedEndpoint | None,
+        after: ViewRecord | ResolvedEndpoint | None,
         sets_of: Callable[..., Iterator[Key]],
         dirty: set[Key],
     ) -> list[Key]:

@@ -10,8 +10,8 @@ import msgspec
 
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.topology import Route, Topology
-from plait.model.view.facets import Facet, Key
 from plait.model.view.indexes import Indexes
+from plait.model.view.records import Key, ViewRecord
 
 
 class Island(msgspec.Struct, frozen=True, gc=False):
@@ -32,21 +32,21 @@ def network_key(id: str) -> Key:
     return Key("network", id)
 
 
-def joined_by(facet: Facet | None) -> Iterator[Key]:
+def joined_by(record: ViewRecord | None) -> Iterator[Key]:
     """The routers and networks whose islands change with a router, an interface or a peering."""
-    match facet:
+    match record:
         case Router():
-            yield router_key(facet.id)
+            yield router_key(record.id)
         case RouterInterface():
-            yield from (router_key(facet.router), network_key(facet.network))
+            yield from (router_key(record.router), network_key(record.network))
         case Peering():
-            yield from (router_key(facet.router), router_key(facet.peer))
+            yield from (router_key(record.router), router_key(record.peer))
 
 
 class Islands:
     """The islands of a view, which keeps `routers` and `indexes` up to date. For queries see `Topology`."""
 
-    def __init__(self, routers: Mapping[str, Facet], indexes: Indexes) -> None:
+    def __init__(self, routers: Mapping[str, ViewRecord], indexes: Indexes) -> None:
         self._routers = routers
         self._indexes = indexes
         self._of: dict[Key, Island] = {}
@@ -82,7 +82,7 @@ class Islands:
     def joined(self, network: str) -> frozenset[str]:
         return self._of_network(network).joined(network)
 
-    def domain(self, network: str, known: Mapping[str, Facet]) -> str:
+    def domain(self, network: str, known: Mapping[str, ViewRecord]) -> str:
         return self._of_network(network).domain(network, known)
 
     def _of_router(self, id: str) -> Topology:

@@ -16,7 +16,8 @@ from plait.model.segments import DirectLink
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.topology import Route
 from plait.model.view import mirrored
-from plait.model.view.facets import (
+from plait.model.view.indexes import holders, twins
+from plait.model.view.records import (
     LAST_OFPORT,
     Attachment,
     CollectorPorts,
@@ -29,13 +30,12 @@ from plait.model.view.facets import (
     PeerPorts,
     PeerStates,
     RemotePrefix,
+    ResolvedEndpoint,
     Restraint,
-    Station,
     Tunnels,
     Uplinks,
     Withheld,
 )
-from plait.model.view.indexes import holders, twins
 from plait.model.view.view import (
     CHAIN,
     CONJUNCTION,
@@ -53,7 +53,7 @@ T = TypeVar("T")
 
 _ASKS = Key("asks", "")
 _common_key = lru_cache(maxsize=8192)(Key)
-"""Return a key that thousands of stations read; a lookup takes a quarter of the time of creating it."""
+"""Return a key that thousands of endpoints read; a lookup takes a quarter of the time of creating it."""
 
 
 class Policy(NamedTuple):
@@ -66,11 +66,11 @@ class Policy(NamedTuple):
 class Lens:
     """The interface through which apps read a view; it records the keys that they read in `reads`."""
 
-    __slots__ = ("_last_station", "_view", "reads")
+    __slots__ = ("_last_endpoint", "_view", "reads")
 
     def __init__(self, view: View) -> None:
         self._view = view
-        self._last_station: str | None = None
+        self._last_endpoint: str | None = None
         self.reads: set[Key] = set()
 
     # -- endpoints and networks
@@ -92,21 +92,21 @@ class Lens:
 
     def attended(self, choices: list[T], port: Callable[[T], str]) -> list[T]:
         """Return the choices whose port's host has a running agent; all of them if none would be left."""
-        stations = ((each, self.station(port(each))) for each in choices)
-        return [each for each, at in stations if at is None or not self.is_unattended(at.host)] or choices
+        endpoints = ((each, self.endpoint(port(each))) for each in choices)
+        return [each for each, at in endpoints if at is None or not self.is_unattended(at.host)] or choices
 
     def here(self) -> LiveHost | None:
         """This host, as other hosts see it."""
         return self.host(self._view.host)
 
-    def station(self, id: str) -> Station | None:
-        """See `View.station`."""
-        if id != self._last_station:  # All apps of a station ask for it.
-            self._last_station = id
+    def endpoint(self, id: str) -> ResolvedEndpoint | None:
+        """See `View.endpoint`."""
+        if id != self._last_endpoint:  # All apps of an endpoint ask for it.
+            self._last_endpoint = id
             self.reads.add(Key("station", id))
-        return self._view.station(id)
+        return self._view.endpoint(id)
 
-    def holder(self, network: str, address: str) -> Station | None:
+    def holder(self, network: str, address: str) -> ResolvedEndpoint | None:
         """The endpoint of this host that has an address in a network, its own or one that it shares."""
         key = holders(network, address)
         self.reads.add(key)
@@ -176,7 +176,7 @@ class Lens:
         return self._view.tunnel_mtu_bytes(network)
 
     def subscribers(self, network: str) -> tuple[tuple[str, tuple[str, ...]], ...]:
-        """(multicast address, ids of its stations), both sorted."""
+        """(multicast address, ids of its endpoints), both sorted."""
         self.reads.add(Key("subscribers", network))
         return tuple(
             (address, tuple(sorted(members)))
@@ -196,7 +196,7 @@ class Lens:
         """The switch's ports of this host's endpoints on a network, sorted."""
         self.reads.add(Key("plugged in", network))
         members = self._view.members("plugged in", network).values()
-        ofports = (each.ofport for each in members if isinstance(each, Station))
+        ofports = (each.ofport for each in members if isinstance(each, ResolvedEndpoint))
         return tuple(sorted(ofport for ofport in ofports if ofport is not None))
 
     # -- networks with on-demand lookup
@@ -290,7 +290,7 @@ class Lens:
         return self._view.get(Rule, id)
 
     def policy_number(self, policy: str) -> int | None:
-        """The number of a policy (`Station.policy`); None until it has one."""
+        """The number of a policy (`ResolvedEndpoint.policy`); None until it has one."""
         return self._number(POLICY, policy)
 
     def is_policy(self, policy: str) -> bool:

@@ -13,7 +13,7 @@ from plait.model.chains import Step
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.qos import Qos, Way
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 from plait.model.view.view import View
 
 LIMITED: Final = "limited"

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from plait.model.entities import Port
 from plait.model.mirrors import Collector, Mirroring
-from plait.model.view.facets import KeyKind
+from plait.model.view.records import KeyKind
 from plait.model.view.view import View
 
 

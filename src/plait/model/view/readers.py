@@ -6,7 +6,7 @@ Only the latest reads count: a reader that reads less than before, or is gone, l
 from collections.abc import Hashable, Iterable
 from typing import Generic, TypeVar
 
-from plait.model.view.facets import Key
+from plait.model.view.records import Key
 
 K = TypeVar("K", bound=Hashable)
 

@@ -1,15 +1,15 @@
 """The view: the part of intent and reach that one host needs, indexed.
 
-Facets arrive as changes. The view joins them into the values that apps read through a `Lens`:
+Records arrive as changes. The view joins them into the values that apps read through a `Lens`:
 
-    station   an endpoint of a network: on this host (bound here and plugged in) or on another one (by reach)
+    endpoint  on this host (bound here and plugged in) or on another one (by reach); its key is "station"
     network   with the MTU that every live host's underlay carries
     routes    of a router, domains and scopes of networks: derived from the topology
     policy    the security groups that some port of this host is in, with their rules
 
 Rule 1: `apply` returns the keys whose values changed, under old and new index keys.
 Rule 2: a `Lens` records the keys that an app reads; when one of them changes, the app reads again.
-Rule 3: the view allocates no numbers; they arrive as facets (`Number`).
+Rule 3: the view allocates no numbers; they arrive as records (`Number`).
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -38,7 +38,9 @@ from plait.model.segments import DirectLink
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.topology import Route
 from plait.model.view.direct import usable_links
-from plait.model.view.facets import (
+from plait.model.view.indexes import SETS_OF, Indexes, Members, holders, of_endpoint
+from plait.model.view.islands import Islands, joined_by, network_key
+from plait.model.view.records import (
     LAST_OFPORT,
     Attachment,
     Change,
@@ -46,7 +48,6 @@ from plait.model.view.facets import (
     CollectorPorts,
     DirectHere,
     F,
-    Facet,
     HostServices,
     Key,
     KeyKind,
@@ -57,19 +58,18 @@ from plait.model.view.facets import (
     PeerPorts,
     PeerStates,
     RemotePrefix,
+    ResolvedEndpoint,
     Restraint,
-    Station,
     Subscription,
     Tunnels,
     Uplinks,
+    ViewRecord,
     Withheld,
 )
-from plait.model.view.indexes import SETS_OF, Indexes, Members, holders, of_station
-from plait.model.view.islands import Islands, joined_by, network_key
 
 T = TypeVar("T")
 SWITCH = Key("switch", "")
-_RECENT_STATIONS = 1000
+_RECENT_ENDPOINTS = 1000
 
 MULTICAST, POLICY, CONJUNCTION, ZONE = "multicast", "policy", "conjunction", "zone"
 SHARED_ZONE, SERVICE, METER, MAPPING = "shared zone", "service", "meter", "mapping"
@@ -79,7 +79,7 @@ DIRECT = "direct"
 
 
 class View:
-    """The indexed facets of one host, and the values derived from them. `host` is that host's name.
+    """The indexed records of one host, and the values derived from them. `host` is that host's name.
 
     `leads` rises when the host may have to watch other prefixes of the store: a network or security group
     gets its first local port or loses its last one, and likewise for the targets of rules and published
@@ -89,11 +89,11 @@ class View:
     def __init__(self, host: str) -> None:
         self.host = host
         self.leads = 0
-        self._facets: dict[type[Facet], dict[str, Facet]] = {
-            kind: {} for kind in (*_STATION_FACETS, *_KIND_OF)
+        self._records: dict[type[ViewRecord], dict[str, ViewRecord]] = {
+            kind: {} for kind in (*_ENDPOINT_RECORDS, *_KIND_OF)
         }
         self._indexes = Indexes()
-        self.topology = Islands(self._facets[Router], self._indexes)
+        self.topology = Islands(self._records[Router], self._indexes)
         self._room: dict[Transport, int | None] = dict.fromkeys(Transport)
         self.direct_links: Mapping[str, DirectLink] = {}
         self._direct_room: int | None = None
@@ -103,8 +103,8 @@ class View:
         """The endpoints that have each shared address that a published port forwards to."""
         self._policies_with: dict[str, set[str]] = {}
         self._ranks: dict[str, set[int]] = {}
-        self._recent_stations: dict[str, Station] = {}
-        """A cache, because one app and watcher after another reads the stations that have changed."""
+        self._recent_endpoints: dict[str, ResolvedEndpoint] = {}
+        """A cache, because one app and watcher after another reads the endpoints that have changed."""
 
     # -- change
 
@@ -115,22 +115,22 @@ class View:
         rejoined: set[Key] = set()
         renamed: set[Key] = set()
         for change in changes:
-            if change.facet in _STATION_FACETS:
-                self._apply_to_station(change, dirty)
+            if change.type in _ENDPOINT_RECORDS:
+                self._apply_to_endpoint(change, dirty)
                 continue
-            before = self._facets[change.facet].get(change.id)
+            before = self._records[change.type].get(change.id)
             is_switched = _is_enabled(before) != _is_enabled(change.value)
-            stations = self._stations_of(change) if is_switched or change.facet is Number else {}
+            endpoints = self._endpoints_of(change) if is_switched or change.type is Number else {}
             if self._set(change, dirty):
-                dirty.add(Key(_KIND_OF[change.facet], change.id))
-                hosts_differ |= change.facet is LiveHost
+                dirty.add(Key(_KIND_OF[change.type], change.id))
+                hosts_differ |= change.type is LiveHost
                 rejoined.update(joined_by(before), joined_by(change.value))
-                if change.facet is Network:
+                if change.type is Network:
                     renamed.add(network_key(change.id))
-                if change.facet is Router and is_switched:
+                if change.type is Router and is_switched:
                     dirty.update(self._places_of(change.id))
-            for id, station in stations.items():
-                self._station_changed(id, station, dirty)
+            for id, endpoint in endpoints.items():
+                self._endpoint_changed(id, endpoint, dirty)
         if hosts_differ:
             self._measure_room(dirty)
             self._find_direct_links(dirty)
@@ -143,19 +143,19 @@ class View:
         return dirty
 
     def _set(self, change: Change, dirty: set[Key]) -> bool:
-        facets = self._facets[change.facet]
-        before = facets.get(change.id)
+        records = self._records[change.type]
+        before = records.get(change.id)
         if before == change.value:
             return False
-        if change.facet is Endpoint:
-            self._recent_stations.pop(change.id, None)
+        if change.type is Endpoint:
+            self._recent_endpoints.pop(change.id, None)
         else:
-            self._recent_stations.clear()
+            self._recent_endpoints.clear()
         if change.value is None:
-            del facets[change.id]
+            del records[change.id]
         else:
-            facets[change.id] = change.value
-        if (sets_of := SETS_OF.get(change.facet)) is not None:
+            records[change.id] = change.value
+        if (sets_of := SETS_OF.get(change.type)) is not None:
             self._flip(self._indexes.move(change.id, before, change.value, sets_of, dirty), dirty)
         if before is not None:
             dirty.update(_lost(before, change.value))
@@ -177,7 +177,7 @@ class View:
                     dirty.add(Key("publishes", id))
                 case "published shared":
                     if self._shared_targets.pop(id, None) is None:
-                        self._shared_targets[id] = self._stations_at(id)
+                        self._shared_targets[id] = self._endpoints_at(id)
                 case "services of version":
                     dirty.add(Key("serves", id.partition("/")[0]))
                 case "plugged in":
@@ -195,12 +195,12 @@ class View:
                 ):
                     self.leads += 1
 
-    def _apply_to_station(self, change: Change, dirty: set[Key]) -> None:
-        before = self.station(change.id)
-        self.leads += change.facet is Port and bool(self.members("mirrors of", change.id))
-        if self._set(change, dirty) and change.facet in _KIND_OF_STATION_FACETS:
-            dirty.add(Key(_KIND_OF_STATION_FACETS[change.facet], change.id))
-        self._station_changed(change.id, before, dirty)
+    def _apply_to_endpoint(self, change: Change, dirty: set[Key]) -> None:
+        before = self.endpoint(change.id)
+        self.leads += change.type is Port and bool(self.members("mirrors of", change.id))
+        if self._set(change, dirty) and change.type in _KIND_OF_ENDPOINT_RECORDS:
+            dirty.add(Key(_KIND_OF_ENDPOINT_RECORDS[change.type], change.id))
+        self._endpoint_changed(change.id, before, dirty)
 
     def _places_of(self, router: str) -> Iterator[Key]:
         """Yield the sets of interfaces that a router is in."""
@@ -208,16 +208,16 @@ class View:
             if isinstance(interface, RouterInterface):
                 yield Key("interfaces of network", interface.network)
 
-    def _stations_of(self, change: Change) -> dict[str, Station | None]:
+    def _endpoints_of(self, change: Change) -> dict[str, ResolvedEndpoint | None]:
         """Return the present endpoints of this host's ports in a network, or with a number, that changes."""
         space, _, port = change.id.partition("/")
-        if change.facet is Number and space == DIRECT:
-            return {port: self.station(port)}
-        ports = self.members("ports of network", change.id) if change.facet is Network else ()
-        return {id: self.station(id) for id in ports}
+        if change.type is Number and space == DIRECT:
+            return {port: self.endpoint(port)}
+        ports = self.members("ports of network", change.id) if change.type is Network else ()
+        return {id: self.endpoint(id) for id in ports}
 
-    def _station_changed(self, id: str, before: Station | None, dirty: set[Key]) -> None:
-        after = self.station(id)
+    def _endpoint_changed(self, id: str, before: ResolvedEndpoint | None, dirty: set[Key]) -> None:
+        after = self.endpoint(id)
         if before == after:
             return
         dirty.add(Key("station", id))
@@ -227,7 +227,7 @@ class View:
             # An address that an endpoint generated itself had no other holder before.
             known = {*before.ips, *after.learned}
             dirty.update(Key("gained", f"{id}/{each}") for each in after.ips if each not in known)
-        self._flip(self._indexes.move(id, before, after, of_station, dirty), dirty)
+        self._flip(self._indexes.move(id, before, after, of_endpoint, dirty), dirty)
         for watched in (self._next_hops, self._shared_targets):
             for address in _addresses(before) ^ _addresses(after) if watched else ():
                 if (holders := watched.get(address)) is not None:
@@ -281,13 +281,13 @@ class View:
         for address in before - after:
             del self._next_hops[address]
         for address in after - before:
-            self._next_hops[address] = self._stations_at(address)
+            self._next_hops[address] = self._endpoints_at(address)
 
-    def _stations_at(self, address: str) -> set[str]:
+    def _endpoints_at(self, address: str) -> set[str]:
         """Return the endpoints, here and elsewhere, with an address; reads all of its network."""
         network = address.partition("/")[0]
         ids = {*self.members("ports of network", network), *self.members("endpoints", network)}
-        return {id for id in ids if address in _addresses(self.station(id))}
+        return {id for id in ids if address in _addresses(self.endpoint(id))}
 
     def _set_derived(self, key: Key, value: object | None, dirty: set[Key]) -> None:
         before = self._derived.get(key)
@@ -321,21 +321,21 @@ class View:
 
     def _domain(self, network: str) -> str:
         """Return the domain of a network, named after a network that is known already."""
-        return self.topology.domain(network, self._facets[Network])
+        return self.topology.domain(network, self._records[Network])
 
     # -- reading
 
-    def get(self, facet: type[F], id: str) -> F | None:
-        """Return one facet; None if there is none."""
-        return self._facets[facet].get(id)  # type: ignore[return-value]  # It is the hottest line of all.
+    def get(self, record: type[F], id: str) -> F | None:
+        """Return one record; None if there is none."""
+        return self._records[record].get(id)  # type: ignore[return-value]  # It is the hottest line of all.
 
-    def all(self, facet: type[F]) -> Iterator[F]:
-        """Return every facet of a type, in the order of arrival."""
-        return (value for value in self._facets[facet].values() if isinstance(value, facet))
+    def all(self, record: type[F]) -> Iterator[F]:
+        """Return every record of a type, in the order of arrival."""
+        return (value for value in self._records[record].values() if isinstance(value, record))
 
-    def count(self, facet: type[Facet]) -> int:
-        """Return the number of facets of a type."""
-        return len(self._facets[facet])
+    def count(self, record: type[ViewRecord]) -> int:
+        """Return the number of records of a type."""
+        return len(self._records[record])
 
     def members(self, kind: KeyKind, id: str) -> Members:
         """Return the members of a set of the indexes, by id."""
@@ -354,29 +354,29 @@ class View:
         attachment = next(iter(self.members("ofport", str(ofport)).values()), None)
         return attachment.port if isinstance(attachment, Attachment) else None
 
-    def station(self, id: str) -> Station | None:
+    def endpoint(self, id: str) -> ResolvedEndpoint | None:
         """Return the endpoint of a port; None if its location is unknown.
 
         A port of this host counts as local once it is plugged in. Until then it may still be moving, and its
         location is that from the reach plane. A port that is disabled, or whose network is, has no location.
         """
-        recent = self._recent_stations
-        if (station := recent.get(id)) is None and (station := self._joined_station(id)) is not None:
-            if len(recent) >= _RECENT_STATIONS:
+        recent = self._recent_endpoints
+        if (endpoint := recent.get(id)) is None and (endpoint := self._joined_endpoint(id)) is not None:
+            if len(recent) >= _RECENT_ENDPOINTS:
                 recent.clear()
-            recent[id] = station
-        return station
+            recent[id] = endpoint
+        return endpoint
 
-    def _joined_station(self, id: str) -> Station | None:
+    def _joined_endpoint(self, id: str) -> ResolvedEndpoint | None:
         port = self.get(Port, id)
         attachment = None if port is None else self.get(Attachment, id)
         if port is not None and attachment is not None and attachment.ofport <= LAST_OFPORT:
             is_enabled = port.enabled and _is_enabled(self.get(Network, port.network))
-            return self._own_station(port, attachment) if is_enabled else None
+            return self._own_endpoint(port, attachment) if is_enabled else None
         endpoint = self.get(Endpoint, id)
         if endpoint is None or endpoint.host == self.host:
             return None
-        return Station(
+        return ResolvedEndpoint(
             id=id,
             network=endpoint.network,
             mac=endpoint.mac,
@@ -392,7 +392,7 @@ class View:
             direct_number=endpoint.direct_number,
         )
 
-    def _own_station(self, port: Port, attachment: Attachment) -> Station:
+    def _own_endpoint(self, port: Port, attachment: Attachment) -> ResolvedEndpoint:
         subscription, claim = self.get(Subscription, port.id), self.get(Claim, port.id)
         multicast, ips = port.multicast, port.ips
         macs: dict[str, str] = {}
@@ -406,7 +406,7 @@ class View:
         macs |= {} if noted is None else {_as_prefix(address): mac for address, mac in noted.addresses}
         ips = (*ips, *learned)
         direct = self.get(Number, f"{DIRECT}/{port.id}")
-        return Station(
+        return ResolvedEndpoint(
             id=port.id,
             network=port.network,
             mac=port.mac,
@@ -427,22 +427,22 @@ class View:
             direct_number=0 if direct is None else direct.number,
         )
 
-    def holder(self, network: str, address: str) -> Station | None:
+    def holder(self, network: str, address: str) -> ResolvedEndpoint | None:
         """See `Lens.holder`; of several the first by id."""
         found = self._indexes.members(*holders(network, address))
-        station = found[min(found)] if found else None
-        return station if isinstance(station, Station) else None
+        endpoint = found[min(found)] if found else None
+        return endpoint if isinstance(endpoint, ResolvedEndpoint) else None
 
     def owners(self) -> Iterator[Key]:
         """Yield everything that owns flows, in a stable order."""
         yield SWITCH
-        for facet in _OWNING_FACETS:
-            for id in self._facets[facet]:
-                yield Key(_KIND_OF[facet], id)
+        for record in _OWNING_RECORDS:
+            for id in self._records[record]:
+                yield Key(_KIND_OF[record], id)
         for kind in _OWNING_SETS:
             for id in self._indexes.of_kind(kind):
                 yield Key(kind, id)
-        for id in {**self._facets[Port], **self._facets[Endpoint]}:
+        for id in {**self._records[Port], **self._records[Endpoint]}:
             yield Key("station", id)
 
     def is_owner(self, key: Key) -> bool:
@@ -450,9 +450,9 @@ class View:
         if key.kind in _OWNING_SETS:
             return bool(self.members(key.kind, key.id))
         if key.kind == "station":
-            return key.id in self._facets[Port] or key.id in self._facets[Endpoint]
+            return key.id in self._records[Port] or key.id in self._records[Endpoint]
         return key == SWITCH or any(
-            key.id in self._facets[facet] for facet in _OWNING_FACETS if _KIND_OF[facet] == key.kind
+            key.id in self._records[record] for record in _OWNING_RECORDS if _KIND_OF[record] == key.kind
         )
 
     def derived(self, key: Key) -> object | None:
@@ -488,11 +488,11 @@ class View:
         return min(limits, default=None)
 
     def subscribers(self, network: str) -> Mapping[str, set[str]]:
-        """Multicast address -> ids of the stations of `network` that want its packets."""
+        """Multicast address -> ids of the endpoints of `network` that want its packets."""
         groups: dict[str, set[str]] = {}
-        for id, station in self.members("subscribers", network).items():
-            if isinstance(station, Station):
-                for address in station.multicast:
+        for id, endpoint in self.members("subscribers", network).items():
+            if isinstance(endpoint, ResolvedEndpoint):
+                for address in endpoint.multicast:
                     groups.setdefault(address, set()).add(id)
         return groups
 
@@ -510,9 +510,9 @@ def _as_prefix(address: str) -> str:
     return f"{address}/128" if ":" in address else f"{address}/32"
 
 
-def _is_enabled(facet: Facet | None) -> bool:
-    """Whether a network or router is enabled; all other facets are."""
-    return not isinstance(facet, Network | Router) or facet.enabled
+def _is_enabled(record: ViewRecord | None) -> bool:
+    """Whether a network or router is enabled; all other records are."""
+    return not isinstance(record, Network | Router) or record.enabled
 
 
 def _toggle(sets: dict[str, set[T]], of: str, member: T) -> None:
@@ -523,11 +523,11 @@ def _toggle(sets: dict[str, set[T]], of: str, member: T) -> None:
         del sets[of]
 
 
-def _addresses(station: Station | None) -> set[str]:
-    return set() if station is None else {f"{station.network}/{address}" for address in station.ips}
+def _addresses(endpoint: ResolvedEndpoint | None) -> set[str]:
+    return set() if endpoint is None else {f"{endpoint.network}/{address}" for address in endpoint.ips}
 
 
-_OWNING_FACETS: tuple[type[Facet], ...] = (
+_OWNING_RECORDS: tuple[type[ViewRecord], ...] = (
     LiveHost,
     Network,
     Router,
@@ -545,11 +545,11 @@ _OWNING_FACETS: tuple[type[Facet], ...] = (
     DirectConnection,
 )
 _OWNING_SETS: tuple[KeyKind, ...] = ("slot", "policy", "prefix", "backends", "backends of port", "mirror")
-_STATION_FACETS: frozenset[type[Facet]] = frozenset(
+_ENDPOINT_RECORDS: frozenset[type[ViewRecord]] = frozenset(
     {Port, Attachment, Subscription, Claim, LearnedAddresses, Endpoint}
 )
-_KIND_OF_STATION_FACETS: dict[type[Facet], KeyKind] = {Port: "port", Attachment: "attachment"}
-_KIND_OF: dict[type[Facet], KeyKind] = {
+_KIND_OF_ENDPOINT_RECORDS: dict[type[ViewRecord], KeyKind] = {Port: "port", Attachment: "attachment"}
+_KIND_OF: dict[type[ViewRecord], KeyKind] = {
     Network: "network",
     Subnet: "subnet",
     LiveHost: "host",
@@ -603,7 +603,7 @@ def _lost(before: object, after: object) -> Iterator[Key]:
 
 
 def _held(holder: object) -> set[tuple[str, str, str]]:
-    if isinstance(holder, Station):
+    if isinstance(holder, ResolvedEndpoint):
         return {(holder.network, address, holder.mac_of(address)) for address in holder.ips}
     if isinstance(holder, Service):
         return {(holder.network, address, holder.mac) for address in holder.ips}

@@ -12,7 +12,7 @@ from plait.model.checks import ip
 from plait.model.entities import Network, Port, Subnet
 from plait.model.routers import Router, RouterInterface, StaticRoute
 from plait.model.topology import Hop, Route, Topology, span
-from plait.model.view.facets import RemotePrefix
+from plait.model.view.records import RemotePrefix
 
 _NOT_ROUTED = ("169.254.0.0/16", "224.0.0.0/4", "fe80::/10", "ff00::/8")
 

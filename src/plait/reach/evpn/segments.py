@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 
-from plait.model.view.facets import RemotePrefix
+from plait.model.view.records import RemotePrefix
 from plait.reach.evpn.routes import Learner, Segment
 
 Learned = Mapping[str, RemotePrefix | None]

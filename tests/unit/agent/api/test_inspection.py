@@ -6,7 +6,7 @@ from plait.agent.api.inspection import Inspection
 from plait.agent.engine import PORTION, Engine
 from plait.compile import compile_all
 from plait.model.entities import Endpoint, LiveHost, Network
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 
 RED = Network(id="red", name="red", vni=5000)
 

@@ -31,7 +31,7 @@ from plait.model.checks import Invalid
 from plait.model.entities import ASKS, Endpoint, Host, LiveHost, Network, Port, ReachMode, TransportChoice
 from plait.model.mirrors import Mirroring, Tapped
 from plait.model.view.announced import endpoint_of
-from plait.model.view.facets import Attachment, Change, Key, LearnedAddresses, Subscription
+from plait.model.view.records import Attachment, Change, Key, LearnedAddresses, Subscription
 from plait.reach.api import Interest
 from plait.reach.opening import Plane
 from plait.reach.watch import WatchReach

@@ -18,7 +18,7 @@ from plait.model import codec
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.external import RouterGateway
 from plait.model.routers import Router, RouterInterface
-from plait.model.view.facets import Attachment, Change, Key, Number, Tunnels, Uplinks
+from plait.model.view.records import Attachment, Change, Key, Number, Tunnels, Uplinks
 from plait.reach.api import (
     Announced,
     Away,

@@ -14,7 +14,7 @@ from plait.model.entities import Network, Port, Subnet
 from plait.model.policy import Action, AddressEntry, Group, Rule
 from plait.model.routers import Router, RouterInterface, StaticRoute
 from plait.model.services import Backend, Service
-from plait.model.view.facets import Attachment, Change, Key
+from plait.model.view.records import Attachment, Change, Key
 from plait.store import keys
 from plait.store.api import Put
 

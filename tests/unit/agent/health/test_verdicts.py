@@ -11,7 +11,7 @@ from plait.agent.engine import Engine
 from plait.agent.health.verdicts import Verdicts
 from plait.model import codec
 from plait.model.services import BackendHealth
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Committed, Compare, Conflict, Delete, Put, Write
 from plait.store.memory import MemoryStore

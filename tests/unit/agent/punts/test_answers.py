@@ -29,8 +29,8 @@ from plait.model.entities import (
 from plait.model.policy import Protocol
 from plait.model.routers import RouterInterface
 from plait.model.services import Service, ServicePort
-from plait.model.view.facets import Attachment, Change, Claim
 from plait.model.view.lens import Lens
+from plait.model.view.records import Attachment, Change, Claim
 from plait.wire.announcement import Announcement, decode_announcement
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.dhcp import Kind, decode_message, encode_message
@@ -143,9 +143,9 @@ async def test_an_announced_address_is_the_port_s_and_the_last_word_counts(engin
     claims = Claims(engine)
     claims.answer(announcement(1))
     assert claims_of(engine) == {"p1": (VIP,)}
-    station = engine.view.station("p1")
-    assert station is not None
-    assert VIP in station.ips
+    endpoint = engine.view.endpoint("p1")
+    assert endpoint is not None
+    assert VIP in endpoint.ips
     claims.answer(announcement(2))
     assert claims_of(engine) == {"p2": (VIP,)}
 

@@ -16,8 +16,8 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import ROUTER
 from plait.model.entities import Transport
 from plait.model.routers import RouterInterface
-from plait.model.view.facets import Change
 from plait.model.view.lens import Lens
+from plait.model.view.records import Change
 from plait.wire.errors import MalformedMessage
 from plait.wire.icmp import IcmpError
 from plait.wire.openflow.actions import resubmit

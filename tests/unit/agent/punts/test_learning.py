@@ -25,7 +25,7 @@ from plait.model.entities import (
 )
 from plait.model.policy import Protocol
 from plait.model.services import Service, ServicePort
-from plait.model.view.facets import Attachment, Change, LearnedAddresses
+from plait.model.view.records import Attachment, Change, LearnedAddresses
 from plait.wire.announcement import decode_announcement
 
 NETWORK = Network(id="n1", name="web", vni=5000)
@@ -101,9 +101,9 @@ async def test_a_guest_has_the_addresses_that_it_probes(engine: Engine) -> None:
     for address in (OF_LINK, MADE, TEMPORARY, MADE, of_mac(1)):
         assert learning.probed(probe(1, address)) is None
     assert made(engine) == {"p1": (OF_LINK, MADE, TEMPORARY)}
-    station = engine.view.station("p1")
-    assert station is not None
-    assert station.ips == ("10.0.0.1", of_mac(1), OF_LINK, MADE, TEMPORARY)
+    endpoint = engine.view.endpoint("p1")
+    assert endpoint is not None
+    assert endpoint.ips == ("10.0.0.1", of_mac(1), OF_LINK, MADE, TEMPORARY)
 
 
 @pytest.mark.parametrize("address", ["fd00:11::1", "fd00:10::", "2001:db8::5"])
@@ -181,9 +181,9 @@ async def test_a_guest_that_moves_here_brings_its_addresses(engine: Engine) -> N
     engine.change([elsewhere("p3", of_mac(3), made=(OF_LINK, MADE))])
     engine.change([Change(Port, "p3", port(3))])
     engine.change([Change(Endpoint, "p3", None), Change(Attachment, "p3", Attachment("p3", 3))])
-    station = engine.view.station("p3")
-    assert station is not None
-    assert station.learned == (OF_LINK, MADE)
+    endpoint = engine.view.endpoint("p3")
+    assert endpoint is not None
+    assert endpoint.learned == (OF_LINK, MADE)
 
 
 async def test_a_host_without_its_last_view_knows_addresses_by_its_own_records(engine: Engine) -> None:
@@ -252,10 +252,10 @@ async def test_machines_behind_a_port_without_security_are_learned_with_their_ma
     learning.probed(probe(1, "fd00:10::11:22ff:fe33:4455", by=inner))
     taken = ("10.0.0.2", inner), ("10.0.0.51", mac(2)), ("192.0.2.1", inner)
     assert not any(learning.learn(port_of(engine, "p1"), address, mac=by) for address, by in taken)
-    station = engine.view.station("p1")
-    assert station is not None
-    assert station.macs == (("10.0.0.50", inner), ("fd00:10::11:22ff:fe33:4455", inner))
-    assert station.ips == ("10.0.0.1", of_mac(1), "10.0.0.50", "fd00:10::11:22ff:fe33:4455")
+    endpoint = engine.view.endpoint("p1")
+    assert endpoint is not None
+    assert endpoint.macs == (("10.0.0.50", inner), ("fd00:10::11:22ff:fe33:4455", inner))
+    assert endpoint.ips == ("10.0.0.1", of_mac(1), "10.0.0.50", "fd00:10::11:22ff:fe33:4455")
 
 
 async def test_a_machine_that_moves_to_behind_another_endpoint_is_found_there(engine: Engine) -> None:
@@ -265,7 +265,7 @@ async def test_a_machine_that_moves_to_behind_another_endpoint_is_found_there(en
         engine.change([Change(Port, unsecured.id, unsecured)])
     for id, other in (("p1", "p2"), ("p2", "p1")):
         assert learning.learn(port_of(engine, id), "10.0.0.50", mac=inner)
-        here, there = engine.view.station(id), engine.view.station(other)
+        here, there = engine.view.endpoint(id), engine.view.endpoint(other)
         assert here is not None
         assert there is not None
         assert (here.macs, there.macs) == ((("10.0.0.50", inner),), ())
@@ -280,7 +280,7 @@ async def test_a_pair_with_a_mac_is_had_by_whoever_asks_from_it_first(engine: En
         )
     for id, by in (("p1", mac(1)), ("p1", pair.mac), ("p2", pair.mac)):
         claims.claim_unowned(port_of(engine, id), "10.0.0.50", by or "")
-    one, two = engine.view.station("p1"), engine.view.station("p2")
+    one, two = engine.view.endpoint("p1"), engine.view.endpoint("p2")
     assert one is not None
     assert two is not None
     assert (one.macs, two.macs) == ((("10.0.0.50", pair.mac),), ())

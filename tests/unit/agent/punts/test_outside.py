@@ -18,7 +18,7 @@ from plait.lab.traffic import crafted
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.external import Exit, FloatingAddress, RouterGateway, V6Way
 from plait.model.routers import Router, RouterInterface
-from plait.model.view.facets import Attachment, Change, Neighbour, PeerStates, Uplinks
+from plait.model.view.records import Attachment, Change, Neighbour, PeerStates, Uplinks
 from plait.protocols.neighbours import Ask, Where
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.errors import MalformedMessage
@@ -220,7 +220,7 @@ def answer(version: int = 4, mac: str = GATEWAY_MAC) -> Punted:
 
 
 @pytest.mark.parametrize("version", [4, 6])
-async def test_a_packet_waits_for_the_answer_and_goes_on_and_the_neighbour_becomes_a_facet(
+async def test_a_packet_waits_for_the_answer_and_goes_on_and_the_neighbour_becomes_a_record(
     version: int,
 ) -> None:
     switch, engine = Switch(), opened(Change(Exit, EXIT.id, EXIT))

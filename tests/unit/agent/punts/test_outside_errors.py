@@ -21,7 +21,7 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.model.entities import Network
 from plait.model.external import Exit
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 from plait.wire.icmp import IcmpError
 from plait.wire.openflow.actions import resubmit
 

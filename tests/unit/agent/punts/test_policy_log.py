@@ -12,7 +12,7 @@ from plait.flows.pipeline import Table
 from plait.lab.traffic import crafted
 from plait.model.entities import Port
 from plait.model.policy import Action, Direction, Rule
-from plait.model.view.facets import Attachment, Change
+from plait.model.view.records import Attachment, Change
 from plait.wire.errors import MalformedMessage
 
 SECRET = b"payload is confidential"

@@ -9,7 +9,7 @@ from plait.flows.pipeline import Table
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Transport
 from plait.model.policy import Protocol
 from plait.model.services import Backend, Service, ServicePort
-from plait.model.view.facets import Attachment, Change, Tunnels
+from plait.model.view.records import Attachment, Change, Tunnels
 from plait.wire.openflow.actions import resubmit
 from plait.wire.resolution import Sender, encode_question
 

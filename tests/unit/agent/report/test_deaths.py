@@ -7,7 +7,7 @@ from plait.agent.report.deaths import Deaths
 from plait.intent.cluster.silent_hosts import silent_among
 from plait.model.codec import encode
 from plait.model.entities import Host, LiveHost
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore

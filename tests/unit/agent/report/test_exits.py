@@ -16,7 +16,7 @@ from plait.model.entities import Network
 from plait.model.external import Exit, Publication, RouterGateway
 from plait.model.policy import Protocol
 from plait.model.routers import Router
-from plait.model.view.facets import Change, Uplinks, Withheld
+from plait.model.view.records import Change, Uplinks, Withheld
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait.store.memory import MemoryStore

@@ -22,7 +22,7 @@ from plait.model.entities import (
     Transport,
 )
 from plait.model.policy import Action, Direction, Group, Rule
-from plait.model.view.facets import Attachment, Change, Claim, Key, Tunnels
+from plait.model.view.records import Attachment, Change, Claim, Key, Tunnels
 from plait.reach.watch import WatchReach
 from plait.reconcile.switch import key_of
 from plait.store import keys

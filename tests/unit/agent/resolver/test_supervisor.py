@@ -14,7 +14,7 @@ from plait.agent.resolver.supervisor import ResolverSupervisor
 from plait.dns.protocol import FORMAT, Changes, Configure, End, Hello, Message, Reader, Report, encode
 from plait.dns.resolver import Settings
 from plait.model.entities import Endpoint, Network
-from plait.model.view.facets import Change
+from plait.model.view.records import Change
 
 NO_NAMESPACE = "plait-of-nobody"
 SETTINGS = Settings(servers=("192.0.2.53",))

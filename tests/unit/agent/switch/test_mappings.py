@@ -11,7 +11,7 @@ from plait.model.entities import Port
 from plait.model.external import Exit, FloatingAddress, Publication, RouterGateway
 from plait.model.routers import Router, RouterInterface
 from plait.model.services import Backend
-from plait.model.view.facets import Attachment, Change, Number
+from plait.model.view.records import Attachment, Change, Number
 from plait.model.view.view import SHARED_ZONE, View
 from plait.wire.openflow.mods import FlushConnections, OneWay
 
@@ -110,8 +110,8 @@ def test_incremental_translations_equal_a_full_computation() -> None:
     kept, now = Translations(view), set(mappings(view))
     assert kept.update(owners(view)) == now
     kinds = (Attachment, Backend, Exit, FloatingAddress, Number, Port, Publication, Router, RouterInterface)
-    facets = [(kind, each) for kind in kinds for each in view.all(kind)]
-    for kind, each in facets:
+    records = [(kind, each) for kind in kinds for each in view.all(kind)]
+    for kind, each in records:
         id = each.port if isinstance(each, Attachment) else each.id
         for change in (Change(kind, id, None), Change(kind, id, each)):
             changed = kept.update(kept.touched_by(view.apply([change])))

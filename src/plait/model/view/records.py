@@ -1,7 +1,7 @@
-"""The facets that a view consists of: single facts about single objects, as they arrive.
+"""The records that a view consists of: single facts about single objects, as they arrive.
 
 The store and the reach planes deliver entities (`entities.py`, `routers.py`, `policy.py`); the host itself
-reports the facets in this module.
+reports the records in this module.
 """
 
 from typing import Literal, NamedTuple, TypeVar
@@ -56,7 +56,7 @@ KeyKind = Literal[
     "router",
     "rule",
     "service",
-    "station",
+    "station",  # A `ResolvedEndpoint`.
     "step",
     "subnet",
     "switch",
@@ -390,7 +390,7 @@ Recorded = (
 )
 """Entities that an agent reads from the store unchanged."""
 
-Facet = (
+ViewRecord = (
     Recorded
     | Attachment
     | Subscription
@@ -463,19 +463,19 @@ F = TypeVar(
 
 
 class Change(msgspec.Struct, frozen=True, gc=False):
-    """One facet of one object: its new value, or None when it is gone.
+    """One record of one object: its new value, or None when it is gone.
 
     `id` is a port's (Port, Attachment, Subscription, Claim, LearnedAddresses, Endpoint, Metadata), a host's
     name, "" (Tunnels, CollectorPorts, Uplinks, PeerPorts, PeerStates, HostServices), or the id of any other
     object.
     """
 
-    facet: type[Facet]
+    type: type[ViewRecord]
     id: str
-    value: Facet | None
+    value: ViewRecord | None
 
 
-class Station(msgspec.Struct, frozen=True, gc=False):
+class ResolvedEndpoint(msgspec.Struct, frozen=True, gc=False):
     """An endpoint as this host sees it: at `ofport` if it is plugged in here, else on `host`.
 
     `learned` are those of `ips` that its host learned from its packets. `macs`: (address, MAC) of those that
