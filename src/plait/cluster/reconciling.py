@@ -21,7 +21,7 @@ async def keep_reconciled(
     After a StoreError it gets the same keys again, together with those that changed meanwhile.
     """
     dirty: set[str] = set()
-    wake, retry = asyncio.Event(), Retry()
+    wake = asyncio.Event()
 
     async def collect(prefix: str) -> None:
         async with aclosing(follow(store, prefix)) as followed:
@@ -37,14 +37,13 @@ async def keep_reconciled(
         for prefix in prefixes:
             tasks.create_task(collect(prefix), name=f"{what}: {prefix}")
         while await wake.wait():
-            wake.clear()
-            taken = set(dirty)
-            dirty.clear()
-            try:
-                await reconcile(taken)
-                retry.succeeded()
-            except StoreError as error:
-                log.log(retry.level, f"{what} can't be written, trying again", reason=str(error))
-                dirty.update(taken)
-                wake.set()
-                await asyncio.sleep(retry.next_delay_s())
+            async for retry in Retry():
+                wake.clear()
+                taken = set(dirty)
+                dirty.clear()
+                try:
+                    await reconcile(taken)
+                    break
+                except StoreError as error:
+                    log.log(retry.level, f"{what} can't be written, trying again", reason=str(error))
+                    dirty.update(taken)

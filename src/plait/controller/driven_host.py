@@ -11,7 +11,6 @@ from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping, Datapath
 from plait.agent.report.presence import Tenure
 from plait.agent.switch.database import SwitchTrouble
-from plait.agent.switch.reconnect import Reconnect
 from plait.agent.wiring.driver import Driver
 from plait.controller.calling_switch import CallingSwitch
 from plait.controller.docker.far_docker import FarDocker
@@ -21,6 +20,7 @@ from plait.controller.options import Options
 from plait.controller.switchboard import Line
 from plait.model.checks import Invalid
 from plait.model.pool import AgentlessHost
+from plait.retry import Reconnect
 from plait.store.api import Store, StoreError
 
 log = structlog.get_logger("plait.controller")
@@ -101,16 +101,15 @@ class DrivenHost:
         return Frontends(parts=(FarDocker(site, self._line),) if self._host.docker else ())
 
     async def _recall(self) -> SwitchMemory:
-        memory, reconnect = SwitchMemory(self._access), Reconnect()
-        while True:
+        memory = SwitchMemory(self._access)
+        async for reconnect in Reconnect():
             try:
                 await memory.read()
+                break
             except SwitchTrouble as error:
                 if reconnect.is_new(str(error)):
                     log.warning("switch unavailable, traffic goes on, trying again", reason=str(error))
-                await reconnect.wait()
-            else:
-                return memory
+        return memory
 
     async def _is_claimed(self) -> bool:
         claim = self._tenure.claim

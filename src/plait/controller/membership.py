@@ -106,25 +106,25 @@ class Membership:
                 self._wake.set()
 
     async def _settle_changes(self) -> None:
-        retry = Retry()
         while True:
             due_at = min(filter(None, self._dead_at.values()), default=None)
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(due_at):
                     await self._wake.wait()
-            self._wake.clear()
-            try:
-                await self._settle(await read_pool(self._store))
-                retry.succeeded()
-            except StoreReplaced:
-                raise
-            except StoreError as error:
-                log.log(retry.level, "the pool can't be followed, hosts stay as they are", reason=str(error))
-                if isinstance(error, LeaseLost):
-                    self._lease = None
-                self._dead_at.clear()
-                await asyncio.sleep(retry.next_delay_s())
-                self._wake.set()
+            async for retry in Retry():
+                self._wake.clear()
+                try:
+                    await self._settle(await read_pool(self._store))
+                    break
+                except StoreReplaced:
+                    raise
+                except StoreError as error:
+                    log.log(
+                        retry.level, "the pool can't be followed, hosts stay as they are", reason=str(error)
+                    )
+                    if isinstance(error, LeaseLost):
+                        self._lease = None
+                    self._dead_at.clear()
 
     async def _settle(self, pool: Pool) -> None:
         """Take one step; each write comes back as a change, which causes the next."""

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping
 from plait.agent.last_view import is_own
 from plait.agent.switch.access import SwitchAccess
 from plait.agent.switch.database import SwitchTrouble
-from plait.agent.switch.reconnect import Reconnect
+from plait.retry import Reconnect
 from plait.wire.ovsdb.operations import mutate, select
 from plait.wire.ovsdb.values import as_map
 
@@ -68,7 +68,7 @@ class SwitchMemory:
             except SwitchTrouble:
                 self._owed |= owed
                 self._wake.set()
-                await reconnect.wait()
+                await reconnect.pause()
             else:
                 reconnect.connected()
                 await asyncio.sleep(PAUSE_S)

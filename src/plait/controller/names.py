@@ -15,10 +15,10 @@ from plait.agent.punts.punted import Punted
 from plait.agent.punts.wiring import SwitchOutlet
 from plait.agent.resolver.entries import EntryFeed
 from plait.agent.resolver.outputs import Outputs
-from plait.agent.switch.paired_tasks import until_one_ends
 from plait.dns.asking import Answer, Ask
 from plait.dns.protocol import Report
 from plait.dns.resolver import Resolver, Settings
+from plait.tasks import until_one_ends
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.openflow.actions import output
 

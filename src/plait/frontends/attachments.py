@@ -348,22 +348,20 @@ class Attachments:
     async def run(self) -> None:
         """For ever: remove links without a port, and ports without a link."""
         await self._site.engine.gate.opened()
-        retry = Retry()
         with self._links.watching(self._links_removed):
             await self._check_all()
-            while True:
-                await self._wake.wait()
-                self._wake.clear()
-                to_check, self._to_check = self._to_check, set()
-                try:
-                    for device in sorted(to_check):
-                        await self._settle(device)
-                        to_check.discard(device)
-                    retry.succeeded()
-                except TROUBLE as error:
-                    log.warning("leftovers can't be removed, trying again", reason=str(error))
-                    self._check_later(*to_check)
-                    await asyncio.sleep(retry.next_delay_s())
+            while await self._wake.wait():
+                async for _ in Retry():
+                    self._wake.clear()
+                    to_check, self._to_check = self._to_check, set()
+                    try:
+                        for device in sorted(to_check):
+                            await self._settle(device)
+                            to_check.discard(device)
+                        break
+                    except TROUBLE as error:
+                        log.warning("leftovers can't be removed, trying again", reason=str(error))
+                        self._check_later(*to_check)
 
     async def _settle(self, device: str) -> None:
         async with self._alone(device):

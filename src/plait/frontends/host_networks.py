@@ -61,20 +61,16 @@ class HostNetworks:
     async def run(self) -> None:
         """For ever: join the configured networks, and leave all others."""
         await self._site.engine.gate.opened()
-        retry = Retry()
         while True:
-            self._wake.clear()
-            problems = [*await self._leave(), *await self._join()]
-            if self._wanted or problems:
-                self._site.component(_COMPONENT, "; ".join(problems) or "ok")
-            if not problems:
-                retry.succeeded()
-                await self._wake.wait()
-                continue
-            # No event reports a network that is created later: try again.
-            with suppress(TimeoutError):
-                async with asyncio.timeout(retry.next_delay_s()):
-                    await self._wake.wait()
+            # Problems are retried, because no event reports a network that is created later.
+            async for _ in Retry(wake=self._wake):
+                self._wake.clear()
+                problems = [*await self._leave(), *await self._join()]
+                if self._wanted or problems:
+                    self._site.component(_COMPONENT, "; ".join(problems) or "ok")
+                if not problems:
+                    break
+            await self._wake.wait()
 
     async def _leave(self) -> list[str]:
         try:

@@ -88,23 +88,19 @@ class JoinedReach:
     async def _pass_on(
         self, name: str, plane: Reach, interest: Interest, queue: asyncio.Queue[_Change]
     ) -> None:
-        retry, reason = self._retry(), ""
-        while True:
+        async for retry in self._retry():
             try:
                 async with aclosing(plane.events(interest)) as events:
                     async for event in events:
                         retry.succeeded()
-                        reason = ""
                         await queue.put(partial(MergedEndpoints.take, plane=name, event=event))
             except ReachUnavailable as error:
-                if reason != str(error):
-                    reason = str(error)
+                if retry.is_new(reason := str(error)):
                     log.warning("reach plane lost, keeping its endpoints", plane=name, reason=reason)
             except Exception as error:
                 await queue.put(partial(_fail, error=error))
                 return
             await queue.put(partial(MergedEndpoints.lost, plane=name))
-            await asyncio.sleep(retry.next_delay_s())
 
     async def _all(self, calls: Iterable[Awaitable[None]]) -> None:
         _raise_first(await asyncio.gather(*calls, return_exceptions=True))

@@ -223,8 +223,7 @@ class EtcdWatches:
     async def _stream_for_ever(self) -> None:
         """Keep a stream open, and open a new one when it breaks, unless the server stays unavailable."""
         lost_at = self._now()
-        retry = Retry(first_s=_FIRST_RETRY_S)
-        while True:
+        async for retry in Retry(first_s=_FIRST_RETRY_S):
             self._has_received = False
             try:
                 await self._stream()
@@ -241,7 +240,6 @@ class EtcdWatches:
             except Exception as error:
                 self._fail_all(StoreError(f"etcd can't be watched: {error!r}"))
                 return
-            await asyncio.sleep(retry.next_delay_s())
 
     async def _stream(self) -> None:
         """Run one stream until it breaks or is refused (raises StoreError) or needs a new login (returns)."""

@@ -87,10 +87,9 @@ async def follow(
     `contextlib.aclosing`.
     """
     follower = _Follower(store, prefix, first)
-    retry = retry or Retry()
     clock = asyncio.get_running_loop().time
     lost = False
-    while True:
+    async for attempt in retry or Retry():
         watches_since = math.inf
         knew = follower.revision
         try:
@@ -108,7 +107,7 @@ async def follow(
             watches_since = clock()
             async with aclosing(store.watch(prefix, follower.revision)) as batches:
                 async for batch in batches:
-                    retry.succeeded()
+                    attempt.succeeded()
                     yield follower.advance(batch.revision, batch.changes)
             return
         except Compacted:
@@ -118,8 +117,7 @@ async def follow(
                 lost = True
                 yield Unavailable(str(error))
         if clock() - watches_since > LAST_RETRY_S:
-            retry.succeeded()
-        await asyncio.sleep(retry.next_delay_s())
+            attempt.succeeded()
 
 
 def difference(known: set[str], snapshot: Snapshot, *, since: Revision) -> tuple[Change, ...]:

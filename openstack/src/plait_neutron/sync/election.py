@@ -51,7 +51,7 @@ class Election:
                     return lease
             except StoreError:
                 self.is_store_away = True
-                await asyncio.sleep(retry.next_delay_s())
+                await retry.pause()
 
     async def _until_vacant(self) -> None:
         """Wait until there is no leader. Ends also when the store is closed."""

@@ -82,7 +82,7 @@ class Problems:
             except StoreError as error:
                 if isinstance(error, LeaseLost):
                     self._lease = None
-                await asyncio.sleep(retry.next_delay_s())
+                await retry.pause()
             else:
                 await asyncio.sleep(TTL_S / 4)
 

@@ -171,7 +171,7 @@ class Worker:
             except Exception as error:
                 log.log(retry.level, "can't compare Neutron with Plait: %s", reason(error))
                 await self._note_outage(settler, "audit", error)
-                await asyncio.sleep(retry.next_delay_s())
+                await retry.pause()
                 continue
             retry.succeeded()
             await self._note_outage(settler, "audit", None)
@@ -185,13 +185,11 @@ class Worker:
 
     async def _repeat(self, duty: Duty, settler: Settler) -> None:
         """Run a duty, which never ends, and restart it after each error."""
-        retry = Retry()
-        while True:
+        async for retry in Retry():
             try:
                 await duty(settler.plait, settler.neutron)
             except Exception as error:
                 log.log(retry.level, "%s: %s", duty.__name__, reason(error))
-            await asyncio.sleep(retry.next_delay_s())
 
 
 def _work() -> str:

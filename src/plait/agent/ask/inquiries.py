@@ -186,7 +186,7 @@ class Inquiries:
             if not inquiry.is_answered and not self._is_needed(question):
                 break
             inquiry.settled.set()
-            await asyncio.sleep(retry.next_delay_s())
+            await retry.pause()
         if changes := self.close([question]):
             self._engine.change(changes)
 

@@ -9,7 +9,6 @@ Rule 2: a key that is left over costs its readers a watch, and misleads none (`l
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import suppress
 
 import structlog
 
@@ -23,6 +22,7 @@ from plait.model.view.view import View
 from plait.retry import Retry
 from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError
 from plait.store.moving.records import commits
+from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.ask")
 
@@ -45,22 +45,19 @@ class Listing:
     async def run(self) -> None:
         """Run for ever."""
         await self._engine.gate.opened()
-        retry = Retry()
         while True:
-            self._wake.clear()
-            try:
-                await self._write(listed_keys(self._engine.view))
-                retry.succeeded()
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(
-                        min(self._ttl_s / 3, _RENEWED_EVERY_S) if self._written else None
-                    ):
-                        await self._wake.wait()
-            except LeaseLost:
-                self._lease, self._written = None, set()
-            except StoreError as error:
-                log.log(retry.level, "addresses can't be listed, trying again", reason=str(error))
-                await asyncio.sleep(retry.next_delay_s())
+            async for retry in Retry():
+                self._wake.clear()
+                try:
+                    await self._write(listed_keys(self._engine.view))
+                    break
+                except LeaseLost:
+                    self._lease, self._written = None, set()
+                    self._wake.set()
+                    break
+                except StoreError as error:
+                    log.log(retry.level, "addresses can't be listed, trying again", reason=str(error))
+            await wait_at_most(self._wake, min(self._ttl_s / 3, _RENEWED_EVERY_S) if self._written else None)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         has_work = self._written or self._engine.view.sets("reach")

@@ -12,7 +12,6 @@ import asyncio
 from contextlib import aclosing
 from typing import NamedTuple, assert_never
 
-from plait.agent.switch.paired_tasks import until_one_ends
 from plait.intent.lookup import names
 from plait.model.asking import About, Question
 from plait.model.entities import Network, Port, Subnet
@@ -23,6 +22,7 @@ from plait.model.view.view import View
 from plait.reach.api import Place
 from plait.store import keys
 from plait.store.api import ABSENT, Revision, Store
+from plait.tasks import until_one_ends
 
 
 class Found(NamedTuple):

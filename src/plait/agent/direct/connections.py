@@ -10,7 +10,6 @@ import asyncio
 import secrets
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
 from time import monotonic
 from typing import Literal
 
@@ -31,6 +30,7 @@ from plait.model.entities import LiveHost, Network
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, ResolvedEndpoint
 from plait.protocols.direct_connections import SWEEP_S, DirectConnections, Forward, Store, Tell
+from plait.tasks import wait_at_most
 from plait.wire.conversation import decode_conversation
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.direct import Accept, Offer, Refuse, decode_message, encode_message
@@ -143,9 +143,7 @@ class NumberedConnections:
     async def _serve(self) -> None:
         while True:
             due = self._connections.next_deadline()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(None if due is None else max(0.0, due - monotonic())):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, None if due is None else max(0.0, due - monotonic()))
             self._wake.clear()
             self._connections.tick(monotonic())
             outputs = self._connections.take_output()

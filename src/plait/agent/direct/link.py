@@ -10,7 +10,6 @@ The ranges have a MAC of their own, because frames to the host's MAC reach its k
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 
 import structlog
 from msgspec.structs import replace
@@ -24,6 +23,7 @@ from plait.model.segments import DirectLink
 from plait.model.view.direct import conflicts
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, DirectHere, Key, KeyKind
+from plait.tasks import wait_at_most
 from plait.wire.openflow.actions import output
 from plait.wire.resolution import Sender, decode_answer, encode_question
 
@@ -86,9 +86,7 @@ class LinkPresence:
                 await self._announce(here)
             problem = self._problem(self._link, here)
             self._on_state(problem or "ok")
-            with suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_S if problem else REFRESH_S):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, RETRY_S if problem else REFRESH_S)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if any(key.kind in _RELEVANT_KINDS for key in dirty):

@@ -11,7 +11,6 @@ Limits: a commit stays unfenced if the agent is killed before it writes the epoc
 or if it is a controller's with 120 compares, which has no space for the epoch.
 """
 
-import asyncio
 from collections.abc import Callable
 
 import structlog
@@ -39,7 +38,7 @@ class LateWrites:
         """Run for ever."""
         retry = Retry()
         while await self._store.unanswered.wait():
-            await asyncio.sleep(retry.next_delay_s())
+            await retry.pause()
             self._store.unanswered.clear()
             try:
                 await self._store.commit([], [Put(self._key, b"", await self._store.grant(EPOCH_TTL_S))])

@@ -183,15 +183,14 @@ class PrefixFollower:
             self._wake.set()
 
     async def _checked(self, source: Source, items: Items, *, is_full: bool) -> Items:
-        retry, failed = Retry(), False
-        while True:
+        has_failed = False
+        async for _ in Retry():
             try:
                 items = await source.checked(self._store, items, is_full=is_full)
+                break
             except StoreError as error:
-                failed = True
+                has_failed = True
                 self._on_store(str(error))
-                await asyncio.sleep(retry.next_delay_s())
-            else:
-                if failed:
-                    self._on_store("")
-                return items
+        if has_failed:
+            self._on_store("")
+        return items

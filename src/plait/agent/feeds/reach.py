@@ -87,8 +87,7 @@ class ReachFeed:
             self._taken_in.set()
 
     async def _listen(self) -> None:
-        retry, reason = Retry(), ""
-        while True:
+        async for retry in Retry():
             self._announced.clear()
             self._in_sync.clear()
             self._portion.clear()
@@ -99,14 +98,11 @@ class ReachFeed:
                 async with aclosing(self._plane.events(self._interest)) as events:
                     async for event in events:
                         retry.succeeded()
-                        reason = ""
                         await self._take(event)
             except ReachUnavailable as error:
-                if reason != str(error):
-                    reason = str(error)
+                if retry.is_new(reason := str(error)):
                     log.warning("reach plane lost, keeping its endpoints", reason=reason)
                 self._go_on_without()
-            await asyncio.sleep(retry.next_delay_s())
 
     async def _take(self, event: ReachEvent) -> None:
         """Take in one event. Events of networks in sync are collected until the plane has no more at hand: so

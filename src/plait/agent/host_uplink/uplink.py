@@ -32,6 +32,7 @@ from plait.net.host_services import digest_of
 from plait.net.host_uplink import firewalls, link
 from plait.net.threads import to_its_end
 from plait.net.vswitch import Vswitch
+from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.uplink")
 
@@ -204,9 +205,7 @@ class HostUplink:
             if left_s <= 0:
                 return
             self._wake.clear()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(left_s):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, left_s)
             self._report(applied)
 
     async def _remove(self) -> None:

@@ -18,11 +18,11 @@ from plait.agent.mesh.peers import KEEPALIVE_S, endpoints, guides, others
 from plait.agent.mesh.questions import RELAY, WHERE, Questions
 from plait.agent.mesh.relays import Relays
 from plait.agent.mesh.ways import Ways
-from plait.agent.switch.paired_tasks import until_one_ends
 from plait.model.checks import Invalid
 from plait.model.entities import Contact
 from plait.model.mesh import MeshHost, endpoint, endpoint_text
 from plait.net.wireguard import DeviceState, Peer
+from plait.tasks import until_one_ends
 
 log = structlog.get_logger("plait.mesh")
 

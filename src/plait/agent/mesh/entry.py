@@ -1,6 +1,5 @@
 """The start of an agent: its host enters the mesh, or leaves it if the option is off."""
 
-import asyncio
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
@@ -167,8 +166,7 @@ async def _membership(store: Store, host: str, settings: MeshSettings) -> Member
         endpoints=endpoints,
         key_made_at=key_made_at,
     )
-    retry = Retry(last_s=AGAIN_S)
-    while True:
+    async for retry in Retry(last_s=AGAIN_S):
         try:
             if settings.migrates:
                 await _begin_migration(store, settings)
@@ -176,7 +174,6 @@ async def _membership(store: Store, host: str, settings: MeshSettings) -> Member
             break
         except (StoreError, IntentError, Invalid) as error:
             log.log(retry.level, "this host has no address in the mesh yet, trying again", reason=str(error))
-            await asyncio.sleep(retry.next_delay_s())
     log.info("this host has joined the mesh", address=here.address)
     membership = Membership(here)
     remember(settings.file, membership)

@@ -34,7 +34,6 @@ from plait.agent.mesh.relays import Relays
 from plait.agent.mesh.rotation import Rotation
 from plait.agent.mesh.switch_route import keep_switch_route
 from plait.agent.switch.database import SwitchTrouble
-from plait.agent.switch.paired_tasks import until_one_ends
 from plait.intent.cluster.mesh import join_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
@@ -52,6 +51,7 @@ from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Store, StoreError
 from plait.store.follow import Changes, Full, follow
+from plait.tasks import until_one_ends, wait_at_most
 
 log = structlog.get_logger("plait.mesh")
 
@@ -289,9 +289,7 @@ class Mesh:
         reason = ""
         with self._notices():
             while True:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(CHECK_EVERY_S):
-                        await self._wake.wait()
+                await wait_at_most(self._wake, CHECK_EVERY_S)
                 self._wake.clear()
                 if self._way is None:
                     continue
@@ -368,8 +366,7 @@ class Mesh:
         self._contacts.hosts_changed()
 
     async def _keep_in_contact(self) -> None:
-        retry = Retry(last_s=CHECK_EVERY_S)
-        while True:
+        async for retry in Retry(last_s=CHECK_EVERY_S):
             await self._has_way.wait()
             try:
                 await self.questions.open(self.address)
@@ -379,24 +376,19 @@ class Mesh:
                     )
             except OSError as error:
                 log.log(retry.level, "other hosts can't ask this one, trying again", reason=str(error))
-                await asyncio.sleep(retry.next_delay_s())
 
     async def _publish(self) -> None:
         """Write this host's record whenever the store has another one."""
-        retry = Retry(last_s=AGAIN_S)
-        while True:
-            await self._is_unpublished.wait()
-            self._is_unpublished.clear()
-            try:
-                here = await self._write_record()
-            except (StoreError, IntentError, Invalid, OSError) as error:
-                if not isinstance(error, StoreError):
-                    self._name_problem = str(error)
-                    self._wake.set()
-                self._is_unpublished.set()
-                await asyncio.sleep(retry.next_delay_s())
-                continue
-            retry.succeeded()
+        while await self._is_unpublished.wait():
+            async for _ in Retry(last_s=AGAIN_S):
+                self._is_unpublished.clear()
+                try:
+                    here = await self._write_record()
+                    break
+                except (StoreError, IntentError, Invalid, OSError) as error:
+                    if not isinstance(error, StoreError):
+                        self._name_problem = str(error)
+                        self._wake.set()
             self._name_problem = ""
             if here.address != self.address:
                 log.warning(

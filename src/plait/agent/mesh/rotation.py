@@ -10,13 +10,12 @@ Rule 2: packets flow in every state, so each step may take any time.
 
 import asyncio
 from collections.abc import Callable, Set
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from time import monotonic, time
 from typing import Protocol
 
 from plait.agent.mesh.detours import Detours, Installed
 from plait.agent.mesh.questions import PORT
-from plait.agent.switch.paired_tasks import until_one_ends
 from plait.intent.errors import some
 from plait.model.mesh import KEY_LASTS_S, KeyRequest
 from plait.net.mesh_way import UNUSABLE
@@ -24,6 +23,7 @@ from plait.reach.refusals import Refusals
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.follow import Changes, Full, follow
+from plait.tasks import until_one_ends, wait_at_most
 
 FIRST_PAUSE_S, LAST_PAUSE_S = 0.25, 3.0
 """Between rounds; the pause grows while nothing changes. Packets on the former path arrive meanwhile."""
@@ -114,9 +114,7 @@ class Rotation:
             pause_s = min(1.5 * pause_s, LAST_PAUSE_S) if is_same else FIRST_PAUSE_S
             is_announced = any(each.detour_key for each in (installed.here, *installed.members.values()))
             is_busy = problem or self._detours.stances or is_announced
-            with suppress(TimeoutError):
-                async with asyncio.timeout(pause_s - FIRST_PAUSE_S if is_busy else IDLE_S):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, pause_s - FIRST_PAUSE_S if is_busy else IDLE_S)
 
     async def _take_round(self, installed: Installed, living: Set[str]) -> str:
         """Return what keeps this host's key from changing; "" if nothing does."""

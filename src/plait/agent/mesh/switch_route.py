@@ -27,23 +27,20 @@ _OWN = re.compile(rf"^User: (\S+) dev {BRIDGE} GW (\S+) SRC (\S+)", re.MULTILINE
 
 async def keep_switch_route(rundir: Path, way: Way, on_state: Callable[[str], None]) -> None:
     """Run for ever: add the route whenever the switch lacks it. `on_state` gets a problem, and then "ok"."""
-    retry, has_failed = Retry(), False
     while True:
-        try:
-            await set_switch_route(rundir, way)
-        except (AppctlError, Unreachable) as error:
-            reason = " ".join(str(error).split())
+        reason = None
+        async for retry in Retry():
+            try:
+                await set_switch_route(rundir, way)
+                break
+            except (AppctlError, Unreachable) as error:
+                reason = " ".join(str(error).split())
             log.log(
                 retry.level, "the switch has no route of its own into the mesh, trying again", reason=reason
             )
             on_state(f"{reason}: check that ovs-vswitchd runs, and that option ovs_rundir is its folder")
-            has_failed = True
-            await asyncio.sleep(retry.next_delay_s())
-            continue
-        if has_failed:
+        if reason is not None:
             on_state("ok")
-        has_failed = False
-        retry.succeeded()
         await asyncio.sleep(CHECK_EVERY_S)
 
 

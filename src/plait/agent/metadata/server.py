@@ -71,17 +71,15 @@ class MetadataServer:
 
     async def run(self) -> None:
         """Run for ever: listen, and again after the namespace was repaired."""
-        retry = Retry()
         while True:
-            repaired = self._place.next_repair
-            try:
-                opened = await self._place.inside(lambda: _open(self._port))
-            except OSError as error:
-                log.log(retry.level, "metadata can't be served, trying again", reason=str(error))
-                self._faults.set("metadata", f"metadata can't be served ({error}): restart the agent")
-                await asyncio.sleep(retry.next_delay_s())
-                continue
-            retry.succeeded()
+            async for retry in Retry():
+                repaired = self._place.next_repair
+                try:
+                    opened = await self._place.inside(lambda: _open(self._port))
+                    break
+                except OSError as error:
+                    log.log(retry.level, "metadata can't be served, trying again", reason=str(error))
+                    self._faults.set("metadata", f"metadata can't be served ({error}): restart the agent")
             self._faults.clear("metadata")
             async with AsyncExitStack() as servers:
                 for each in opened:

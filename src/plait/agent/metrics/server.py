@@ -44,9 +44,8 @@ class MetricsServer:
 
     async def run(self) -> None:
         """Run for ever."""
-        retry = Retry()
         host, port = self._address
-        while True:
+        async for _ in Retry():
             try:
                 server = await asyncio.start_server(self._serve, host, port)
                 break
@@ -55,7 +54,6 @@ class MetricsServer:
                 self._on_state(
                     f"port {port} of {host} can't be opened ({reason}): change option metrics_listen"
                 )
-                await asyncio.sleep(retry.next_delay_s())
         self._on_state("ok")
         try:
             await asyncio.Event().wait()

@@ -17,7 +17,6 @@ they pass from one MAC to another on purpose.
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from time import monotonic
 
 import structlog
@@ -37,6 +36,7 @@ from plait.model.view.readers import Readers
 from plait.model.view.records import Attachment, Change, Key, Withheld
 from plait.protocols.address_probes import AddressProbes
 from plait.protocols.neighbours import Where
+from plait.tasks import wait_at_most
 from plait.wire.openflow.actions import output
 from plait.wire.resolution import decode_sender, encode_probe
 
@@ -92,9 +92,7 @@ class AddressConflicts:
             if not self._is_checked.is_set() and not any(self._probes.undecided()):
                 self._is_checked.set()
             due = self._probes.next_deadline()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(None if due is None else max(0.0, due - monotonic())):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, None if due is None else max(0.0, due - monotonic()))
 
     async def _probe(self) -> None:
         """Send the probes that are due, and release the addresses whose probes got no answer."""

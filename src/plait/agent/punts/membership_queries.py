@@ -6,7 +6,6 @@ tunnel.
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator
-from contextlib import suppress
 from time import monotonic
 
 from plait.agent.engine import Engine
@@ -19,6 +18,7 @@ from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, KeyKind, Restraint, Subscription
 from plait.protocols.identity import link_local
 from plait.protocols.querier import ROUND_S, Querier
+from plait.tasks import wait_at_most
 from plait.wire.membership import decode_reports
 from plait.wire.membership_query import igmp_query, mld_query
 from plait.wire.openflow.actions import output
@@ -53,9 +53,7 @@ class MembershipQueries:
             await self._round()
             await asyncio.sleep(ROUND_S)
             due_s = self._querier.next_deadline()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(None if due_s is None else due_s - monotonic()):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, None if due_s is None else due_s - monotonic())
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if not self._is_stale and any(key.kind in _RELEVANT_KINDS for key in dirty):

@@ -30,6 +30,7 @@ from plait.model.entities import Network, Subnet
 from plait.model.external import Exit
 from plait.model.view.records import Change, Key, Neighbour, Uplinks, Withheld
 from plait.protocols.neighbours import Ask, Forgotten, Learned, Neighbours, Pass, Unreachable, Where
+from plait.tasks import wait_at_most
 from plait.wire.errors import MalformedMessage
 from plait.wire.icmp import IcmpError, icmp_error, offender
 from plait.wire.internet import ETH_IPV4, ETH_IPV6, ETHERNET_HEADER_BYTES
@@ -97,9 +98,7 @@ class UplinkNeighbours:
 
     async def _sleep(self) -> None:
         due = self._neighbours.next_deadline()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(None if due is None else max(0.0, due - monotonic())):
-                await self._wake.wait()
+        await wait_at_most(self._wake, None if due is None else max(0.0, due - monotonic()))
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if any(key.kind == "network" for key in dirty):

@@ -69,7 +69,7 @@ class BarrierReport:
                 await self._revalidated()
             except (AppctlError, Unreachable) as error:
                 log.log(retry.level, "rules can't be confirmed, trying again", reason=str(error))
-                await asyncio.sleep(retry.next_delay_s())
+                await retry.pause()
                 self._wake.set()
                 continue
             retry.succeeded()

@@ -14,7 +14,6 @@ more. Every conflict that stays is reported, also those of floating IPs, routers
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator
-from contextlib import suppress
 from time import monotonic
 
 import structlog
@@ -35,6 +34,7 @@ from plait.model.view.view import View
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Store, StoreError
+from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.exits")
 
@@ -72,21 +72,19 @@ class Exits:
         # Before the gate opens, another agent may have this host's name, and the needed SNAT addresses are
         # not known.
         await self._engine.gate.opened()
-        retry = Retry()
         while True:
-            self._wake.clear()
-            try:
-                problems = await self._settle()
-            except StoreError as error:
-                log.log(retry.level, "addresses outside can't be claimed, trying again", reason=str(error))
-                await asyncio.sleep(retry.next_delay_s())
-                continue
-            retry.succeeded()
+            async for retry in Retry():
+                self._wake.clear()
+                try:
+                    problems = await self._settle()
+                    break
+                except StoreError as error:
+                    log.log(
+                        retry.level, "addresses outside can't be claimed, trying again", reason=str(error)
+                    )
             if self._physicals:
                 self._on_state("; ".join(problems) or "ok")
-            with suppress(TimeoutError):
-                async with asyncio.timeout(AGAIN_S if problems else None):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, AGAIN_S if problems else None)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if any(key.kind == "withheld" for key in dirty) and self._conflicts != _conflicts(self._engine.view):

@@ -52,25 +52,22 @@ class OwnRecords(ABC, Generic[R]):
 
     async def run(self) -> None:
         """Run for ever."""
-        retry = Retry()
-        while True:
-            await self._wake.wait()
-            await self._may_write.wait()
-            self._wake.clear()
-            self._writing, self._waiting = self._waiting, {}
-            try:
-                await self._write_all()
-                retry.succeeded()
-            except StoreError as error:
-                log.log(
-                    retry.level,
-                    f"{self.WHAT} can't be written, trying again",
-                    records=len(self._writing),
-                    reason=str(error),
-                )
-                self._compare_again()
-                self._wake.set()
-                await asyncio.sleep(retry.next_delay_s())
+        while await self._wake.wait():
+            async for retry in Retry():
+                await self._may_write.wait()
+                self._wake.clear()
+                self._writing, self._waiting = self._waiting, {}
+                try:
+                    await self._write_all()
+                    break
+                except StoreError as error:
+                    log.log(
+                        retry.level,
+                        f"{self.WHAT} can't be written, trying again",
+                        records=len(self._writing),
+                        reason=str(error),
+                    )
+                    self._compare_again()
 
     async def _write_all(self) -> None:
         for id, record in list(self._writing.items()):

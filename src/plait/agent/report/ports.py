@@ -9,7 +9,6 @@ written. Endpoints are announced before the status is written: a plane may work 
 
 import asyncio
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 
 import structlog
 
@@ -135,31 +134,26 @@ class Reporting:
 
     async def _announce_dirty(self) -> None:
         """Announce endpoints to other hosts first, because packets wait for that; then write statuses."""
-        retry = Retry()
-        while True:
-            await self._wake.wait()
-            await self._may_report.wait()
-            self._wake.clear()
-            to_check: set[str] = set()
-            try:
-                if self._must_read_endpoints:
-                    await self._remember_endpoints()
-                to_check, self._dirty = self._dirty, set()
-                await self._report(self._verdicts(to_check))
-                retry.succeeded()
-            except ReachUnavailable as error:
-                log.log(
-                    retry.level,
-                    "ports can't be announced, trying again",
-                    ports=len(to_check),
-                    reason=str(error),
-                )
-                self._dirty |= to_check
-                # A new change does not wait for the pause, because another plane may carry it.
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(retry.next_delay_s()):
-                        await self._wake.wait()
-                self._wake.set()
+        while await self._wake.wait():
+            # A new change does not wait for the pause, because another plane may carry it.
+            async for retry in Retry(wake=self._wake):
+                await self._may_report.wait()
+                self._wake.clear()
+                to_check: set[str] = set()
+                try:
+                    if self._must_read_endpoints:
+                        await self._remember_endpoints()
+                    to_check, self._dirty = self._dirty, set()
+                    await self._report(self._verdicts(to_check))
+                    break
+                except ReachUnavailable as error:
+                    log.log(
+                        retry.level,
+                        "ports can't be announced, trying again",
+                        ports=len(to_check),
+                        reason=str(error),
+                    )
+                    self._dirty |= to_check
 
     def _verdicts(self, to_check: Iterable[str]) -> dict[str, Verdict]:
         verdicts = {}

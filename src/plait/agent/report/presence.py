@@ -148,9 +148,8 @@ class Presence:
 
     async def run(self) -> None:
         """Run for ever."""
-        retry = Retry()
         clock = asyncio.get_running_loop().time
-        while True:
+        async for retry in Retry():
             entered_at = clock()
             try:
                 await self._enter()
@@ -169,7 +168,6 @@ class Presence:
                 log.log(retry.level, "presence can't be kept, trying again", reason=str(error))
             if clock() - entered_at > self._ttl_s:
                 retry.succeeded()
-            await asyncio.sleep(retry.next_delay_s())
 
     async def part(self, *, for_good: bool) -> None:
         """Revoke the host's lease after `run` has ended, within a few seconds; without a store it expires."""

@@ -16,6 +16,7 @@ from plait.model.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
 from plait.model.view.records import Key
 from plait.model.view.view import View
 from plait.net.netlink import route_mtu_bytes
+from plait.tasks import wait_at_most
 
 COMPONENT = "mtu"
 ROUTES_EVERY_S = 10.0
@@ -50,9 +51,7 @@ class SmallMtus:
             if (state := next(without_ipv6(view), of_routes or "ok")) != reported:
                 self._on_state(reported := state)
             await asyncio.sleep(_QUIET_S)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(ROUTES_EVERY_S):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, ROUTES_EVERY_S)
 
 
 def without_ipv6(view: View) -> Iterator[str]:

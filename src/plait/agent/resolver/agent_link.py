@@ -9,7 +9,6 @@ import asyncio
 import os
 import socket
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from time import monotonic
 
@@ -19,6 +18,7 @@ from plait.dns.asking import Answer, Ask
 from plait.dns.entries import EntryChange
 from plait.dns.protocol import Changes, Configure, End, Hello, Message, Reader, Report, encode
 from plait.dns.resolver import Resolver, Settings
+from plait.tasks import wait_at_most
 from plait.wire.errors import MalformedMessage
 
 log = structlog.get_logger("plait.names")
@@ -47,9 +47,7 @@ class AgentLink:
         reported = Report()
         try:
             while not self.ended.is_set():
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(REPORT_EVERY_S):
-                        await self.ended.wait()
+                await wait_at_most(self.ended, REPORT_EVERY_S)
                 if not _is(path, inode):
                     log.warning("the resolver's socket is gone, so it ends", socket=str(path))
                     return

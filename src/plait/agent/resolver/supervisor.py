@@ -25,6 +25,7 @@ from plait.dns.protocol import FORMAT, Changes, Configure, End, Hello, Message, 
 from plait.dns.resolver import Settings
 from plait.net import namespaces
 from plait.retry import Retry
+from plait.tasks import until_one_ends, wait_at_most
 from plait.wire.errors import MalformedMessage
 
 log = structlog.get_logger("plait.names")
@@ -74,8 +75,7 @@ class ResolverSupervisor:
         """Run for ever."""
         await self._engine.gate.opened()
         self._entries.mark_all_stale()
-        retry = Retry()
-        while True:
+        async for retry in Retry():
             try:
                 reader, writer = await self._connect()
             except (NoResolver, OSError) as error:
@@ -89,7 +89,6 @@ class ResolverSupervisor:
                 finally:
                     writer.transport.abort()
             self._launcher.reap()
-            await asyncio.sleep(retry.next_delay_s())
 
     # -- a resolver
 
@@ -124,19 +123,9 @@ class ResolverSupervisor:
             await writer.drain()
         retry.succeeded()
         self._on_state("ok")
-        works = [
-            asyncio.create_task(self._send_changes(writer, hello)),
-            asyncio.create_task(self._receive(reader, decoder)),
-            asyncio.create_task(self._answer_all(writer)),
-        ]
-        try:
-            ended, _ = await asyncio.wait(works, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for task in works:
-                task.cancel()
-            await asyncio.gather(*works, return_exceptions=True)
-        for task in ended:
-            task.result()
+        await until_one_ends(
+            self._send_changes(writer, hello), self._receive(reader, decoder), self._answer_all(writer)
+        )
 
     def _mismatch(self, hello: Hello) -> str | None:
         if (hello.version, hello.format) != (__version__, FORMAT):
@@ -158,9 +147,7 @@ class ResolverSupervisor:
             await self._engine.switch_idle()
             self._wake.clear()
             await self._send_stale(writer)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(max(0.0, next_check - monotonic())):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, max(0.0, next_check - monotonic()))
             if monotonic() < next_check:
                 continue
             next_check = monotonic() + _CHECK_EVERY_S

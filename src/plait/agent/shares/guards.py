@@ -24,6 +24,7 @@ from plait.net.fastpath import guard, junction
 from plait.net.fastpath.guard import LEASE_S, Guard
 from plait.net.fastpath.shares import Rates
 from plait.net.threads import to_its_end
+from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.shares")
 
@@ -104,9 +105,7 @@ class Guards:
                     self._guard.renew()
                 self._woken.clear()
                 await self._carry_out()
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(LEASE_S / 3):
-                        await self._woken.wait()
+                await wait_at_most(self._woken, LEASE_S / 3)
         finally:
             if self._notices is not None:
                 asyncio.get_running_loop().remove_reader(self._notices)

@@ -13,9 +13,9 @@ from collections.abc import Callable
 
 import structlog
 
-from plait.agent.switch.reconnect import Reconnect
 from plait.net.appctl import AppctlError, appctl
 from plait.net.stream import Unreachable
+from plait.retry import Reconnect
 
 log = structlog.get_logger("plait.flows")
 
@@ -81,7 +81,7 @@ class CachedFlows:
                     log.warning("cached flows may be behind, trying again", reason=str(error))
                 is_logged = True
                 self._wake.set()
-                await reconnect.wait()
+                await reconnect.pause()
                 continue
             took_s.append(clock() - began)
             self._flushed, is_logged = sent, False

@@ -19,9 +19,7 @@ from plait.agent.faults import Faults
 from plait.agent.switch.access import SwitchAccess
 from plait.agent.switch.applications import Applications
 from plait.agent.switch.junctions import Junctions
-from plait.agent.switch.paired_tasks import until_one_ends
 from plait.agent.switch.peers import Peers
-from plait.agent.switch.reconnect import Reconnect
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.vlans import Vlans
 from plait.agent.switch.zones import Zones
@@ -50,6 +48,8 @@ from plait.net.vswitch import (
 )
 from plait.net.vswitch.subports import subport_device
 from plait.net.vswitch.types import USERSPACE
+from plait.retry import Reconnect
+from plait.tasks import until_one_ends
 from plait.wire.ovsdb.operations import OvsdbError
 
 log = structlog.get_logger("plait.switch")
@@ -201,8 +201,7 @@ class SwitchDatabase:
 
     async def run(self) -> None:
         """Run for ever: connect, report the switch's state, and carry out the view's demands."""
-        reconnect = Reconnect()
-        while True:
+        async for reconnect in Reconnect():
             try:
                 vswitch = await Vswitch.over(await self._access.database(), port_of=self._port_of)
                 self._vswitch = vswitch
@@ -219,7 +218,6 @@ class SwitchDatabase:
             self._on_state(reason)
             if reconnect.is_new(reason):
                 log.warning("switch unavailable, traffic goes on, trying again", reason=reason)
-            await reconnect.wait()
 
     async def _serve(self, vswitch: Vswitch, reconnect: Reconnect) -> None:
         services = None if self._services is None else await self._services.ensure()
@@ -386,7 +384,7 @@ class SwitchDatabase:
             await self._has_unflushed.wait()
             reconnect = Reconnect()
             while self._unflushed:
-                await reconnect.wait()
+                await reconnect.pause()
                 await self._attach_flushed()
 
     async def _attach_flushed(self) -> None:

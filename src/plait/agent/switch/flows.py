@@ -18,8 +18,6 @@ from plait.agent.engine import Engine
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.switch.access import SwitchAccess
 from plait.agent.switch.flow_mods import carry_out
-from plait.agent.switch.paired_tasks import until_one_ends
-from plait.agent.switch.reconnect import Reconnect
 from plait.agent.switch.version import why_not
 from plait.compile import COOKIE_MARK, Touched
 from plait.flows.flow import Flow, Group, Meter, flow_key
@@ -37,6 +35,8 @@ from plait.reconcile.switch import (
     PutGroup,
     PutMeter,
 )
+from plait.retry import Reconnect
+from plait.tasks import until_one_ends
 from plait.wire.openflow.messages import ForeignGroupChange
 from plait.wire.openflow.monitor import ForeignFlowChange, MonitorResumed
 from plait.wire.openflow.multipart import FlowStats
@@ -95,10 +95,9 @@ class FlowProgramming:
 
     async def run(self) -> None:
         """Run for ever, through restarts of the switch."""
-        reconnect = Reconnect(eager_s=RESTART_S if self._access.is_local else 0)
         await self._engine.gate.opened()
         self.packets.recall()
-        while True:
+        async for reconnect in Reconnect(eager_s=RESTART_S if self._access.is_local else 0):
             try:
                 connection = await self._access.bridge()
                 try:
@@ -117,7 +116,6 @@ class FlowProgramming:
             self._on_state(reason)
             if reconnect.is_new(reason):
                 log.warning("switch lost, connecting again", reason=reason)
-            await reconnect.wait()
 
     async def _leave_alone(self, connection: OpenFlowConnection, reason: str) -> None:
         """Change nothing on this switch until it exits, because another version may replace it."""

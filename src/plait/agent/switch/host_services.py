@@ -16,11 +16,11 @@ from typing import TypeVar
 
 import structlog
 
-from plait.agent.switch.reconnect import Reconnect
 from plait.net import namespaces, netlink
 from plait.net.host_services import Place, ensure
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.threads import to_its_end
+from plait.retry import Reconnect
 
 log = structlog.get_logger("plait.services")
 
@@ -92,7 +92,7 @@ class HostServicesPlace:
             while True:
                 with suppress(OSError):
                     await self._watch(reconnect)
-                await reconnect.wait()
+                await reconnect.pause()
                 if await self.ensure() is not None:
                     reconnect.connected()
         finally:

@@ -148,8 +148,7 @@ class Junctions:
         """Run for ever: follow the devices."""
         await self._has_programs.wait()
         await self._engine.gate.opened()
-        retry = Retry()
-        while True:
+        async for _ in Retry():
             try:
                 with links.subscribe() as changes:
                     await self._clean_up()
@@ -160,7 +159,6 @@ class Junctions:
                 self._engine.faults.set(
                     "junctions", f"devices can't be followed ({error}): restart the agent"
                 )
-            await asyncio.sleep(retry.next_delay_s())
 
     async def _follow_all(self, changes: socket.socket) -> None:
         """Follow all devices. Also raises OSError if the kernel's notifications overflowed."""

@@ -15,12 +15,12 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.switch.conntrack import Conntrack
-from plait.agent.switch.reconnect import Reconnect
 from plait.apps.mappings import Mapping, Translations, mapping_of, owners, text_of
 from plait.flows.zones import FIRST_SHARED, LAST_PORT, nat_zone
 from plait.model.view.records import Attachment, Change, Key, Number
 from plait.model.view.view import MAPPING
 from plait.net.openflow import SwitchUnavailable
+from plait.retry import Reconnect
 from plait.wire.openflow.mods import FlushConnections
 
 log = structlog.get_logger("plait.mappings")
@@ -63,7 +63,7 @@ class Mappings:
                 except SwitchUnavailable as error:
                     log.warning("translations can't be forgotten, trying again", reason=str(error))
                     self._gone.update(each for each in gone if each not in self._translations)
-                    await reconnect.wait()
+                    await reconnect.pause()
                     continue
                 finally:
                     self._is_forgetting = False

@@ -17,6 +17,7 @@ from plait.agent.engine import Engine
 from plait.model.policy import Action, Group, Rule
 from plait.model.view.records import Key, Observed
 from plait.net.fastpath.programs import Programs
+from plait.tasks import wait_at_most
 
 TICK_S = 0.25
 LASTS_S = 0.1
@@ -62,9 +63,7 @@ class Openings:
         """Run for ever."""
         try:
             while True:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(TICK_S):  # `wait_for` may swallow that it is cancelled (3.11).
-                        await self._have_changed.wait()
+                await wait_at_most(self._have_changed, TICK_S)
                 lasts_s = 0 if self._have_changed.is_set() else LASTS_S
                 self._have_changed.clear()
                 if self._programs is not None:

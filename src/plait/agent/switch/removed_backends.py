@@ -13,12 +13,12 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.switch.conntrack import Conntrack
-from plait.agent.switch.reconnect import Reconnect
 from plait.apps.removed_backends import Served, connections, ended, served
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
 from plait.net.openflow import SwitchUnavailable
+from plait.retry import Reconnect
 from plait.wire.openflow.mods import FlushConnections
 
 log = structlog.get_logger("plait.abandoned")
@@ -55,7 +55,7 @@ class RemovedBackends:
                     await self._forget()
                 except SwitchUnavailable as error:
                     log.warning("connections can't be forgotten, trying again", reason=str(error))
-                    await reconnect.wait()
+                    await reconnect.pause()
                     continue
                 reconnect.connected()
             await self._wake.wait()

@@ -11,7 +11,6 @@ Rule 2: until the view is complete no tunnel is removed: a host that is not know
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
 
 import structlog
 
@@ -24,6 +23,7 @@ from plait.model.view.records import Change, Key, Tunnels
 from plait.net.udp_ports import UdpPorts, in_use
 from plait.net.vswitch import TunnelPort, Vswitch
 from plait.retry import Retry
+from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.tunnels")
 
@@ -90,9 +90,7 @@ class TunnelPorts:
             await self._make(vswitch, is_userspace=is_userspace)
             if self._failures != before:
                 self._retry.succeeded()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self._retry.next_delay_s() if self._failures else None):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, self._retry.next_delay_s() if self._failures else None)
 
     def update(self, ofports: Mapping[Tunnel, int]) -> list[Change]:
         """Return the changes of the view that follow from the switch's present tunnels."""

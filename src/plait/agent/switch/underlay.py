@@ -22,6 +22,7 @@ from plait.model.view.mirrored import collectors
 from plait.model.view.records import Key, RemotePrefix
 from plait.net.source_address import ANY_HOST, source_towards
 from plait.net.threads import to_its_end
+from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.underlay")
 
@@ -90,9 +91,7 @@ class UnderlayNeighbours:
     async def run(self) -> None:
         """Run for ever."""
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(REFRESH_S):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, REFRESH_S)
             is_refresh, unresolved = not self._wake.is_set(), self._unresolved
             self._wake.clear()
             self._unresolved = set()

@@ -20,7 +20,7 @@ from plait.frontends.http import Answer, serving
 from plait.net.notify import Notifier
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import TlsFiles, Unreachable, dial, notice_silence
-from plait.retry import Redial
+from plait.retry import Reconnect
 from plait.wire.ovsdb.operations import OvsdbError
 from plait.wire.ovsdb.replica import Replica
 
@@ -69,18 +69,16 @@ class Relay:
                     calls[new] = tasks.create_task(self._call(*new))
 
     async def _call(self, target: str, tls: TlsFiles) -> None:
-        redial, clock, reason = Redial(0.1, 4.0), asyncio.get_running_loop().time, ""
-        while True:
+        async for reconnect in Reconnect(first_s=0.1, last_s=4.0):
             try:
                 reader, writer = await dial(target, tls, alpn=PROTOCOL)
             except Unreachable as error:
-                if reason != str(error):
-                    log.warning("controller unavailable, trying again", reason=(reason := str(error)))
+                if reconnect.is_new(str(error)):
+                    log.warning("controller unavailable, trying again", reason=str(error))
             else:
-                redial.connected(clock())
+                reconnect.connected()
                 notice_silence(writer.transport)
                 await self._serve(Channel(reader, writer), target)
-            await asyncio.sleep(redial.failed(clock()))
 
     async def _serve(self, channel: Channel, target: str) -> None:
         async def ask_here() -> None:
@@ -105,22 +103,20 @@ class Relay:
 
 async def _pools(ovsdb: str) -> AsyncGenerator[set[tuple[str, TlsFiles]], None]:
     """Yield the switch's controllers and its TLS files, now and after each change."""
-    redial, clock, reason = Redial(0.1, 4.0), asyncio.get_running_loop().time, ""
-    while True:
+    async for reconnect in Reconnect(first_s=0.1, last_s=4.0):
         try:
             database = await OvsdbConnection.connect(ovsdb)
             try:
                 replica = await database.monitor(_TABLES)
-                redial.connected(clock())
+                reconnect.connected()
                 yield _pool_in(replica)
                 async for _ in database.changes():
                     yield _pool_in(replica)
             finally:
                 await database.close()
         except (Unreachable, ConnectionLost, OvsdbError) as error:
-            if reason != str(error):
-                log.warning("switch unavailable, trying again", reason=(reason := str(error)))
-        await asyncio.sleep(redial.failed(clock()))
+            if reconnect.is_new(str(error)):
+                log.warning("switch unavailable, trying again", reason=str(error))
 
 
 def _pool_in(replica: Replica) -> set[tuple[str, TlsFiles]]:

@@ -92,8 +92,7 @@ class Containers:
 
     async def _listen(self) -> None:
         """For ever: read Docker's events and note the containers to inspect."""
-        retry = Retry()
-        while True:
+        async for retry in Retry():
             try:
                 async with aclosing(self._engine.events()) as events:
                     async for event in events:
@@ -118,7 +117,6 @@ class Containers:
             self._is_listening = False
             self._networks.settle()
             self._stops.forget()
-            await asyncio.sleep(retry.next_delay_s())
 
     async def _report_silence(self, error: Exception) -> None:
         """A Docker that does not answer is a fault only while it has containers in Plait's networks."""
@@ -163,7 +161,7 @@ class Containers:
                 retry.succeeded()
             except StoreError:
                 queue.put_nowait(id)
-                await asyncio.sleep(retry.next_delay_s())
+                await retry.pause()
             except _TROUBLE as error:
                 self._inspection_failed(id, error)
 
@@ -304,7 +302,7 @@ class Containers:
         retry = Retry()
         while True:
             await self._has_problems.wait()
-            await asyncio.sleep(retry.next_delay_s())
+            await retry.pause()
             for id in self._problems:
                 self._inspect_later(id)
             if not self._problems:

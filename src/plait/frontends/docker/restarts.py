@@ -6,6 +6,7 @@ reason of a failed start stays with the container: so nothing has to be remember
 """
 
 import asyncio
+from contextlib import suppress
 
 import msgspec
 import structlog
@@ -39,17 +40,13 @@ class Restarts:
 
     async def run(self) -> None:
         """For ever."""
-        retry = Retry()
-        while True:
-            await self._refused.wait()
-            self._refused.clear()
-            try:
-                await self._site.store.get([keys.host(self._site.config.host)])
-                await self._start_all()
-                retry.succeeded()
-            except (StoreError, OSError, HttpError, msgspec.DecodeError):
-                self._refused.set()
-                await asyncio.sleep(retry.next_delay_s())
+        while await self._refused.wait():
+            async for _ in Retry():
+                self._refused.clear()
+                with suppress(StoreError, OSError, HttpError, msgspec.DecodeError):
+                    await self._site.store.get([keys.host(self._site.config.host)])
+                    await self._start_all()
+                    break
 
     async def _start_all(self) -> None:
         for listed in await self._engine.containers():

@@ -48,15 +48,12 @@ class ServiceLabels:
 
     async def run(self) -> None:
         """For ever: ask Docker again for labels that it could not give when a task needed them."""
-        retry = Retry()
-        while True:
-            await self._is_late.wait()
-            with suppress(StoreError):
-                if await self.write():
-                    self._is_late.clear()
-                    retry.succeeded()
-                    continue
-            await asyncio.sleep(retry.next_delay_s())
+        while await self._is_late.wait():
+            async for _ in Retry():
+                with suppress(StoreError):
+                    if await self.write():
+                        break
+            self._is_late.clear()
 
     async def write_for_task(self) -> None:
         """Write the labels that a new task may have, or that they are unknown. Raises StoreError."""

@@ -54,7 +54,7 @@ class Settling:
                     if isinstance(error, IntentError) and not isinstance(error, Stale):
                         faults.set(f"settling {service}", f"a service does not follow its labels, {error}")
                     self._due.add(service)
-                    await asyncio.sleep(retry.next_delay_s())
+                    await retry.pause()
             self._wake.clear()
             await self._wake.wait()
 

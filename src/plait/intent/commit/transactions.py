@@ -53,9 +53,6 @@ async def carry_out(store: Store, make: Callable[[Failed], Awaitable[Plan[R]]], 
 
     The pause between attempts doubles and is random up to its bound, so that rivals do not meet again.
     """
-    # Here an event loop runs; most importers of this module only read, without one (`sqlite_reader.py`).
-    import asyncio
-
     failed: Failed = frozenset()
     retry = Retry(lambda low, high: random.uniform(0, high), first_s=FIRST_PAUSE_S, last_s=LONGEST_PAUSE_S)
     for _ in range(ATTEMPTS):
@@ -64,7 +61,7 @@ async def carry_out(store: Store, make: Callable[[Failed], Awaitable[Plan[R]]], 
         if not isinstance(outcome, Conflict):
             return plan.result
         failed = frozenset(subject(compare) for compare in outcome.failed)
-        await asyncio.sleep(retry.next_delay_s())
+        await retry.pause()
     raise Stale(f"{what}: other clients changed the same objects during {ATTEMPTS} attempts", "try again")
 
 

@@ -200,9 +200,9 @@ class EvpnReach:
     # -- GoBGP's events
 
     async def _follow_gobgp(self) -> None:
-        retry, state = self._retry(), f"GoBGP at {self._address} has not answered yet"
+        state = f"GoBGP at {self._address} has not answered yet"
         self._on_state(state)
-        while True:
+        async for retry in self._retry():
             gobgp = Gobgp(self._address)
             try:
                 await gobgp.open()
@@ -227,7 +227,6 @@ class EvpnReach:
                 # A call that is under way would end as if its caller were cancelled.
                 async with self._calling:
                     await gobgp.close()
-            await asyncio.sleep(retry.next_delay_s())
 
     async def _receive(self, gobgp: Gobgp, events: Sequence[pb.WatchEventResponse]) -> None:
         """The first event about routes has the whole table, every other one a change."""

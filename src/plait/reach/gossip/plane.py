@@ -149,12 +149,12 @@ class GossipReach:
         self._set_state("waiting for its keys from the store")
         await self._has_keys.wait()
         await self.living.is_known.wait()
-        retry = Retry()
-        while self.gossip.node is None:
+        async for retry in Retry():
             try:
                 await self.gossip.open(
                     self._address, self._options.port, self._seeds, bind=self._options.bind
                 )
+                break
             except OSError as error:
                 reason, port = error.strerror or str(error), self._options.port
                 # After a boot the address in the mesh comes a moment later. The state has the reason anyway.
@@ -165,7 +165,6 @@ class GossipReach:
                 self._set_state(
                     f"can't listen at {self._address}, port {port}: {way_out if is_taken else reason}"
                 )
-                await asyncio.sleep(retry.next_delay_s())
         log.info("gossip listens", address=self.gossip.address)
         self.gossip.describe(self._card.items())
         self._take_part()

@@ -39,6 +39,7 @@ from plait.store.limits import check_commit, check_get, check_ttl
 from plait.store.remote.connection import ANSWER_TIMEOUT_S, Connection, Head
 from plait.store.remote.servers import unreachable
 from plait.store.url import Address
+from plait.tasks import wait_at_most
 
 T = TypeVar("T")
 
@@ -243,10 +244,8 @@ class RemoteStore:
 
     async def _keep_beating(self, connection: Connection, due_s: float) -> None:
         while True:
-            with suppress(TimeoutError):
-                # The first client ends a lease for all, so they need not come at once.
-                async with asyncio.timeout(min(HEARTBEAT_S, due_s + random.uniform(0.01, 0.2))):
-                    await self._granted.wait()
+            # The first client ends a lease for all, so they need not come at once.
+            await wait_at_most(self._granted, min(HEARTBEAT_S, due_s + random.uniform(0.01, 0.2)))
             self._granted.clear()
             due_s = await self._beat(connection)
             self._retry.succeeded()

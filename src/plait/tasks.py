@@ -1,8 +1,16 @@
-"""Tasks that end together, such as the sender and the receiver of one connection."""
+"""Two ways to wait that asyncio lacks: for an event with a timeout, and for tasks that end together."""
 
 import asyncio
 from collections.abc import Coroutine
+from contextlib import suppress
 from typing import Any
+
+
+async def wait_at_most(event: asyncio.Event, timeout_s: float | None) -> None:
+    """Return when `event` is set, or after `timeout_s`; None waits without a limit."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):  # `wait_for` may swallow a cancellation in Python 3.11.
+            await event.wait()
 
 
 async def until_one_ends(*works: Coroutine[Any, Any, None]) -> None:
