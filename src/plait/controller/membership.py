@@ -40,6 +40,7 @@ from plait.store.api import (
     Write,
 )
 from plait.store.follow import follow
+from plait.store.lease import LeaseKeeper
 
 log = structlog.get_logger("plait.controller")
 
@@ -67,10 +68,9 @@ class Membership:
         self.switchboard = Switchboard(self._wake.set)
         self._store = store
         self._record = record
-        self._lease_ttl_s = lease_ttl_s
         self._grace_s = grace_s
         self._on_held = on_held
-        self._lease: LeaseId | None = None
+        self._lease = LeaseKeeper(store, lease_ttl_s, renewals=3)
         self._written: KeyAt | None = None
         self._rival: Controller | None = None
         self._held: dict[str, tuple[AgentlessHost, Tenure]] = {}
@@ -86,10 +86,7 @@ class Membership:
 
     async def part(self) -> None:
         """Give up all claims after `run` has ended, so that others need not wait for the lease."""
-        with suppress(StoreError, TimeoutError):
-            async with asyncio.timeout(PARTING_TIMEOUT_S):
-                if self._lease is not None:
-                    await self._store.revoke(self._lease)
+        await self._lease.release(PARTING_TIMEOUT_S)
 
     async def _follow(self) -> None:
         async with aclosing(follow(self._store, keys.POOL)) as changes:
@@ -98,12 +95,9 @@ class Membership:
 
     async def _renew(self) -> None:
         while True:
-            await asyncio.sleep(self._lease_ttl_s / 3)
-            try:
-                if self._lease is not None:
-                    await self._store.keep_alive(self._lease)
-            except StoreError:
-                self._wake.set()
+            with suppress(StoreError):
+                await self._lease.keep()
+            self._wake.set()
 
     async def _settle_changes(self) -> None:
         while True:
@@ -123,7 +117,7 @@ class Membership:
                         retry.level, "the pool can't be followed, hosts stay as they are", reason=str(error)
                     )
                     if isinstance(error, LeaseLost):
-                        self._lease = None
+                        self._lease.forget()
                     self._dead_at.clear()
 
     async def _settle(self, pool: Pool) -> None:
@@ -137,12 +131,11 @@ class Membership:
         self._on_held(self._held)
         if self._has_rival(pool):
             return
-        if self._lease is None:
-            self._lease = await self._store.grant(self._lease_ttl_s)
-        if await self._appear(pool, self._lease):
+        lease = await self._lease.ensure()
+        if await self._appear(pool, lease):
             wanted = shares(pool.hosts, pool.controllers.values(), pool.claims)
             own = {host for host, controller in wanted.items() if controller == self._record.name}
-            await self._claim(pool, sorted(own - self._held.keys())[:_AT_ONCE], self._lease)
+            await self._claim(pool, sorted(own - self._held.keys())[:_AT_ONCE], lease)
             await self._bury(pool, pool.hosts.keys() - wanted.keys())
 
     def _has_rival(self, pool: Pool) -> bool:

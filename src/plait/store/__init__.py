@@ -3,7 +3,7 @@
 api.py                      the contract; `contract/` is its test suite
 open.py, url.py             from a URL to its driver
 keys.py, identity.py        the layout of Plait's records; how a host recognises its store
-follow.py                   a prefix followed through outages
+follow.py, lease.py         a prefix followed through outages; a lease that is renewed
 seal.py, moving/            backups, and the move to another database
 memory.py, sqlite*, etcd*   drivers that implement the contract directly
 remote/                     the contract over one connection at a time: `redis/`, `postgresql/`

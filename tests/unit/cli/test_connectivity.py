@@ -27,6 +27,7 @@ from plait.model.entities import Health, Host, LiveHost, TransportChoice
 from plait.model.pool import AgentlessHost
 from plait.store import keys
 from plait.store.api import Delete, LeaseLost, Put
+from plait.store.lease import LeaseKeeper
 from plait.store.memory import MemoryStore
 
 from .conftest import Cli
@@ -99,7 +100,9 @@ async def test_only_the_project_of_an_ended_test_is_removed() -> None:
 
 async def test_a_command_writes_nothing_once_its_request_is_gone() -> None:
     store = MemoryStore()
-    held = await conduct._Held.claim(store, Request(id=ID, hosts=("h1",)), await store.grant(60))
+    lease = LeaseKeeper(store, 60)
+    await lease.grant()
+    held = await conduct._Held.claim(store, Request(id=ID, hosts=("h1",)), lease)
     await store.commit([], [Delete(keys.connectivity_test(ID))])
     with pytest.raises(LeaseLost):
         await Intent(held).routers.create("late")

@@ -3,12 +3,13 @@
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 
 from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import ABSENT, Committed, KeyAt, LeaseId, LeaseLost, Put, Store, StoreError
+from plait.store.api import ABSENT, Committed, KeyAt, LeaseLost, Put, Store, StoreError
 from plait.store.follow import Changes, Full, Unavailable, follow
+from plait.store.lease import LeaseKeeper
 
 log = logging.getLogger(__name__)
 
@@ -22,33 +23,32 @@ class Election:
     def __init__(self, store: Store, work: str) -> None:
         self._store = store
         self._key = keys.elected(work)
+        self._lease = LeaseKeeper(store, TTL_S)
         self.is_store_away = False
 
     async def run(self, work: Callable[[], Coroutine[None, None, None]]) -> None:
         """Run `work`, which never ends, whenever this process is elected; for ever."""
         while True:
-            lease = await self._win()
+            await self._win()
             log.info("this process compares Neutron with Plait for all servers")
             try:
                 async with asyncio.TaskGroup() as group:
-                    group.create_task(self._keep(lease))
+                    group.create_task(self._keep())
                     group.create_task(work())
             except* LeaseLost:
                 log.info("the store was away for too long: another process may be elected")
             finally:
-                with suppress(StoreError, TimeoutError):
-                    async with asyncio.timeout(1.0):
-                        await self._store.revoke(lease)
+                await self._lease.release(within_s=1.0)
 
-    async def _win(self) -> LeaseId:
+    async def _win(self) -> None:
         retry = Retry()
         while True:
             await self._until_vacant()
             try:
-                lease = await self._store.grant(TTL_S)
+                lease = await self._lease.grant()
                 claim = await self._store.commit([KeyAt(self._key, ABSENT)], [Put(self._key, b"", lease)])
                 if isinstance(claim, Committed):
-                    return lease
+                    return
             except StoreError:
                 self.is_store_away = True
                 await retry.pause()
@@ -64,14 +64,14 @@ class Election:
                     case Changes(changes=changes) if changes[-1].value is None:
                         return
 
-    async def _keep(self, lease: LeaseId) -> None:
+    async def _keep(self) -> None:
         """Renew the lease for ever. Raises LeaseLost."""
         while True:
             try:
-                await self._store.keep_alive(lease)
+                await self._lease.renew()
                 self.is_store_away = False
             except LeaseLost:
                 raise
             except StoreError:
                 self.is_store_away = True
-            await asyncio.sleep(TTL_S / 4)
+            await asyncio.sleep(self._lease.interval_s)

@@ -14,6 +14,7 @@ from plait.model.problems import Problem, ProblemReport
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError, Write
+from plait.store.lease import LeaseKeeper
 from plait_neutron.sync.kind import Ref
 
 TTL_S = 60.0
@@ -34,7 +35,7 @@ class Problems:
         self._store = store
         self._project = project
         self._prefix = keys.problems(f"neutron/{project}/")
-        self._lease: LeaseId | None = None
+        self._lease = LeaseKeeper(store, TTL_S)
         self._has_lease = asyncio.Event()
 
     async def read(self) -> dict[Ref, Note]:
@@ -59,7 +60,7 @@ class Problems:
             try:
                 await self._store.commit((), writes[first : first + _WRITTEN_TOGETHER])
             except LeaseLost:
-                self._lease = None
+                self._lease.forget()
                 raise
 
     async def expect_server(self, work: str) -> None:
@@ -75,23 +76,19 @@ class Problems:
     async def run(self) -> None:
         """Renew the lease for ever, once a record needs one."""
         await self._has_lease.wait()
-        retry = Retry()
-        while True:
+        async for _ in Retry():
             try:
-                await self._store.keep_alive(await self._leased())
+                await self._lease.ensure()
+                await self._lease.renew()
+                await self._lease.keep()
             except StoreError as error:
                 if isinstance(error, LeaseLost):
-                    self._lease = None
-                await retry.pause()
-            else:
-                await asyncio.sleep(TTL_S / 4)
+                    self._lease.forget()
 
     async def _leased(self) -> LeaseId:
-        if self._lease is None:
-            granted = await self._store.grant(TTL_S)
-            self._lease = self._lease or granted  # Another task may have been faster.
-            self._has_lease.set()
-        return self._lease
+        lease = await self._lease.ensure()
+        self._has_lease.set()
+        return lease
 
     def _record(self, ref: Ref, note: Note) -> bytes:
         problem = Problem(

@@ -20,7 +20,8 @@ from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import Key, ResolvedEndpoint
 from plait.model.view.view import View
 from plait.retry import Retry
-from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError
+from plait.store.api import Delete, LeaseLost, Put, Store, StoreError
+from plait.store.lease import LeaseKeeper
 from plait.store.moving.records import commits
 from plait.tasks import wait_at_most
 
@@ -36,8 +37,7 @@ class Listing:
     def __init__(self, engine: Engine, store: Store, *, ttl_s: float) -> None:
         self._engine = engine
         self._store = store
-        self._ttl_s = ttl_s
-        self._lease: LeaseId | None = None
+        self._lease = LeaseKeeper(store, ttl_s, renewals=3)
         self._written: set[str] = set()
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
@@ -52,12 +52,14 @@ class Listing:
                     await self._write(listed_keys(self._engine.view))
                     break
                 except LeaseLost:
-                    self._lease, self._written = None, set()
+                    self._lease.forget()
+                    self._written = set()
                     self._wake.set()
                     break
                 except StoreError as error:
                     log.log(retry.level, "addresses can't be listed, trying again", reason=str(error))
-            await wait_at_most(self._wake, min(self._ttl_s / 3, _RENEWED_EVERY_S) if self._written else None)
+            interval_s = min(self._lease.interval_s, _RENEWED_EVERY_S)
+            await wait_at_most(self._wake, interval_s if self._written else None)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         has_work = self._written or self._engine.view.sets("reach")
@@ -67,10 +69,9 @@ class Listing:
     async def _write(self, wanted: set[str]) -> None:
         if not wanted and not self._written:
             return
-        if self._lease is None:
-            self._lease = await self._store.grant(self._ttl_s)
-        await self._store.keep_alive(self._lease)
-        puts = [Put(key, b"", self._lease) for key in wanted - self._written]
+        lease = await self._lease.ensure()
+        await self._lease.renew()
+        puts = [Put(key, b"", lease) for key in wanted - self._written]
         for writes in commits([*puts, *map(Delete, self._written - wanted)]):
             # A removal that fails may have been done: the key counts as missing from now on.
             self._written -= {write.key for write in writes}

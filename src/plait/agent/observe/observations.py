@@ -30,6 +30,7 @@ from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavaila
 from plait.store import keys
 from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError
 from plait.store.follow import Changes, Full, Unavailable, follow
+from plait.store.lease import LeaseKeeper
 from plait.wire.openflow.actions import resubmit
 from plait.wire.openflow.packets import PacketIn
 
@@ -69,7 +70,7 @@ class Observations:
             while True:
                 await self._is_asked.wait()
                 try:
-                    await self._report_under(await self._store.grant(LEASE_S))
+                    await self._report_all()
                 except StoreError as error:
                     if not isinstance(error, LeaseLost):
                         log.warning("observers get no report, trying again", reason=str(error))
@@ -125,10 +126,11 @@ class Observations:
 
     # -- reports
 
-    async def _report_under(self, lease: LeaseId) -> None:
+    async def _report_all(self) -> None:
         """Report until no observation is left. Raises StoreError."""
         clock, host = asyncio.get_running_loop().time, self._engine.view.host
-        renewed_at, written = clock(), set[str]()
+        lease, written = LeaseKeeper(self._store, LEASE_S, renewals=3), set[str]()
+        await lease.grant()
         for watch in self._watches.values():
             watch.reported = None
         while self._watches:
@@ -138,13 +140,11 @@ class Observations:
             for id, watch in list(self._watches.items()):
                 if clock() >= self._due_at.get(id, 0):
                     written.add(id)
-                    pause_s = await self._report(watch, lease)
+                    pause_s = await self._report(watch, lease.id)
                     self._due_at[id] = clock() + pause_s
-            if clock() - renewed_at > LEASE_S / 3:
-                await self._store.keep_alive(lease)
-                renewed_at = clock()
+            await lease.renew_if_due()
             await asyncio.sleep(TICK_S)
-        await self._store.revoke(lease)
+        await self._store.revoke(lease.id)
 
     async def _report(self, watch: Watch, lease: LeaseId) -> float:
         """Write a watch's new results, if it has any. Return the seconds until its next report."""

@@ -37,12 +37,12 @@ from plait.store.api import (
     Store,
     StoreError,
 )
+from plait.store.lease import LeaseKeeper
+from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.presence")
 
 PARTING_TIMEOUT_S = 3.0
-RENEWALS = 4
-"""Renewals in the time of a lease: one of 8 s outlasts a stall of 6 s."""
 NAME = "host name"
 
 
@@ -94,7 +94,7 @@ class Presence:
         self._contacts: tuple[Contact, ...] = ()
         self._barriers: Barriers = ()
         self._problems: tuple[Problem, ...] = ()
-        self._lease: LeaseId | None = None
+        self._lease = LeaseKeeper(store, ttl_s)
         self._wake = asyncio.Event()
         self._written: dict[str, bytes] = {}
         self._revisions: dict[str, Revision] = {}
@@ -152,8 +152,7 @@ class Presence:
         async for retry in Retry():
             entered_at = clock()
             try:
-                await self._enter()
-                await self._stay()
+                await self._stay(await self._enter())
             except LeaseLost:
                 log.warning("lease of this host was lost, taking a new one")
             except _Displaced:
@@ -171,13 +170,14 @@ class Presence:
 
     async def part(self, *, for_good: bool) -> None:
         """Revoke the host's lease after `run` has ended, within a few seconds; without a store it expires."""
+        if not self._lease.is_held:
+            return
         with suppress(StoreError, TimeoutError):
             async with asyncio.timeout(PARTING_TIMEOUT_S):
-                if self._lease is not None and self._live is not None and not for_good:
+                if self._live is not None and not for_good:
                     await self._outlive(self._live)
-                if self._lease is not None:
-                    await note_silence(self._store, self._host, time.time(), on_purpose=True)
-                    await self._store.revoke(self._lease)
+                await note_silence(self._store, self._host, time.time(), on_purpose=True)
+                await self._lease.release()
 
     async def _outlive(self, live: LiveHost) -> None:
         """Leave the host alive without its agent.
@@ -190,8 +190,8 @@ class Presence:
             lease = await self._store.grant(self._stopped_ttl_s)
             await self._store.commit([KeyAt(key, item.revision)], [Put(key, codec.encode(live), lease)])
 
-    async def _enter(self) -> None:
-        """Register the host in the inventory, check that its name is unique, and get a lease."""
+    async def _enter(self) -> LeaseId:
+        """Register the host in the inventory, check that its name is unique, and return its lease."""
         found = (await self._store.get(self._keys)).items
         live, health = found.get(keys.host(self._host)), found.get(keys.health(self._host))
         if keys.agentless(self._host) in found and self._tenure is None:
@@ -206,11 +206,12 @@ class Presence:
             await note_silence(self._store, self._host, None)
         self.component(NAME, "ok")
         self._on_name(True)
-        self._lease = await self._store.grant(self._ttl_s) if self._tenure is None else self._tenure.lease
+        lease = await self._lease.grant() if self._tenure is None else self._tenure.lease
         self._written.clear()
         self._revisions = {key: item.revision for key, item in found.items()}
         self._is_check_due = False
         self._wake.set()
+        return lease
 
     @property
     def _keys(self) -> tuple[str, ...]:
@@ -230,22 +231,15 @@ class Presence:
         self.component(NAME, reason)
         self._on_name(False)
 
-    async def _stay(self) -> None:
-        assert self._lease is not None
-        loop = asyncio.get_running_loop()
-        renew_at = loop.time() + self._ttl_s / RENEWALS if self._tenure is None else None
+    async def _stay(self, lease: LeaseId) -> None:
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout_at(renew_at):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, self._lease.due_in_s if self._lease.is_held else None)
             if self._wake.is_set():
                 self._wake.clear()
                 if self._is_check_due:
                     await self._verify()
-                await self._write(self._lease)
-            if renew_at is not None and loop.time() >= renew_at:
-                await self._store.keep_alive(self._lease)
-                renew_at = loop.time() + self._ttl_s / RENEWALS
+                await self._write(lease)
+            await self._lease.renew_if_due()
 
     async def _verify(self) -> None:
         self._is_check_due = False

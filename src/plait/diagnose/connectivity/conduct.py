@@ -39,7 +39,6 @@ from plait.store.api import (
     Committed,
     Compare,
     Conflict,
-    LeaseId,
     LeaseLost,
     PrefixUnchanged,
     Put,
@@ -49,6 +48,7 @@ from plait.store.api import (
     Write,
     WrittenSince,
 )
+from plait.store.lease import LeaseKeeper
 
 PATIENCE_S = 60.0
 """The time that a host has for a stage."""
@@ -96,7 +96,8 @@ async def conduct(intent: Intent, scope: Scope, on_activity: Callable[[str], Non
         return done
     if len(done.hosts) > MAX_HOSTS:
         raise IntentError(f"{len(done.hosts)} hosts are too many for one test", f"name {MAX_HOSTS} by --host")
-    lease = await store.grant(LEASE_S)
+    lease = LeaseKeeper(store, LEASE_S)
+    await lease.grant()
     try:
         held = await _Held.claim(store, Request(id=secrets.token_hex(6), hosts=tuple(done.hosts)), lease)
         test = _Test(held, intent.on(held).within(project_of(held.request.id)), done)
@@ -107,7 +108,7 @@ async def conduct(intent: Intent, scope: Scope, on_activity: Callable[[str], Non
     finally:
         on_activity("removing the test")
         try:
-            await store.revoke(lease)
+            await store.revoke(lease.id)
             await connectivity.remove_leftovers(store)
         except (StoreError, IntentError) as error:
             done.notes.append(f"the test is not removed yet, agents keep trying: {error}")
@@ -142,22 +143,21 @@ def _excuse(host: HostState) -> str:
 class _Held:
     """`store` for as long as it has a test's request: commits renew its lease, or raise LeaseLost."""
 
-    def __init__(self, store: Store, request: Request, lease: LeaseId, written: Revision) -> None:
+    def __init__(self, store: Store, request: Request, lease: LeaseKeeper, written: Revision) -> None:
         self.request = request
         self._store = store
-        self._lease = lease
+        self.lease = lease
         self._fence = WrittenSince(keys.connectivity_test(request.id), written)
-        self._renewed_at = monotonic()
         self.snapshot, self.snapshots, self.first = store.snapshot, store.snapshots, store.first
         self.get, self.watch, self.close, self.problems = store.get, store.watch, store.close, store.problems
         self.grant, self.keep_alive, self.revoke = store.grant, store.keep_alive, store.revoke
 
     @classmethod
-    async def claim(cls, store: Store, request: Request, lease: LeaseId) -> "_Held":
+    async def claim(cls, store: Store, request: Request, lease: LeaseKeeper) -> "_Held":
         """Write the request, if there is no other. Raises Taken."""
         found = await store.snapshot(keys.TESTS)
         writes = (
-            Put(keys.connectivity_test(request.id), encode(request), lease),
+            Put(keys.connectivity_test(request.id), encode(request), lease.id),
             Put(keys.leftover(request.id), b""),
         )
         if not found.items:
@@ -169,15 +169,10 @@ class _Held:
 
     async def ask(self, stage: Stage, ready: Sequence[str] = ()) -> None:
         self.request = replace(self.request, stage=stage, ready=tuple(ready))
-        await self.commit([], [Put(self._fence.key, encode(self.request), self._lease)])
-
-    async def renew(self) -> None:
-        if monotonic() - self._renewed_at > LEASE_S / 4:
-            await self._store.keep_alive(self._lease)
-            self._renewed_at = monotonic()
+        await self.commit([], [Put(self._fence.key, encode(self.request), self.lease.id)])
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
-        await self.renew()
+        await self.lease.renew_if_due()
         outcome = await self._store.commit([*compares, self._fence], writes)
         if isinstance(outcome, Conflict) and self._fence in outcome.failed:
             raise LeaseLost("the request is gone")
@@ -225,7 +220,7 @@ class _Test:
         deadline = monotonic() + _CLAIMS_S
         while monotonic() < deadline and await way.lacking_exits(self.held, hosts):
             await asyncio.sleep(_POLL_S)
-            await self.held.renew()
+            await self.held.lease.renew_if_due()
         if way.gateway.snat and not way.gateway.hosts:
             with self._or_skipped("published ports are"):
                 for host in hosts:
@@ -249,7 +244,7 @@ class _Test:
         deadline = monotonic() + PATIENCE_S
         while awaited := [host for host in self._remaining if host not in reports]:
             await asyncio.sleep(_POLL_S)
-            await self.held.renew()
+            await self.held.lease.renew_if_due()
             found = await self._read(awaited)
             alive = (await self.held.get([keys.health(host) for host in awaited])).items
             for host in awaited:

@@ -36,8 +36,9 @@ from plait.model.observation import (
     Stage,
 )
 from plait.store import keys
-from plait.store.api import Committed, LeaseId, LeaseLost, PrefixUnchanged, Put, Store, StoreError
+from plait.store.api import Committed, LeaseId, LeaseLost, PrefixUnchanged, Put, Store
 from plait.store.follow import Changes, Followed, Full, follow
+from plait.store.lease import LeaseKeeper
 
 PATIENCE_S = 8.0
 """The time that a host has to carry out a stage."""
@@ -54,7 +55,7 @@ class Inquiry:
     def __init__(
         self,
         store: Store,
-        lease: LeaseId,
+        lease: LeaseKeeper,
         observation: Observation,
         hosts: list[HostState],
         events: AsyncGenerator[Followed, None],
@@ -65,7 +66,7 @@ class Inquiry:
         self._hosts = hosts
         self._events = events
         self._next: asyncio.Future[Followed] | None = None
-        self._renewed_at = self._listed_at = monotonic()
+        self._listed_at = monotonic()
         self._reports: dict[str, Report] = {}
         self._runs: dict[tuple[str, str], Report] = {}
         self.samples: list[tuple[str, Sample]] = []
@@ -107,7 +108,7 @@ class Inquiry:
         awaited = [each for each in self._hosts if stage is Stage.WATCH or each.host.name in self._reports]
         if stage is not self._observation.stage:
             asked = replace(self._observation, stage=stage)
-            await self._store.commit([], [Put(keys.observation(asked.number), encode(asked), self._lease)])
+            await self._store.commit([], [Put(keys.observation(asked.number), encode(asked), self._lease.id)])
             self._observation = asked
         deadline = monotonic() + PATIENCE_S
         while monotonic() < deadline:
@@ -118,9 +119,7 @@ class Inquiry:
 
     async def receive(self, deadline: float) -> None:
         """Wait for the next reports: a second at most, and not beyond `deadline` (monotonic seconds)."""
-        if monotonic() - self._renewed_at > LEASE_S / 4:
-            await self._store.keep_alive(self._lease)
-            self._renewed_at = monotonic()
+        await self._lease.renew_if_due()
         if monotonic() - self._listed_at > 10 * self._observation.interval_s:
             self._hosts, self._listed_at = await host_states(self._store), monotonic()
         # A timeout must not cancel the generator, which would end it.
@@ -179,18 +178,15 @@ async def inquire(store: Store, project: str, about: Filter | LiveProbe) -> Asyn
         asked = replace(asked, filter=about, interval_s=interval_s, samples=samples)
     else:
         asked = replace(asked, probe=about)
-    lease = await store.grant(LEASE_S)
     try:
-        asked = await _claim(store, asked, lease)
-        async with aclosing(Inquiry(store, lease, asked, hosts, follow(store, keys.OBSERVED))) as inquiry:
-            await inquiry.reach(Stage.WATCH)
-            yield inquiry
+        async with LeaseKeeper(store, LEASE_S) as lease:
+            asked = await _claim(store, asked, lease.id)
+            async with aclosing(Inquiry(store, lease, asked, hosts, follow(store, keys.OBSERVED))) as inquiry:
+                await inquiry.reach(Stage.WATCH)
+                yield inquiry
     except LeaseLost:
         problem = f"the hosts have stopped observing, because this command stalled for {LEASE_S:g} s"
         raise IntentError(problem, "run it again, and keep reading its output") from None
-    finally:
-        with suppress(StoreError):  # The lease expires by itself.
-            await store.revoke(lease)
 
 
 async def _claim(store: Store, asked: Observation, lease: LeaseId) -> Observation:

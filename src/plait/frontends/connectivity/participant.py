@@ -12,7 +12,7 @@ import asyncio
 import random
 import socket
 from collections.abc import AsyncIterator, Mapping
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager, closing, suppress
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, closing
 
 import structlog
 
@@ -46,6 +46,7 @@ from plait.net.private_namespace import PrivateNamespace
 from plait.store import keys
 from plait.store.api import LeaseId, Put, StoreError
 from plait.store.follow import Changes, Full, Unavailable, follow
+from plait.store.lease import LeaseKeeper
 
 log = structlog.get_logger("plait.connectivity")
 
@@ -205,21 +206,9 @@ class Participant:
 
     @asynccontextmanager
     async def _lease(self) -> AsyncIterator[LeaseId]:
-        store = self._site.store
-
-        async def renew() -> None:
-            while True:
-                await asyncio.sleep(LEASE_S / 4)
-                await store.keep_alive(lease)
-
-        lease = await store.grant(LEASE_S)
-        try:
-            async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(renew())
-                yield lease
-        finally:
-            with suppress(StoreError):  # The lease expires by itself.
-                await store.revoke(lease)
+        async with LeaseKeeper(self._site.store, LEASE_S) as lease, asyncio.TaskGroup() as tasks:
+            tasks.create_task(lease.keep())
+            yield lease.id
 
     # -- tests whose command has died
 
