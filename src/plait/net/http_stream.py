@@ -27,6 +27,13 @@ class HttpStream:
             self.protocol.receive_data(await self._reader.read(_PORTION_BYTES))
         return event if isinstance(event, h11.Event) else None
 
+    async def response(self) -> h11.Response | None:
+        """Return the head of the server's final response; None if it sends none."""
+        head = await self.next()
+        while isinstance(head, h11.InformationalResponse):
+            head = await self.next()
+        return head if isinstance(head, h11.Response) else None
+
     async def body(self, most: int) -> bytes:
         """Return a message's whole body. Raises TooLong if it has more than `most` bytes."""
         body = bytearray()

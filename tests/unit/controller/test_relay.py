@@ -14,7 +14,8 @@ import pytest
 from plait.controller.docker.channel import Channel
 from plait.controller.docker.host_side import HostSide
 from plait.controller.docker.relay import Relay
-from plait.frontends.http import Answer, HttpError, serving
+from plait.frontends.http import HttpError, serving
+from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
 
 
@@ -23,9 +24,9 @@ async def host(folder: Path) -> AsyncIterator[tuple[Channel, list[str]]]:
     """Yield a controller's channel to a relay, and the targets that reach the relay's Docker."""
     asked: list[str] = []
 
-    async def engine(target: str, _: bytes) -> Answer:
+    async def engine(target: str, _: bytes) -> HttpResponse:
         asked.append(target)
-        return Answer(b"gone", status=404) if "gone" in target else Answer(b"[]")
+        return HttpResponse(404, b"gone") if "gone" in target else HttpResponse(200, b"[]")
 
     here, there = [Channel(*await asyncio.open_connection(sock=each)) for each in socket.socketpair()]
     there.handlers = HostSide(folder / "docker.sock").handlers()

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from plait.frontends.docker.activation import EngineSocket
-from plait.frontends.http import Answer, serving, whole
+from plait.frontends.http import serving, whole
+from plait.net.http_server import HttpResponse
 
 
 @contextmanager
@@ -29,8 +30,8 @@ async def test_no_connection_is_made_once_dockerd_has_closed_the_listener_of_sys
     path = tmp_path / "docker.sock"
     engine = EngineSocket(path)
 
-    async def answer(target: str, body: bytes) -> Answer:
-        return Answer(body)
+    async def answer(target: str, body: bytes) -> HttpResponse:
+        return HttpResponse(200, body)
 
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from plait.frontends.http import MAX_BODY_BYTES, Answer, HttpError, listen, serving, whole
+from plait.frontends.http import MAX_BODY_BYTES, HttpError, listen, serving, whole
+from plait.net.http_server import HttpResponse
 from plait.net.unix_socket import SocketUnusable
 
 
@@ -14,10 +15,10 @@ async def ask(path: Path, method: str, target: str) -> bytes:
     return await whole(listen(path, method, target), target)
 
 
-async def _echo(path: str, body: bytes) -> Answer:
+async def _echo(path: str, body: bytes) -> HttpResponse:
     if path == "/missing":
-        return Answer(b"nobody knows it", "text/plain", 404)
-    return Answer(path.encode() + b" " + body, "text/plain")
+        return HttpResponse(404, b"nobody knows it")
+    return HttpResponse(200, path.encode() + b" " + body, "text/plain")
 
 
 async def _send(socket: Path, *sent: bytes) -> bytes:

@@ -14,7 +14,8 @@ from plait.frontends.attachments import Attachments
 from plait.frontends.docker.plugin import Plugin
 from plait.frontends.docker.pools import OF_SWARM
 from plait.frontends.docker.service_labels import SERVICE_ID
-from plait.frontends.http import Answer, serving
+from plait.frontends.http import serving
+from plait.net.http_server import HttpResponse
 from plait.store import keys
 from plait.store.follow import follow
 from plait.store.memory import MemoryStore
@@ -31,11 +32,11 @@ def plugin(store: MemoryStore, engine: Path) -> Plugin:
 async def docker(path: Path, services: dict[str, dict[str, str]] | None) -> AsyncIterator[Path]:
     """A Docker that manages a swarm with these services (id -> labels); None: it manages none."""
 
-    async def answer(target: str, _: bytes) -> Answer:
+    async def answer(target: str, _: bytes) -> HttpResponse:
         if services is None:
-            return Answer(b'{"message": "This node is not a swarm manager."}', status=503)
+            return HttpResponse(503, b'{"message": "This node is not a swarm manager."}')
         listed: Any = [{"ID": id, "Spec": {"Name": id, "Labels": given}} for id, given in services.items()]
-        return Answer(json.dumps({"ID": "s1"} if target == "/swarm" else listed).encode())
+        return HttpResponse(200, json.dumps({"ID": "s1"} if target == "/swarm" else listed).encode())
 
     async with serving(path, answer):
         yield path

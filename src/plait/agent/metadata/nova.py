@@ -17,22 +17,14 @@ import h11
 import msgspec
 import structlog
 
+from plait.net.http_server import HttpResponse
 from plait.net.http_stream import HttpStream, TooLong
 
 log = structlog.get_logger("plait.metadata")
 
 ANSWERS_WITHIN_S = 30.0
 MAX_ANSWER_BYTES = 1 << 20
-TEXT = "text/plain; charset=utf-8"
 _FORBIDDEN = 403
-
-
-class Answer(msgspec.Struct, frozen=True):
-    """An answer to a guest."""
-
-    status: int
-    body: bytes
-    type: str = TEXT
 
 
 class Instance(msgspec.Struct, frozen=True):
@@ -67,20 +59,20 @@ class Nova:
         self._lookups = ThreadPoolExecutor(1, thread_name_prefix="plait-nova")
         on_state(self._state)
 
-    async def ask(self, method: bytes, target: bytes, body: bytes, instance: Instance) -> Answer:
+    async def ask(self, method: bytes, target: bytes, body: bytes, instance: Instance) -> HttpResponse:
         """Return Nova's response to a guest's request, or an error response with the reason."""
         try:
             async with asyncio.timeout(self._answers_within_s):
                 answer = await self._exchange(method, target, body, instance)
         except TimeoutError:
             self._note(f"{self._url} does not answer within {self._answers_within_s:g} s")
-            return Answer(504, b"metadata service does not answer: try again")
+            return HttpResponse(504, b"metadata service does not answer: try again")
         except OSError as error:
             self._note(f"{self._url} can't be reached: {error.strerror or error}")
-            return Answer(503, b"metadata service can't be reached: try again")
+            return HttpResponse(503, b"metadata service can't be reached: try again")
         except (h11.ProtocolError, TooLong) as error:
             self._note(f"{self._url} sends an invalid response: {error}")
-            return Answer(502, b"metadata service gives no proper answer")
+            return HttpResponse(502, b"metadata service gives no proper answer")
         if answer.status == _FORBIDDEN:
             self._note(
                 f"{self._url} refuses this host's signature: give option metadata_proxy_secret the value of "
@@ -90,20 +82,17 @@ class Nova:
             self._note("ok")
         return answer
 
-    async def _exchange(self, method: bytes, target: bytes, body: bytes, instance: Instance) -> Answer:
+    async def _exchange(self, method: bytes, target: bytes, body: bytes, instance: Instance) -> HttpResponse:
         """Raises OSError, ProtocolError, TooLong."""
         reader, writer = await self._connect()
         try:
             stream = HttpStream(h11.CLIENT, reader, writer)
             request = h11.Request(method=method, target=target, headers=self._headers(body, instance))
             stream.send(request, *([h11.Data(data=body)] if body else []), h11.EndOfMessage())
-            head = await stream.next()
-            while isinstance(head, h11.InformationalResponse):
-                head = await stream.next()
-            if not isinstance(head, h11.Response):
+            if (head := await stream.response()) is None:
                 raise h11.RemoteProtocolError("it closes the connection without a response")
             type = dict(head.headers).get(b"content-type", b"text/plain").decode("latin-1")
-            return Answer(head.status_code, await stream.body(MAX_ANSWER_BYTES), type)
+            return HttpResponse(head.status_code, await stream.body(MAX_ANSWER_BYTES), type)
         finally:
             writer.transport.abort()
 

@@ -9,18 +9,14 @@ import asyncio
 import hmac
 import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import suppress
-
-import h11
 
 from plait.agent.metrics.exposition import CONTENT_TYPE, Sample, text
-from plait.net.http_stream import HttpStream
+from plait.net.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
 from plait.retry import Retry
 from plait.store.api import StoreError
 
-MAX_CONNECTIONS = 16
-ASKS_WITHIN_S = 5.0
-ENDS_WITHIN_S = 60.0
+LIMITS = HttpLimits(body_bytes=None, connections=16, request_s=5.0, connection_s=60.0)
+_HEADERS = {401: (("WWW-Authenticate", "Bearer"),), 405: (("Allow", "GET, HEAD"),)}
 
 Collect = Callable[[], Awaitable[Iterable[Sample]]]
 
@@ -40,14 +36,14 @@ class MetricsServer:
         self._pages = pages
         self._token = token
         self._on_state = on_state
-        self._connections = 0
 
     async def run(self) -> None:
         """Run for ever."""
         host, port = self._address
+        http = HttpServer(self._respond, LIMITS)
         async for _ in Retry():
             try:
-                server = await asyncio.start_server(self._serve, host, port)
+                server = await asyncio.start_server(http.serve, host, port)
                 break
             except OSError as error:
                 reason = os.strerror(error.errno) if error.errno else str(error)
@@ -60,42 +56,16 @@ class MetricsServer:
         finally:
             server.close()  # Not `async with server`: since Python 3.12.1 that waits for clients that stay.
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._connections += 1
-        try:
-            # A client's failure is not the agent's problem, and asyncio logs a cancelled handler as an error.
-            with suppress(OSError, TimeoutError, h11.ProtocolError, asyncio.CancelledError):
-                if self._connections <= MAX_CONNECTIONS:
-                    async with asyncio.timeout(ENDS_WITHIN_S):
-                        await self._exchange(HttpStream(h11.SERVER, reader, writer))
-                        writer.close()
-                        await writer.wait_closed()
-        finally:
-            self._connections -= 1
-            writer.transport.abort()
+    async def _respond(self, request: HttpRequest) -> HttpResponse:
+        status, body = await self._answer(request)
+        return HttpResponse(status, body.encode(), CONTENT_TYPE, _HEADERS.get(status, ()))
 
-    async def _exchange(self, stream: HttpStream) -> None:
-        async with asyncio.timeout(ASKS_WITHIN_S):
-            request = await stream.next()
-        if not isinstance(request, h11.Request):
-            return
-        status, answer = await self._answer(request)
-        body = answer.encode()
-        headers = [
-            ("Content-Type", CONTENT_TYPE),
-            ("Content-Length", str(len(body))),
-            ("Connection", "close"),
-        ]
-        headers += {401: [("WWW-Authenticate", "Bearer")], 405: [("Allow", "GET, HEAD")]}.get(status, [])
-        data = [] if request.method == b"HEAD" else [h11.Data(data=body)]
-        stream.send(h11.Response(status_code=status, headers=headers), *data, h11.EndOfMessage())
-
-    async def _answer(self, request: h11.Request) -> tuple[int, str]:
-        if not self._admits(dict(request.headers).get(b"authorization", b"")):
+    async def _answer(self, request: HttpRequest) -> tuple[int, str]:
+        if not self._admits(request.headers.get(b"authorization", b"")):
             return 401, "send the agent's metrics_token, as 'Authorization: Bearer TOKEN'\n"
         if request.method not in (b"GET", b"HEAD"):
             return 405, "metrics can only be read\n"
-        collect = self._pages.get(request.target.partition(b"?")[0].decode("latin-1").rstrip("/"))
+        collect = self._pages.get(request.path.rstrip("/"))
         if collect is None:
             return 404, f"request {' or '.join(self._pages)}\n"
         try:

@@ -16,7 +16,8 @@ from plait.controller.docker.channel import PROTOCOL, Channel
 from plait.controller.docker.host_side import HostSide
 from plait.frontends.docker import replies
 from plait.frontends.docker.protocol import MEDIA_TYPE
-from plait.frontends.http import Answer, serving
+from plait.frontends.http import serving
+from plait.net.http_server import HttpResponse
 from plait.net.notify import Notifier
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import TlsFiles, Unreachable, dial, notice_silence
@@ -42,7 +43,7 @@ class Relay:
         self._driving: Channel | None = None
         self._has_driver = asyncio.Event()
 
-    async def answer(self, path: str, body: bytes) -> Answer:
+    async def answer(self, path: str, body: bytes) -> HttpResponse:
         """Return the reply to one of Docker's calls. A call is repeated after a takeover, as Docker may."""
         if path in replies.FIXED:
             return replies.encoded(replies.FIXED[path])
@@ -53,7 +54,9 @@ class Relay:
                     await self._has_driver.wait()
                 if (driving := self._driving) is not None:
                     try:
-                        return Answer(await driving.call("docker", path, body, returns=bytes), MEDIA_TYPE)
+                        return HttpResponse(
+                            200, await driving.call("docker", path, body, returns=bytes), MEDIA_TYPE
+                        )
                     except OSError:
                         self._lose(driving)
         return replies.encoded(replies.refusal(path, _NOBODY))

@@ -38,7 +38,6 @@ from plait.frontends.docker.service_labels import ServiceLabels
 from plait.frontends.docker.starting import Starting, first_groups, other_networks
 from plait.frontends.docker.swarm import SwarmPools, is_swarm_s
 from plait.frontends.engines import labels, options
-from plait.frontends.http import Answer
 from plait.frontends.publishing import is_routed_out, leads_out
 from plait.frontends.store_outage import wait_for_store
 from plait.intent import IntentError
@@ -46,6 +45,7 @@ from plait.model import checks
 from plait.model.addresses import default_gateway
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
+from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
 from plait.store.api import StoreError
 
@@ -90,13 +90,13 @@ class Plugin:
             "/IpamDriver.ReleaseAddress": self._release_address,
         }
 
-    async def answer_swarm(self, path: str, body: bytes) -> Answer:
+    async def answer_swarm(self, path: str, body: bytes) -> HttpResponse:
         """As `answer`, for the plugin that a swarm has: its networks are those of all hosts."""
         if path == "/NetworkDriver.GetCapabilities":
             return encoded({"Scope": "global", "ConnectivityScope": "global"})
         return await self.answer(path, body)
 
-    async def answer(self, path: str, body: bytes) -> Answer:
+    async def answer(self, path: str, body: bytes) -> HttpResponse:
         """The reply to a call."""
         if path in FIXED:
             return encoded(FIXED[path])

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 
 from plait.frontends.docker.protocol import MEDIA_TYPE, OF_ADDRESSES, OF_NETWORKS, SWARM_SPACE
-from plait.frontends.http import Answer
+from plait.net.http_server import HttpResponse
 
 Reply = Mapping[str, Any]
 
@@ -32,8 +32,8 @@ FIXED: Mapping[str, Reply] = {
 """Calls whose reply is always the same."""
 
 
-def encoded(reply: Reply) -> Answer:
-    return Answer(msgspec.json.encode(reply), MEDIA_TYPE)
+def encoded(reply: Reply) -> HttpResponse:
+    return HttpResponse(200, msgspec.json.encode(reply), MEDIA_TYPE)
 
 
 def refusal(path: str, reason: str) -> Reply:

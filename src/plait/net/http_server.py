@@ -1,0 +1,161 @@
+"""The HTTP/1.1 server for Docker's plugin socket, metrics and metadata. Its user opens the sockets.
+
+Rule 1: `HttpLimits` bound all that a client can cost. A client that sends or reads slowly uses up only its
+own connections.
+Rule 2: a client's failure ends its connection, and is not logged.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Hashable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+import h11
+
+from plait.net.http_stream import HttpStream, TooLong
+
+TEXT = "text/plain; charset=utf-8"
+_BUSY = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+
+
+@dataclass(frozen=True, slots=True)
+class HttpRequest:
+    """A request. Names of `headers` are in lower case. `peer`: the client's IP address, if it has one."""
+
+    method: bytes
+    target: bytes
+    headers: Mapping[bytes, bytes]
+    body: bytes
+    peer: str
+
+    @property
+    def path(self) -> str:
+        """The target without its query."""
+        return self.target.partition(b"?")[0].decode("latin-1")
+
+
+@dataclass(frozen=True, slots=True)
+class HttpResponse:
+    """A response; `type` is its body's media type."""
+
+    status: int
+    body: bytes
+    type: str = TEXT
+    headers: tuple[tuple[str, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HttpLimits:
+    """What clients may cost; None is no limit."""
+
+    body_bytes: int | None
+    """The size of a request's body. If None, bodies are not read at all."""
+    connections: int | None = None
+    client_connections: int | None = None
+    request_s: float | None = None
+    """The time to send a request."""
+    response_s: float | None = None
+    """The time to read the last response."""
+    connection_s: float | None = None
+    is_persistent: bool = False
+    """Whether a connection may carry more than one request."""
+    explains_refusals: bool = False
+    """Whether too many connections and slow or malformed requests get a response before they are closed."""
+
+
+class HttpServer:
+    """Answers requests by `respond`, whose exceptions end the connection.
+
+    `client_of` returns the client that has an IP address; None refuses the connection.
+    """
+
+    def __init__(
+        self,
+        respond: Callable[[HttpRequest], Awaitable[HttpResponse]],
+        limits: HttpLimits,
+        client_of: Callable[[str], Hashable | None] = lambda peer: peer,
+    ) -> None:
+        self._respond = respond
+        self._limits = limits
+        self._client_of = client_of
+        self._connections: set[asyncio.Task[None]] = set()
+        self._of_client = Counter[Hashable]()
+
+    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Serve one connection; the callback for `asyncio.start_server`."""
+        peer = (writer.get_extra_info("peername") or ("",))[0]
+        client, task = self._client_of(peer), asyncio.current_task()
+        assert task is not None
+        if client is None or self._is_full(client):
+            writer.write(_BUSY if self._limits.explains_refusals else b"")
+            writer.close()
+            return
+        self._connections.add(task)
+        self._of_client[client] += 1
+        try:
+            # asyncio would log a cancelled callback as an error.
+            with suppress(OSError, TimeoutError, asyncio.CancelledError):
+                async with asyncio.timeout(self._limits.connection_s):
+                    with suppress(h11.ProtocolError):
+                        await self._converse(HttpStream(h11.SERVER, reader, writer), peer)
+                    async with asyncio.timeout(self._limits.response_s):
+                        writer.close()
+                        await writer.wait_closed()
+        finally:
+            self._connections.discard(task)
+            self._of_client -= Counter([client])
+            # Not `close`, which would wait for ever for a client that reads nothing.
+            writer.transport.abort()
+
+    async def hang_up(self) -> None:
+        """End all connections."""
+        for task in self._connections:
+            task.cancel()
+        await asyncio.gather(*self._connections, return_exceptions=True)
+
+    def _is_full(self, client: Hashable) -> bool:
+        of_all, of_one = self._limits.connections, self._limits.client_connections
+        return (of_all is not None and len(self._connections) >= of_all) or (
+            of_one is not None and self._of_client[client] >= of_one
+        )
+
+    async def _converse(self, stream: HttpStream, peer: str) -> None:
+        """Answer the requests of a connection. Raises OSError, ProtocolError."""
+        while (request := await self._receive(stream, peer)) is not None:
+            response = await self._respond(request)
+            _send(stream, response, is_last=not self._limits.is_persistent, method=request.method)
+            if stream.protocol.our_state is not h11.DONE:
+                return
+            await stream.drain()
+            stream.protocol.start_next_cycle()
+
+    async def _receive(self, stream: HttpStream, peer: str) -> HttpRequest | None:
+        """Return the next request; None if the client has ended, or its request was refused."""
+        limits = self._limits
+        try:
+            async with asyncio.timeout(limits.request_s):
+                head = await stream.next()
+                if not isinstance(head, h11.Request):
+                    return None
+                body = b"" if limits.body_bytes is None else await stream.body(limits.body_bytes)
+            return HttpRequest(head.method, head.target, dict(head.headers), body, peer)
+        except TooLong as error:
+            _send(stream, HttpResponse(413, str(error).encode()))
+            return None
+        except TimeoutError:
+            refusal = HttpResponse(408, b"the request takes too long")
+        except h11.RemoteProtocolError as error:
+            refusal = HttpResponse(error.error_status_hint, b"this is no HTTP request that can be answered")
+        if limits.explains_refusals:
+            _send(stream, refusal)
+        return None
+
+
+def _send(stream: HttpStream, response: HttpResponse, *, is_last: bool = True, method: bytes = b"") -> None:
+    headers = [("Content-Type", response.type), ("Content-Length", str(len(response.body)))]
+    if is_last:
+        headers.append(("Connection", "close"))
+    head = h11.Response(status_code=response.status, headers=[*headers, *response.headers])
+    body = [h11.Data(data=response.body)] if response.body and method != b"HEAD" else []
+    stream.send(head, *body, h11.EndOfMessage())
