@@ -1,5 +1,7 @@
 """Parts of the cloud are killed in the midst of their work."""
 
+import tomllib
+
 from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until
 from tests.cloud.cloud import Cloud
@@ -19,7 +21,7 @@ def test_no_port_is_lost_or_left_over_when_parts_are_killed(cloud: Cloud, networ
     with Churn.running(cloud, web) as churn:
         churn.wait(MANY)
         agent.kill_agent()
-        agent.start_agent()
+        agent.start_agent(**tomllib.loads(agent.agent_options.read_text()))
         churn.wait(MANY)
         cloud.lab.wait_ready("h1")
         cloud.lab.storage.stop()
