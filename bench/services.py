@@ -37,7 +37,6 @@ from frame.record import Record
 from plait.compile import Compiler, compile_all
 from plait.flows.pipeline import table_name
 from plait.intent import Intent, PortSpec
-from plait.intent.commit import records
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint as Container
@@ -50,6 +49,7 @@ from plait.model.view.records import Attachment, Change
 from plait.model.view.view import View
 from plait.store import keys
 from plait.store.api import Put
+from plait.store.kinds import records_of
 
 GOAL_MS = 10.0
 STUBS = 50
@@ -195,7 +195,7 @@ class Shops:
                 backend = Backend(
                     service=made.id, port=port.id, network=port.network, ips=port.ips, slots=(slot,)
                 )
-                writes |= records.of_backend(backend)
+                writes |= records_of(backend)
             await intent.store.commit([], [Put(key, value) for key, value in writes.items()])
 
     async def _measured(self, intent: Intent, ports: list[str], backends: int) -> Service:

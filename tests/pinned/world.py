@@ -16,7 +16,6 @@ from tests.releases.record import WORLD
 
 from plait.cli.main import run
 from plait.intent import Intent
-from plait.intent.commit import records
 from plait.model import host_uplink
 from plait.model.chains import CHAINS, MemberHealth
 from plait.model.codec import encode
@@ -31,6 +30,7 @@ from plait.model.services import BackendHealth
 from plait.model.view.announced import endpoint_of
 from plait.store import keys
 from plait.store.api import Put, Store
+from plait.store.kinds import records_of
 from plait.store.open import open_store
 
 T = TypeVar("T")
@@ -157,8 +157,8 @@ async def _report(store: Store) -> None:
     for number, host in enumerate(HOSTS, 1):
         for each, address in ((pool, f"203.0.113.19{number}"), (of_host, f"198.19.64.1{number}")):
             mac, addresses = f"02:00:00:00:ee:0{number}", (FixedAddress(each.id, address),)
-            written |= records.of_exit(Exit(host=host, network=each.network, mac=mac, addresses=addresses))
+            written |= records_of(Exit(host=host, network=each.network, mac=mac, addresses=addresses))
     pools = (DockerPool("pool", subnet.id, subnet.prefix),)
-    written |= records.of_docker(DockerNetwork(host="h1", id="d0" * 32, network=subnet.network, pools=pools))
-    written |= records.of_mesh_host(MeshHost(name="h3", address="100.64.0.3", public_key="A" * 43 + "="))
+    written |= records_of(DockerNetwork(host="h1", id="d0" * 32, network=subnet.network, pools=pools))
+    written |= records_of(MeshHost(name="h3", address="100.64.0.3", public_key="A" * 43 + "="))
     await store.commit((), [Put(key, value) for key, value in written.items()])

@@ -7,7 +7,6 @@ import random
 from collections.abc import Sequence
 
 from plait.intent import Intent, PortSpec
-from plait.intent.commit import records
 from plait.intent.commit.transactions import born
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.codec import encode
@@ -17,6 +16,7 @@ from plait.model.policy import Action, Direction, Protocol
 from plait.model.services import ServicePort
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Delete, Put, Store
+from plait.store.kinds import records_of
 
 PROJECTS = {"shop": ("web", "app", "db", "mail"), "analytics": ("jobs", "lake", "cache"), "ci": ("runners",)}
 """Networks by project. Network N has a security group N, and the ports N-1, N-2 and so on."""
@@ -50,7 +50,7 @@ async def build(store: Store, *, hosts: int, endpoints: int) -> list[Port]:
     way_out = Exit(
         host=str(ports[0].host), network=outside.network, mac="02:00:00:00:00:02", addresses=(address,)
     )
-    await store.commit(*born(records.of_exit(way_out)))
+    await store.commit(*born(records_of(way_out)))
     await _open_shop(Intent(store, project="shop"))
     await report(store, ports, PortState.UP)
     return ports

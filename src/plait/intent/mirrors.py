@@ -10,8 +10,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from plait.intent.commit import records
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, changed, gone
+from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, updated
 from plait.intent.commit.vnis import VniChoice
 from plait.intent.errors import Full
 from plait.intent.lookup import listing, names
@@ -23,6 +22,7 @@ from plait.model.mirrors import MIRRORS, Copied, Mirror, Tapped
 from plait.model.numbers import Space
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, Revision, Store
+from plait.store.kinds import records_of
 
 MAX_MIRRORS = 4
 """The mirrors that name one port, or one network, as a source or target."""
@@ -72,7 +72,7 @@ class Mirrors:
                 collector=url,
                 enabled=enabled,
             )
-            compares, writes = born(records.of_mirror(mirror))
+            compares, writes = born(records_of(mirror))
             return Plan(mirror, (*compares, *await self._room(sources | target)), (*writes, *choice.cursor()))
 
         return await carry_out(self.store, make, f"mirror {name}")
@@ -118,12 +118,7 @@ class Mirrors:
                 **fields,
             )
             await names.refuse_taken(self.store, Mirror, self.project, after.name, failed)
-            compares, writes = changed(
-                records.of_mirror(before),
-                records.of_mirror(after),
-                key=keys.mirror(before.id),
-                revision=revision,
-            )
+            compares, writes = updated(before, after, revision)
             new = {each: found for each, found in (sources | target).items() if each not in before.tapped}
             return Plan(after, (*compares, *await self._room(new)), tuple(writes))
 
@@ -135,7 +130,7 @@ class Mirrors:
         async def make(failed: Failed) -> Plan[Mirror]:
             mirror, revision = await names.resolve(self.store, Mirror, self.project, ref)
             unchanged = KeyAt(keys.mirror(mirror.id), revision)
-            return Plan(mirror, (unchanged,), tuple(gone(records.of_mirror(mirror))))
+            return Plan(mirror, (unchanged,), tuple(gone(records_of(mirror))))
 
         return await carry_out(self.store, make, f"mirror {ref!r}")
 

@@ -137,7 +137,7 @@ class Walk:
         after = self.after
         while True:
             counts: defaultdict[str, Counter[str]] = defaultdict(Counter)
-            for kind in listing.OWNED:
+            for kind in listing.counted_kinds():
                 for position, count in (await replace(self, after=after)._names_by_project(kind)).items():
                     counts[position][kind] = count
             positions = sorted(counts)[: self.count]

@@ -16,7 +16,7 @@ import msgspec
 
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
-from plait.model.entities import DEFAULT_PROJECT, Entity
+from plait.model.entities import DEFAULT_PROJECT, Entity, ProjectObject
 from plait.model.policy import Protocol
 from plait.model.services import MIN_INTERVAL_MS
 
@@ -68,7 +68,7 @@ class Member(msgspec.Struct, frozen=True, gc=False):
         return f"pa-{hashlib.sha256(self.ingress.encode()).hexdigest()[:10]}"
 
 
-class Function(Entity, frozen=True, kw_only=True, gc=False):
+class Function(ProjectObject, frozen=True, kw_only=True, gc=False):
     """Members that do the same work. `networks`: those of all their ingress ports and of all egress ports.
 
     `probe_ms`: the time between two probes through each member; None: a member is healthy while its ports are
@@ -128,7 +128,7 @@ class PortRange(msgspec.Struct, frozen=True, gc=False):
         return f"{self.first}{last}/{self.protocol}"
 
 
-class Chain(Entity, frozen=True, kw_only=True, gc=False):
+class Chain(ProjectObject, frozen=True, kw_only=True, gc=False):
     """A service chain.
 
     Requests from members of the security groups `sources` to `ports` of members of `targets` pass `functions`

@@ -7,7 +7,7 @@ canonical text.
 import re
 from collections.abc import Container
 from enum import StrEnum
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 import msgspec
 
@@ -100,7 +100,16 @@ class Entity(
         return 1
 
 
-class Titled(Entity, frozen=True, kw_only=True, gc=False):
+class ProjectObject(Entity, frozen=True, kw_only=True, gc=False):
+    """An object with an id, and a name that is unique among those of its kind in its project."""
+
+    if TYPE_CHECKING:  # Each type declares these fields itself, because their order shows in its records.
+        id: str
+        name: str
+        project: str
+
+
+class Titled(ProjectObject, frozen=True, kw_only=True, gc=False):
     """An object that may have a title for people beside its name. Titles need not be unique."""
 
     title: str = ""

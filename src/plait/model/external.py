@@ -21,7 +21,7 @@ import msgspec
 
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.entities import DEFAULT_PROJECT, Entity, FixedAddress, Network, Subnet
+from plait.model.entities import DEFAULT_PROJECT, Entity, FixedAddress, Network, ProjectObject, Subnet
 from plait.model.host_uplink import Listener, listeners
 from plait.model.policy import Protocol
 from plait.model.qos import Qos
@@ -104,7 +104,7 @@ def is_unique_local(source: str) -> bool:
     return len(first) == 4 and first.startswith(("fc", "fd"))
 
 
-class FloatingAddress(Entity, frozen=True, kw_only=True, gc=False):
+class FloatingAddress(ProjectObject, frozen=True, kw_only=True, gc=False):
     """A floating IP: an address of an external network, and the endpoint that it maps to (`port`).
 
     `port` None: it is not assigned yet. `inside` is the port's address that it is translated to,
@@ -145,7 +145,7 @@ class FloatingAddress(Entity, frozen=True, kw_only=True, gc=False):
             )
 
 
-class Publication(Entity, frozen=True, kw_only=True, gc=False):
+class Publication(ProjectObject, frozen=True, kw_only=True, gc=False):
     """A published port: DNAT from port `number` of the hosts' addresses on the external network `network`.
 
     It forwards to `target_port` of a port's address `inside`, or to the port of that number of a service.

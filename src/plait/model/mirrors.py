@@ -14,7 +14,15 @@ import msgspec
 
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.entities import DEFAULT_PROJECT, MAX_UDP_PORT, MAX_VNI, Entity, Port, Transport
+from plait.model.entities import (
+    DEFAULT_PROJECT,
+    MAX_UDP_PORT,
+    MAX_VNI,
+    Entity,
+    Port,
+    ProjectObject,
+    Transport,
+)
 
 MIRRORS = "mirrors"
 """The ability of an agent to copy packets."""
@@ -162,7 +170,7 @@ class Mirroring(_Copying, frozen=True, kw_only=True, gc=False):
         return None if self.collector is None else collector(self.collector, self.vni)
 
 
-class Mirror(_Copying, frozen=True, kw_only=True, gc=False):
+class Mirror(_Copying, ProjectObject, frozen=True, kw_only=True, gc=False):
     """A mirror of a project. While it is not `enabled`, it copies nothing."""
 
     kind: ClassVar[str] = "mirror"

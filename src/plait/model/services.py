@@ -15,7 +15,7 @@ import msgspec
 
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.entities import DEFAULT_PROJECT, Entity, FixedAddress
+from plait.model.entities import DEFAULT_PROJECT, Entity, FixedAddress, ProjectObject
 from plait.model.policy import Protocol
 
 MAX_WEIGHT = 16
@@ -122,7 +122,7 @@ class Declaration(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defa
     is_drained: bool = False
 
 
-class Service(Entity, frozen=True, kw_only=True, gc=False):
+class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     """A load balancer: one virtual IP per IP version, from a subnet of `network`, for many endpoints.
 
     It is reachable from the network, and from all networks that routers join with it. `mac` answers for the

@@ -2,7 +2,9 @@
 
 api.py                      the contract; `contract/` is its test suite
 open.py, url.py             from a URL to its driver
-keys.py, identity.py        the layout of Plait's records; how a host recognises its store
+keys.py                     the layout of Plait's records
+kinds.py, relations.py      one declaration for each kind of record; the claims and references of objects
+identity.py                 how a host recognises its store
 follow.py, lease.py         a prefix followed through outages; a lease that is renewed
 seal.py, moving/            backups, and the move to another database
 memory.py, sqlite*, etcd*   drivers that implement the contract directly

@@ -13,9 +13,9 @@ import pytest
 import yaml
 from tests.unit.cli.conftest import Cli
 
-from plait.intent.commit.faults import kind_at
 from plait.manifest.kinds import KINDS
 from plait.manifest.kinds.fields import fields_of
+from plait.store.kinds import object_at
 
 ROOT = Path(__file__).parents[3]
 WEB = "networks:\n  web:\n    title: Süd\n    mtu: 1400\n"
@@ -100,7 +100,7 @@ def write(path: Path, text: str, encoding: str = "utf-8") -> str:
 
 def records(plait: Cli) -> dict[type, list[dict]]:
     """Return the entities in the store, with names in place of ids."""
-    texts = [(kind, item.value.decode()) for key, item in plait.stored().items() if (kind := kind_at(key))]
+    texts = [(kind, item.value.decode()) for key, item in plait.stored().items() if (kind := object_at(key))]
     things = [json.loads(text) for _, text in texts]
     names = {
         each["id"]: each["name"]

@@ -13,7 +13,6 @@ from plait.agent.metrics.exposition import text
 from plait.api.live.verdict import SharedVerdict
 from plait.diagnose import status
 from plait.intent import Intent, PortSpec
-from plait.intent.commit import records
 from plait.intent.commit.transactions import born
 from plait.model.codec import encode
 from plait.model.entities import DISABLES, FixedAddress, Health, LiveHost, PortState, PortStatus, Problem
@@ -22,6 +21,7 @@ from plait.model.problems import ProblemReport
 from plait.model.services import BackendHealth
 from plait.store import keys
 from plait.store.api import Delete, Put, Write
+from plait.store.kinds import records_of
 from plait.store.memory import MemoryStore
 from plait.store.open import open_store
 
@@ -83,7 +83,7 @@ def publish(plait) -> Sequence[Write]:
     (subnet,) = plait.ok("subnet", "list", "--network", "ext", "-o", "json").json
     addresses = (FixedAddress(subnet["id"], "203.0.113.9"),)
     way_out = Exit(host="h1", network=network, mac="02:00:00:00:00:01", addresses=addresses)
-    return born(records.of_exit(way_out))[1]
+    return born(records_of(way_out))[1]
 
 
 def test_dead_backends_show_in_status_doctor_api_and_metrics(world, tmp_path, monkeypatch) -> None:

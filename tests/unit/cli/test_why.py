@@ -9,12 +9,11 @@ import msgspec
 import pytest
 
 from plait.diagnose.why import Question, why
-from plait.intent.commit import records
 from plait.model.codec import encode
 from plait.model.entities import DISABLES, LiveHost, Port
 from plait.model.policy import Protocol
 from plait.model.view.announced import endpoint_of
-from plait.store import keys
+from plait.store import keys, kinds
 from plait.store.api import Delete, Put, Snapshot, Store
 from plait.store.open import open_store
 
@@ -380,7 +379,7 @@ def test_ten_thousand_ports_more_are_not_read(world) -> None:
 
 def records_of(like: Port, id: str, mac: str) -> dict[str, bytes]:
     """Return the records of a port of the same network and groups, with addresses elsewhere."""
-    return records.of_port(msgspec.structs.replace(like, id=id, name=id, mac=mac, addresses=(), device=None))
+    return kinds.records_of(msgspec.structs.replace(like, id=id, name=id, mac=mac, addresses=(), device=None))
 
 
 def test_a_way_out_of_an_internal_network_is_one_that_works(world) -> None:

@@ -7,7 +7,6 @@ import pytest
 
 from plait.diagnose.agent_knowledge import AgentKnowledge
 from plait.diagnose.why import Answer, Question, why
-from plait.intent.commit import records
 from plait.model.codec import encode
 from plait.model.entities import FixedAddress, LiveHost
 from plait.model.external import Exit
@@ -16,6 +15,7 @@ from plait.model.services import BackendHealth
 from plait.model.view.records import PeerStates
 from plait.store import keys
 from plait.store.api import Put
+from plait.store.kinds import records_of
 from plait.store.open import open_store
 
 from .living import port_of, say_up
@@ -81,7 +81,7 @@ def put_exit(plait, host: str, number: int) -> None:
         FixedAddress(id_of(plait, "subnet", "wan6"), f"2001:db8::10{number}"),
     )
     exit = Exit(host=host, network=wan, mac=f"02:00:00:00:0e:0{number}", addresses=addresses)
-    plait.put(*(Put(key, value) for key, value in records.of_exit(exit).items()))
+    plait.put(*(Put(key, value) for key, value in records_of(exit).items()))
 
 
 def explain(plait, *args: str, code: int) -> tuple[dict[str, Any], str]:

@@ -6,11 +6,11 @@ from typing import Any
 import msgspec
 
 from plait.api.access.tokens import Token
-from plait.intent.commit.faults import kind_at
 from plait.model.codec import decode
 from plait.model.entities import Entity
 from plait.store import keys
 from plait.store.api import Put, Reader, Write
+from plait.store.kinds import object_at
 
 
 class Edit(msgspec.Struct, frozen=True):
@@ -52,4 +52,4 @@ async def edits_of(store: Reader, writes: Sequence[Write]) -> list[Edit]:
 
 
 def _kind(key: str) -> type[Entity] | None:
-    return Token if key.startswith(keys.API_TOKENS) else kind_at(key)
+    return Token if key.startswith(keys.API_TOKENS) else object_at(key)

@@ -16,10 +16,8 @@ from typing import Any
 import msgspec
 
 from plait.api.running.loan import Loan
-from plait.intent.commit.faults import kind_at
 from plait.model.codec import decode, encode
-from plait.model.entities import Entity, Port, Subnet
-from plait.model.external import FloatingAddress, Publication
+from plait.model.entities import Subnet
 from plait.model.routers import Router
 from plait.store import keys
 from plait.store.api import (
@@ -35,6 +33,7 @@ from plait.store.api import (
     Store,
     Write,
 )
+from plait.store.kinds import type_at
 
 CONCEALED = "(of another project)"
 
@@ -43,7 +42,6 @@ _ID = re.compile(r"('?)(?:others?/)?\b([0-9a-f]{8})(?:[0-9a-f]{8})?\b\1")
 _CLAIM = re.compile(rf"(?:{keys.NAMES}|{keys.TITLED})(?!rule/)([^/]+)/([^/]+)/")
 """The claim of a name or title, with kind and project. The name of a rule belongs to its group."""
 _ROUTER_NAMES = f"{keys.NAMES}{Router.kind}/"
-_COPIES: dict[str, type[Entity]] = {"floating": FloatingAddress, "publication": Publication}
 _BLANK = {"title": "", "hostname": None, "aliases": ()}
 
 
@@ -109,7 +107,7 @@ class Concealing(Loan):
         if key.startswith(keys.GATEWAYS) and (id := key.rpartition("/")[2]) not in await self._visible_ids():
             self._concealed.add(id)
             return id.encode()
-        kind = _kind(key)
+        kind = type_at(key)
         if kind is None or not {"name", "project"} <= set(kind.__struct_fields__):
             return value
         thing: Any = decode(kind, value)
@@ -139,12 +137,3 @@ class Concealing(Loan):
             peers = {id for pair in pairs if own.intersection(pair) for id in pair}
             self._visible = own | named | peers | {key.rpartition("/")[2] for key in external.items}
         return self._visible
-
-
-def _kind(key: str) -> type[Entity] | None:
-    """Return the kind of the object, or of the copy of one, at a key."""
-    if key.startswith(keys.BOUND):
-        return Port
-    if key.startswith(keys.NETWORKS):
-        return kind_at(key) or _COPIES.get(key.removeprefix(keys.NETWORKS).split("/")[1])
-    return kind_at(key)

@@ -1,6 +1,6 @@
 """Secrets removed from a store's records, and from the output of programs. Pure.
 
-Rule 1: only listed kinds of records leave the cluster, so a new kind stays out until it is reviewed.
+Rule 1: only kinds with the trait BUNDLED leave the cluster, so a new kind stays out until it is reviewed.
 Rule 2: text loses the secrets that this host knows, and everything that has the form of one.
 """
 
@@ -11,17 +11,11 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from plait.store import keys
+from plait.store.kinds import BUNDLED, folder_of, kinds_with
 
 HIDDEN = "***"
 
-_KINDS = frozenset(
-    """
-    addresses admitted alloc announced asked bound called chain cursor docked docker elected exit external
-    floating function gateway gateway-host group health host inventory leftover listed member mesh metadata
-    mirror name net pair pool port problems publication reach referred rekey router service status store swarm
-    titled used
-    """.split()  # noqa: SIM905
-)
+_FOLDERS = frozenset(kind.folder for kind in kinds_with(BUNDLED))
 """The first words of the keys that a bundle has. It lacks tokens, keys of gossip, and observed packets."""
 _EMPTIED: Mapping[str, object] = {"user_data": "", "ssh_keys": [], "dhcp_options": [], "permit": ""}
 """Fields that may hold secrets, and that no flow depends on."""
@@ -64,8 +58,8 @@ class Redactor:
         """Return the records that may leave, and the number of the others by their kind."""
         kept, left_out = {}, Counter[str]()
         for key, value in sorted(stored.items()):
-            kind = key.removeprefix(keys.ROOT).partition("/")[0]
-            record = self._record(key, value.decode(errors="replace")) if kind in _KINDS else None
+            kind = folder_of(key)
+            record = self._record(key, value.decode(errors="replace")) if kind in _FOLDERS else None
             if record is None:
                 left_out[kind] += 1
             else:

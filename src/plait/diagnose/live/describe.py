@@ -13,7 +13,17 @@ from plait.intent.lookup.uses import function_healths
 from plait.intent.policy.labels import other_side_text, ports_text
 from plait.intent.ports.port_status import not_ready
 from plait.model.chains import Chain, Function, MemberHealth
-from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet
+from plait.model.entities import (
+    Entity,
+    Health,
+    Host,
+    LiveHost,
+    Network,
+    Port,
+    PortStatus,
+    ProjectObject,
+    Subnet,
+)
 from plait.model.external import FloatingAddress, Publication
 from plait.model.metadata import Metadata
 from plait.model.mirrors import Mirror, Tapped
@@ -22,21 +32,6 @@ from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.identity import HeldHost
-
-_Named = (
-    Network
-    | Subnet
-    | Port
-    | Router
-    | Group
-    | AddressGroup
-    | Service
-    | Function
-    | Chain
-    | FloatingAddress
-    | Publication
-    | Mirror
-)
 
 
 class _Identity(TypedDict):
@@ -92,7 +87,7 @@ def describe(lens: Lens, key: str) -> summaries.Summary | None:
     return None
 
 
-def _identity(record: _Named, *, unnamed: str | None = None) -> _Identity:
+def _identity(record: ProjectObject, *, unnamed: str | None = None) -> _Identity:
     """`unnamed` is the name of a record whose own name is only its id."""
     name = unnamed if unnamed and record.name == record.id else record.name
     return {"id": record.id, "name": name, "project": record.project}
@@ -101,7 +96,7 @@ def _identity(record: _Named, *, unnamed: str | None = None) -> _Identity:
 def _name(lens: Lens, key: str, project: str) -> str:
     """Return the name by which `project` refers to the object at a key; its id if it is gone."""
     record = lens.get(Entity, key)
-    if not isinstance(record, _Named):
+    if not isinstance(record, ProjectObject):
         return key.removesuffix("/info").rpartition("/")[2]
     return record.name if record.project == project else f"{record.project}/{record.name}"
 

@@ -12,7 +12,7 @@ from typing import Literal
 import msgspec
 
 from plait.diagnose.live.describe import describe
-from plait.diagnose.live.records import Lens, decoded, kind_at, subject_of
+from plait.diagnose.live.records import Lens, decoded, subject_of, summarised_at
 from plait.diagnose.live.summaries import KINDS, Summary, visible
 from plait.model.checks import Invalid
 from plait.model.entities import Entity, LiveHost
@@ -88,7 +88,7 @@ class Model:
         former: dict[str, Entity | None] = {}
         stale: set[str] = set()
         for change in changes:
-            if (kind := kind_at(change.key)) is None:
+            if (kind := summarised_at(change.key)) is None:
                 continue
             former.setdefault(change.key, self._records.pop(change.key, None))
             if change.value is not None:

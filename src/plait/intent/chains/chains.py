@@ -11,8 +11,7 @@ from typing import Any, TypedDict, Unpack
 from msgspec.structs import replace
 
 from plait.intent.chains.functions import refuse_chained
-from plait.intent.commit import records
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, changed, gone, remove_all
+from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all, updated
 from plait.intent.errors import Taken
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.abilities import refuse_older_agents
@@ -22,6 +21,7 @@ from plait.model.codec import encode
 from plait.model.policy import Group
 from plait.store import keys
 from plait.store.api import Compare, Delete, KeyAt, Put, Store, Write
+from plait.store.kinds import records_of
 
 POSITION_STEP = 10
 """A new chain leaves free positions before its own."""
@@ -59,7 +59,7 @@ class Chains:
                 position=await self._position(position),
                 **{"sources": (), "targets": (), "functions": (), **await self._by_ids(course)},
             )
-            return await self._plan(None, chain, *born(records.of_chain(chain)))
+            return await self._plan(None, chain, *born(records_of(chain)))
 
         return (await carry_out(self.store, make, f"chain {name!r}"))[0]
 
@@ -78,12 +78,7 @@ class Chains:
             before, revision = await names.resolve(self.store, Chain, self.project, ref)
             after = replace(before, name=before.name if name is None else name, **await self._by_ids(course))
             await names.refuse_taken(self.store, Chain, self.project, after.name, failed)
-            own = changed(
-                records.of_chain(before),
-                records.of_chain(after),
-                key=keys.chain(before.id),
-                revision=revision,
-            )
+            own = updated(before, after, revision)
             return await self._plan(before, after, *own)
 
         chain, healths = await carry_out(self.store, make, f"chain {ref!r}")
@@ -96,7 +91,7 @@ class Chains:
         async def make(failed: Failed) -> Plan[tuple[Chain, Sequence[str]]]:
             chain, revision = await names.resolve(self.store, Chain, self.project, ref)
             at = KeyAt(keys.chain(chain.id), revision)
-            return await self._plan(chain, None, [at], gone(records.of_chain(chain)))
+            return await self._plan(chain, None, [at], gone(records_of(chain)))
 
         chain, healths = await carry_out(self.store, make, f"chain {ref!r}")
         await remove_all(self.store, healths)

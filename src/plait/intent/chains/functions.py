@@ -10,7 +10,6 @@ from typing import Any, TypedDict, Unpack
 
 from msgspec.structs import replace
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import IntentError, InUse, Taken
 from plait.intent.lookup import listing, names
@@ -21,6 +20,7 @@ from plait.model.codec import decode
 from plait.model.entities import Network, Port
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, Store
+from plait.store.kinds import records_of
 
 Pairs = Sequence[tuple[str, str]]
 """Ingress and egress port of each member, by name or id."""
@@ -49,7 +49,7 @@ class Functions:
             await names.refuse_taken(self.store, Function, self.project, name, failed)
             empty = Function(id=names.new_id(), name=name, project=self.project, **settings)
             function, unchanged = await self._with_members(empty, members)
-            compares, writes = born(records.of_function(function))
+            compares, writes = born(records_of(function))
             return Plan(function, (*compares, *unchanged), tuple(writes))
 
         return await carry_out(self.store, make, f"function {name!r}")
@@ -87,7 +87,7 @@ class Functions:
                 self.store, function, "remove it with 'plait chain set', or delete the chain"
             )
             at = KeyAt(keys.function(function.id), revision)
-            return Plan(function, (at,), tuple(gone(records.of_function(function))))
+            return Plan(function, (at,), tuple(gone(records_of(function))))
 
         return await carry_out(self.store, make, f"function {ref!r}")
 

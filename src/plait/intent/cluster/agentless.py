@@ -1,6 +1,5 @@
 """Adding hosts without an agent."""
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import InUse, Taken
 from plait.model.codec import encode
@@ -8,6 +7,7 @@ from plait.model.entities import Host
 from plait.model.pool import AgentlessHost
 from plait.store import keys
 from plait.store.api import ABSENT, KeyAt, Put, Store, Write
+from plait.store.kinds import records_of
 
 
 async def add_host(store: Store, host: AgentlessHost, *, replaces: bool = False) -> None:
@@ -27,7 +27,7 @@ async def add_host(store: Store, host: AgentlessHost, *, replaces: bool = False)
         read = (own, inventory) if own in found else (own, inventory, health)
         writes: list[Write] = [Put(own, encode(host))]
         if inventory not in found:
-            writes += (Put(*record) for record in records.of_host(Host(name=host.name)).items())
+            writes += (Put(*record) for record in records_of(Host(name=host.name)).items())
         compares = (KeyAt(key, found[key].revision if key in found else ABSENT) for key in read)
         return Plan(None, tuple(compares), tuple(writes))
 

@@ -8,7 +8,6 @@ from collections.abc import Iterable
 
 import msgspec
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all
 from plait.intent.errors import NotFound, Stale
 from plait.intent.lookup import names
@@ -17,6 +16,7 @@ from plait.model.codec import decode, encode
 from plait.model.docker import DockerNetwork
 from plait.store import keys
 from plait.store.api import KeyAt, Put, Store
+from plait.store.kinds import records_of
 
 
 async def docker_networks(store: Store, host: str) -> list[DockerNetwork]:
@@ -55,7 +55,7 @@ async def write_docker(store: Store, docker: DockerNetwork) -> None:
         is_made = docker.is_made or any(each.is_made for each in known.values())
         groups = docker.groups or tuple(sorted({group for each in known.values() for group in each.groups}))
         written = msgspec.structs.replace(docker, is_made=is_made, groups=groups)
-        compares, writes = born(records.of_docker(written))
+        compares, writes = born(records_of(written))
         for key, other in known.items():
             if other.is_made != is_made:
                 compares.append(KeyAt(key, others[key].revision))
@@ -74,7 +74,7 @@ async def remove_docker(store: Store, host: str, id: str) -> DockerNetwork | Non
         if item is None:
             return Plan(None, (), ())
         docker = decode(DockerNetwork, item.value)
-        return Plan(docker, (KeyAt(key, item.revision),), tuple(gone(records.of_docker(docker))))
+        return Plan(docker, (KeyAt(key, item.revision),), tuple(gone(records_of(docker))))
 
     return await carry_out(store, make, f"Docker network {id}")
 

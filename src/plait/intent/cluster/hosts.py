@@ -12,7 +12,6 @@ from plait.intent.cluster.docker import docker_networks, remove_docker
 from plait.intent.cluster.host_states import HostState, host_states, read_host
 from plait.intent.cluster.mesh import leave_mesh, read_part
 from plait.intent.cluster.silent_hosts import has_ended_on_purpose, note_silence
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, changed, gone, remove_all
 from plait.intent.errors import InUse, NotFound, Taken, counted
 from plait.model.codec import decode
@@ -20,6 +19,7 @@ from plait.model.entities import Host
 from plait.model.external import Exit
 from plait.store import keys
 from plait.store.api import ABSENT, Delete, KeyAt, PrefixUnchanged, Put, Store, StoreUnavailable
+from plait.store.kinds import records_of
 
 _CUT_OFF_WITHIN_S = 10
 _MAY_RETURN_S = 30 * 86400.0
@@ -39,7 +39,7 @@ class Hosts:
         async def make(failed: Failed) -> Plan[Host]:
             if keys.inventory(name) in failed and (await self.store.get([keys.inventory(name)])).items:
                 raise Taken(f"host {name!r} is known already", f"'plait host set {name}' changes it")
-            compares, writes = born(records.of_host(host))
+            compares, writes = born(records_of(host))
             return Plan(host, tuple(compares), tuple(writes))
 
         return await carry_out(self.store, make, f"host {name!r}")
@@ -62,11 +62,11 @@ class Hosts:
                 state.host, labels={label: value for label, value in kept.items() if value is not None}
             )
             if revision == ABSENT:
-                compares, writes = born(records.of_host(after))
+                compares, writes = born(records_of(after))
             else:
-                before = records.of_host(state.host)
+                before = records_of(state.host)
                 compares, writes = changed(
-                    before, records.of_host(after), key=keys.inventory(name), revision=revision
+                    before, records_of(after), key=keys.inventory(name), revision=revision
                 )
             return Plan(after, tuple(compares), tuple(writes))
 
@@ -112,13 +112,13 @@ class Hosts:
                 PrefixUnchanged(keys.exit_prefix(name), exits.revision),
                 PrefixUnchanged(keys.gateway_host_prefix(name), gateway_of.revision),
             )
-            removed = [*records.of_host(state.host), keys.host(name), keys.accepted(name), keys.rekey(name)]
+            removed = [*records_of(state.host), keys.host(name), keys.accepted(name), keys.rekey(name)]
             if state.agentless is not None:
                 removed.extend(_of_pool(name))
             if part is not None:
-                removed.extend(records.of_mesh_host(part))
+                removed.extend(records_of(part))
             for item in exits.items.values():
-                removed.extend(records.of_exit(decode(Exit, item.value)))
+                removed.extend(records_of(decode(Exit, item.value)))
             return Plan(state.host, compares, (*gone(removed), last_write))
 
         # Without it an agent that is started again would take this store for an older backup.

@@ -9,13 +9,13 @@ from ipaddress import IPv4Address, IPv4Network, ip_address
 
 from msgspec.structs import replace
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, gone
 from plait.intent.errors import Full, Taken
 from plait.model.codec import decode
 from plait.model.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import ABSENT, KeyAt, Reader, Store
+from plait.store.kinds import records_of
 
 
 async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshHost:
@@ -35,10 +35,8 @@ async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshH
             wanted = replace(here, address=await _free_address(store, network))
         else:
             wanted = here
-        before = {} if known is None else records.of_mesh_host(known)
-        compares, writes = changed(
-            before, records.of_mesh_host(wanted), key=unchanged.key, revision=unchanged.revision
-        )
+        before = {} if known is None else records_of(known)
+        compares, writes = changed(before, records_of(wanted), key=unchanged.key, revision=unchanged.revision)
         return Plan(wanted, tuple(dict.fromkeys(compares)), tuple(writes))
 
     return await carry_out(store, make, f"the part of host {here.name!r} in the mesh")
@@ -49,7 +47,7 @@ async def leave_mesh(store: Store, host: str) -> None:
 
     async def make(failed: Failed) -> Plan[None]:
         known, unchanged = await read_part(store, host)
-        return Plan(None, (unchanged,), tuple(gone(records.of_mesh_host(known) if known else ())))
+        return Plan(None, (unchanged,), tuple(gone(records_of(known) if known else ())))
 
     await carry_out(store, make, f"the part of host {host!r} in the mesh")
 

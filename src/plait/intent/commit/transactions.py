@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from plait.intent.errors import Stale
+from plait.model.entities import Entity
 from plait.retry import Retry
 from plait.store.api import (
     ABSENT,
@@ -27,6 +28,7 @@ from plait.store.api import (
     Write,
 )
 from plait.store.keys import REPORTS
+from plait.store.kinds import key_of, records_of
 
 ATTEMPTS = 64
 FIRST_PAUSE_S = 0.001
@@ -98,6 +100,11 @@ def changed(
     writes: list[Write] = [Put(each, value) for each, value in after.items() if before.get(each) != value]
     writes.extend(gone(set(before) - set(after)))
     return compares, writes
+
+
+def updated(before: Entity, after: Entity, revision: Revision) -> tuple[list[Compare], list[Write]]:
+    """Replace the records of an object whose own record was read at `revision`."""
+    return changed(records_of(before), records_of(after), key=key_of(before), revision=revision)
 
 
 def gone(keys: Iterable[str]) -> list[Write]:

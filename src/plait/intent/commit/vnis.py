@@ -1,14 +1,13 @@
-"""VNIs of networks, routers and mirrors, which share one space: each is chosen, or taken as asked for."""
+"""VNIs of networks, routers and other objects, in one space: each is chosen, or taken as asked for."""
 
 from plait.intent.commit.allocation import Search, SpaceExhausted
 from plait.intent.commit.transactions import Failed
 from plait.intent.errors import Full, Taken
 from plait.model.entities import Network
-from plait.model.mirrors import Mirror
 from plait.model.numbers import Space
-from plait.model.routers import Router
 from plait.store import keys
 from plait.store.api import Store, Write
+from plait.store.kinds import OBJECT, kinds_with
 
 
 class VniChoice:
@@ -63,6 +62,10 @@ class VniChoice:
 
         Its record is read, so that the API can conceal the id, too.
         """
-        kinds = {keys.router(id): Router.kind, keys.mirror(id): Mirror.kind, keys.network(id): Network.kind}
+        kinds = {
+            kind.key(id): kind.type.kind
+            for kind in kinds_with(OBJECT)
+            if kind.type is not None and "vni" in kind.type.__struct_fields__
+        }
         found = (await self._store.get(list(kinds))).items
         return f"{next((kinds[key] for key in found), Network.kind)} {id}"

@@ -11,7 +11,6 @@ one. Routed IPv6 needs only its MAC there.
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, gone
 from plait.intent.errors import Full, NotFound
 from plait.intent.external.outside_addresses import AddressChoice
@@ -22,6 +21,7 @@ from plait.model.entities import FixedAddress, Network
 from plait.model.external import Exit
 from plait.store import keys
 from plait.store.api import ABSENT, KeyAt, Revision, Store
+from plait.store.kinds import records_of
 
 VERSIONS = (4, 6)
 
@@ -70,9 +70,9 @@ async def claim_exit(
         last = wanted = Exit(host=host, network=network, mac=mac, addresses=own)
         if wanted == standing:
             return Plan(Claimed(wanted, problem), (), ())
-        before = {} if standing is None else records.of_exit(standing)
+        before = {} if standing is None else records_of(standing)
         key = keys.exit(host, network)
-        compares, writes = changed(before, records.of_exit(wanted), key=key, revision=revision)
+        compares, writes = changed(before, records_of(wanted), key=key, revision=revision)
         cursors = [write for choice in choices.values() for write in choice.cursor()]
         compares = list(dict.fromkeys((*compares, view.unchanged)))
         return Plan(Claimed(wanted, problem), tuple(compares), (*writes, *cursors))
@@ -88,7 +88,7 @@ async def give_back_exit(store: Store, host: str, network: str) -> None:
         if standing is None:
             return Plan(None, (), ())
         same = KeyAt(keys.exit(host, network), revision)
-        return Plan(None, (same,), tuple(gone(records.of_exit(standing))))
+        return Plan(None, (same,), tuple(gone(records_of(standing))))
 
     await carry_out(store, make, f"external addresses of host {host!r}")
 

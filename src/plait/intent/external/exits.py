@@ -6,13 +6,13 @@ Rule 1: the subnet is removed first. An agent claims only from existing subnets,
 
 import msgspec
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, gone
 from plait.model.codec import decode
 from plait.model.entities import Subnet
 from plait.model.external import Exit
 from plait.store import keys
 from plait.store.api import Compare, Revision, Store, Write
+from plait.store.kinds import records_of
 
 _AT_ONCE = 20
 """The number of hosts whose SNAT addresses one commit changes."""
@@ -53,9 +53,9 @@ async def leaving(store: Store, subnet: Subnet) -> Leaving:
     writes: list[Write] = []
     for exit, revision in there[:_AT_ONCE]:
         kept = tuple(fixed for fixed in exit.addresses if fixed.subnet != subnet.id)
-        after = records.of_exit(msgspec.structs.replace(exit, addresses=kept)) if kept else {}
+        after = records_of(msgspec.structs.replace(exit, addresses=kept)) if kept else {}
         key = keys.exit(exit.host, exit.network)
-        more, puts = changed(records.of_exit(exit), after, key=key, revision=revision)
+        more, puts = changed(records_of(exit), after, key=key, revision=revision)
         compares.extend(more)
         writes.extend(puts)
     return Leaving(tuple(compares), tuple(writes), len(there) <= _AT_ONCE)
@@ -77,7 +77,7 @@ async def leave_network(store: Store, network: str) -> None:
 
     async def make(failed: Failed) -> Plan[bool]:
         there = await exits_of(store, network)
-        removed = [key for exit, _ in there[:_AT_ONCE] for key in records.of_exit(exit)]
+        removed = [key for exit, _ in there[:_AT_ONCE] for key in records_of(exit)]
         return Plan(bool(there[_AT_ONCE:]), (), tuple(gone(removed)))
 
     while await carry_out(store, make, f"host SNAT addresses of network {network}"):

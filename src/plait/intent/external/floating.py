@@ -5,8 +5,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from plait.intent.commit import records
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, changed, gone
+from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, updated
 from plait.intent.errors import IntentError, InUse, Taken, some
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.external.way_out import address_of, read_way_out, shared_address
@@ -20,6 +19,7 @@ from plait.model.entities import FixedAddress, Network, Port
 from plait.model.external import FloatingAddress
 from plait.store import keys
 from plait.store.api import Compare, Item, KeyAt, PrefixUnchanged, Revision, Store
+from plait.store.kinds import records_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ class FloatingAddresses:
             known: Sequence[Compare] = []
             if port is not None:
                 made, known = await self._assigned(made, view.network, port, wanted)
-            compares, writes = born(records.of_floating(made))
+            compares, writes = born(records_of(made))
             return Plan(made, (view.unchanged, *known, *compares), (*writes, *choice.cursor()))
 
         return await carry_out(self.store, make, f"floating IP {address or name or ''}".strip())
@@ -132,7 +132,7 @@ class FloatingAddresses:
         async def make(failed: Failed) -> Plan[FloatingAddress]:
             floating, revision = await self.find(ref)
             compares = (KeyAt(keys.floating(floating.id), revision), await self._refuse_published(floating))
-            return Plan(floating, compares, tuple(gone(records.of_floating(floating))))
+            return Plan(floating, compares, tuple(gone(records_of(floating))))
 
         return await carry_out(self.store, make, f"floating IP {ref!r}")
 
@@ -236,12 +236,7 @@ def _refuse_second(
 def _changed(
     before: FloatingAddress, after: FloatingAddress, revision: Revision, known: Sequence[Compare]
 ) -> Plan[FloatingAddress]:
-    compares, writes = changed(
-        records.of_floating(before),
-        records.of_floating(after),
-        key=keys.floating(before.id),
-        revision=revision,
-    )
+    compares, writes = updated(before, after, revision)
     return Plan(after, (*known, *compares), tuple(writes))
 
 

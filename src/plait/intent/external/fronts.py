@@ -10,8 +10,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from plait.intent.commit import records
-from plait.intent.commit.transactions import changed
+from plait.intent.commit.transactions import updated
 from plait.intent.errors import IntentError, InUse, Taken
 from plait.intent.external.floating import FloatingAddresses
 from plait.intent.lookup import names
@@ -21,7 +20,6 @@ from plait.model.entities import FixedAddress, Network
 from plait.model.external import AT_FLOATING, FloatingAddress
 from plait.model.routers import Router
 from plait.model.services import Service
-from plait.store import keys
 from plait.store.api import Compare, Revision, Store, Write
 
 
@@ -91,12 +89,7 @@ class Front:
                 "choose another address for this one",
             )
         after = msgspec.structs.replace(self.floating, router=router.id)
-        return changed(
-            records.of_floating(self.floating),
-            records.of_floating(after),
-            key=keys.floating(self.floating.id),
-            revision=self.revision,
-        )
+        return updated(self.floating, after, self.revision)
 
 
 async def find_front(store: Store, project: str, ref: str) -> Front:

@@ -16,7 +16,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TypedDict, Unpack
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, born, carry_out, gone
 from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.external.fronts import Front, find_front
@@ -45,6 +44,7 @@ from plait.store.api import (
     Store,
     Write,
 )
+from plait.store.kinds import records_of
 
 _TOGETHER = MAX_COMMIT_OPS // 7
 """Published ports in one commit: each has six claims that are compared, and their target has some, too."""
@@ -232,7 +232,7 @@ class PublishedPorts:
                     host_number=None if each.number == asked.number else asked.number,
                     is_bound=each.is_bound,
                 )
-                absent, records_of_it = born(records.of_publication(publication))
+                absent, records_of_it = born(records_of(publication))
                 made.append(publication)
                 compares.extend(absent)
                 writes.extend(records_of_it)
@@ -246,7 +246,7 @@ class PublishedPorts:
         async def make(failed: Failed) -> Plan[Publication]:
             publication, revision = await self._find(ref)
             compares = (KeyAt(keys.publication(publication.id), revision),)
-            return Plan(publication, compares, tuple(gone(records.of_publication(publication))))
+            return Plan(publication, compares, tuple(gone(records_of(publication))))
 
         return await carry_out(self.store, make, f"published port {ref!r}")
 
@@ -257,7 +257,7 @@ class PublishedPorts:
 
             async def make(failed: Failed, portion: Sequence[str] = portion) -> Plan[None]:
                 found = (await self.store.get(portion)).items
-                removed = [key for item in found.values() for key in records.of_publication(_decoded(item))]
+                removed = [key for item in found.values() for key in records_of(_decoded(item))]
                 return Plan(
                     None,
                     tuple(KeyAt(key, item.revision) for key, item in found.items()),
@@ -427,7 +427,7 @@ class PublishedPorts:
             called = ", ".join(each.name for each, _ in meant)
             raise IntentError(f"{len(meant)} published ports are {ref} ({called})", "use a name or an id")
         if not meant:
-            raise names.not_found(Publication.kind, self.project, ref)
+            raise names.not_found(Publication, self.project, ref)
         return meant[0]
 
     async def _published(self, ref: str) -> Sequence[tuple[Publication, Revision]]:

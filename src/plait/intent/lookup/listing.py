@@ -21,12 +21,6 @@ if TYPE_CHECKING:
 
 E = TypeVar("E", bound=Entity)
 
-OWNED = (
-    *("network", "router", "group", "address-group", "port", "service", "floating", "publication"),
-    *("function", "chain", "mirror"),
-)
-"""Kinds of objects whose names a project claims (`keys.names`)."""
-
 
 async def networks(store: Reader, project: str | None) -> list[Network]:
     """Return all networks of a project, by name."""
@@ -121,19 +115,28 @@ async def things(store: Reader, kind: "type[Named]", prefix: str, project: str |
     return sorted((each for each in of_all if project in (None, each.project)), key=lambda each: each.name)
 
 
+def counted_kinds() -> list[str]:
+    """Return the kinds by whose names (`keys.names`) a project exists; subnets count with their networks."""
+    # The table imports every kind of object, which most listings don't need.
+    from plait.store.kinds import KINDS
+
+    return [kind.names for kind in KINDS if kind.names and kind.type is not Subnet]
+
+
 async def projects(store: Reader) -> dict[str, Counter[str]]:
     """Return all projects by name, with the number of their objects of each kind."""
     found: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    counted = counted_kinds()
     for key in (await store.snapshot(keys.NAMES)).items:
         kind, project, _ = key.removeprefix(keys.NAMES).split("/", 2)
-        if kind in OWNED:
+        if kind in counted:
             found[project][kind] += 1
     return dict(sorted(found.items()))
 
 
 async def refuse_unknown_project(store: Reader, project: str) -> None:
     """Raise NotFound if the project is empty: a project exists only while it has objects."""
-    found = await store.snapshots([keys.names(kind, project) for kind in OWNED])
+    found = await store.snapshots([keys.names(kind, project) for kind in counted_kinds()])
     if not any(snapshot.items for snapshot in found):
         raise NotFound(f"there is nothing in project {project!r}", "check its name ('plait project list')")
 

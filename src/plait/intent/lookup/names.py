@@ -7,69 +7,30 @@ title can replace a name if only one object has it.
 
 import re
 import secrets
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
-from plait.intent.commit.records import ADDRESS_GROUP, FLOATING, PUBLICATION
 from plait.intent.errors import Ambiguous, NotFound, Sought, Stale, Taken, some
 from plait.model import checks
-from plait.model.chains import Chain, Function
 from plait.model.codec import decode
-from plait.model.entities import Entity, Network, Port, Subnet, Titled
-from plait.model.external import FloatingAddress, Publication
-from plait.model.mirrors import Mirror
-from plait.model.policy import PERSONAL, AddressGroup, Group
+from plait.model.entities import Entity, Network, Port, ProjectObject, Titled
+from plait.model.external import FloatingAddress
+from plait.model.policy import PERSONAL
 from plait.model.routers import Router
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Item, Reader, Revision
+from plait.store.kinds import kind_of
 
 if TYPE_CHECKING:
     from plait.intent.commit.transactions import Failed
 
-Named = TypeVar(
-    "Named",
-    Network,
-    Subnet,
-    Port,
-    Router,
-    Group,
-    AddressGroup,
-    Service,
-    FloatingAddress,
-    Publication,
-    Function,
-    Chain,
-    Mirror,
-)
+Named = TypeVar("Named", bound=ProjectObject)
 
 _RANDOM_BYTES = 4
 _ID_LENGTH = 2 * _RANDOM_BYTES
 _HEX = re.compile(r"[0-9a-f]+\Z")
 _ATTEMPTS = 8
-_KEYS: Mapping[type[Entity], Callable[[str], str]] = {
-    Network: keys.network,
-    Router: keys.router,
-    Group: keys.group,
-    AddressGroup: keys.address_group,
-    Service: keys.service,
-    FloatingAddress: keys.floating,
-    Publication: keys.publication,
-    Function: keys.function,
-    Chain: keys.chain,
-    Mirror: keys.mirror,
-}
-"""The record keys of the objects that are not inside another object."""
-_CLAIMED_AS = {
-    AddressGroup.kind: ADDRESS_GROUP,
-    FloatingAddress.kind: FLOATING,
-    Publication.kind: PUBLICATION,
-}
-_LISTED_BY = {
-    AddressGroup.kind: "addresses",
-    FloatingAddress.kind: "floating",
-    Publication.kind: "published",
-}
 
 
 def new_id(within: str = "") -> str:
@@ -79,20 +40,15 @@ def new_id(within: str = "") -> str:
 
 def name_key(kind: type[Entity], project: str, name: str) -> str:
     """Return the key that claims an object's name."""
-    return keys.name(_CLAIMED_AS.get(kind.kind, kind.kind), project, name)
+    return keys.name(kind_of(kind).names, project, name)
 
 
 def record_key(kind: type[Entity], id: str) -> str | None:
     """Return the key of the record of `id`; None if `id` can't be an id of this kind."""
-    if not _HEX.match(id):
-        return None
-    if kind is Port or kind is Subnet:
-        if len(id) != 2 * _ID_LENGTH:
-            return None
-        network = id[:_ID_LENGTH]
-        return keys.port(network, id) if kind is Port else keys.subnet(network, id)
-    key = _KEYS.get(kind)
-    return None if key is None or len(id) != _ID_LENGTH else key(id)
+    declared = kind_of(kind)
+    parts = (id[:_ID_LENGTH], id) if "network" in declared.fields else (id,)
+    is_id = declared.names and _HEX.match(id) and len(id) == len(parts) * _ID_LENGTH
+    return declared.key(*parts) if is_id else None
 
 
 def network_of_port(id: str) -> str | None:
@@ -213,11 +169,11 @@ async def _without_title(store: Reader, kind: type[Entity], project: str, ref: s
 async def _titled(store: Reader, kind: type[Entity], project: str, title: str) -> str:
     """Return the id of the only object with a title. Raises NotFound, Ambiguous."""
     if not issubclass(kind, Titled) or not checks.is_title(title):
-        raise not_found(kind.kind, project, title)
+        raise not_found(kind, project, title)
     prefix = keys.titled_prefix(kind.kind, project, title)
     found = (await store.snapshot(prefix)).items
     if not found:
-        raise not_found(kind.kind, project, title)
+        raise not_found(kind, project, title)
     if len(found) > 1:
         called = sorted(item.value.decode() for item in found.values())
         raise Ambiguous(f"{title!r} is the title of {some(kind.kind, called)}", "name one of them")
@@ -255,13 +211,13 @@ def an(thing: str) -> str:
     return f"{'an' if thing[0] in 'aeiou' else 'a'} {thing}"
 
 
-def not_found(kind: str, project: str, ref: str) -> NotFound:
+def not_found(kind: type[Entity], project: str, ref: str) -> NotFound:
     """Return the error for a name or id that no object has."""
-    command = _LISTED_BY.get(kind, kind)
+    command = kind_of(kind).command or kind.kind
     return NotFound(
-        f"there is no {_term(kind)} {ref!r} in project {project!r}",
+        f"there is no {_term(kind.kind)} {ref!r} in project {project!r}",
         f"'plait {command} list' shows those that exist",
-        Sought(ref, [keys.names(_CLAIMED_AS.get(kind, kind), project)], project),
+        Sought(ref, [name_key(kind, project, "")], project),
     )
 
 

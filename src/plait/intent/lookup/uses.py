@@ -12,9 +12,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from plait.intent.commit import records
-from plait.intent.commit.records import FLOATING, PUBLICATION
-from plait.intent.commit.transactions import changed, gone
+from plait.intent.commit.transactions import gone, updated
 from plait.intent.errors import InUse, counted, some
 from plait.intent.lookup import names
 from plait.model.chains import Function
@@ -36,6 +34,8 @@ from plait.store.api import (
     Store,
     Write,
 )
+from plait.store.kinds import kind_of, records_of
+from plait.store.relations import FLOATING, PUBLICATION, SUBPORT
 
 _User = FloatingAddress | Publication | Backend | Function | Mirror
 
@@ -53,19 +53,18 @@ class Use(msgspec.Struct, frozen=True):
         """Return the writes that release a floating IP, a function or a mirror, or remove the use."""
         match self.thing:
             case FloatingAddress() as before:
-                after = records.of_floating(released(before))
-                removed = records.of_floating(before).keys() - after.keys()
+                after = records_of(released(before))
+                removed = records_of(before).keys() - after.keys()
                 return [Put(self.key, after[self.key]), *(Delete(key) for key in sorted(removed))]
             case Publication() as publication:
-                return [Delete(key) for key in records.of_publication(publication)]
+                return [Delete(key) for key in records_of(publication)]
             case Backend() as backend:
                 health = keys.backend_health(backend.service, backend.port)
-                return [Delete(key) for key in (*records.of_backend(backend), health)]
+                return [Delete(key) for key in (*records_of(backend), health)]
             case Function() as function:
                 return function_changed(function, function.without(self.of), self.revision)[1]
             case Mirror() as mirror:
-                had, has = records.of_mirror(mirror), records.of_mirror(mirror.without(self.of))
-                return changed(had, has, key=self.key, revision=self.revision)[1]
+                return updated(mirror, mirror.without(self.of), self.revision)[1]
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,12 +109,7 @@ def function_changed(
     before: Function, after: Function, revision: Revision
 ) -> tuple[list[Compare], list[Write]]:
     """Turn a function into another; the health of members that are not probed any more is removed."""
-    compares, writes = changed(
-        records.of_function(before),
-        records.of_function(after),
-        key=keys.function(before.id),
-        revision=revision,
-    )
+    compares, writes = updated(before, after, revision)
     return compares, [*writes, *gone(function_healths(before) - function_healths(after))]
 
 
@@ -190,21 +184,12 @@ def _records_of(id: str, found: Snapshot) -> Iterable[tuple[str, str]]:
     """Yield the keys of the objects that use a port or service, each with its kind."""
     for key in found.items:
         kind, _, used_by = key.removeprefix(keys.used_prefix(id)).partition("/")
-        match kind:
-            case records.FLOATING:
-                yield keys.floating(used_by), kind
-            case records.PUBLICATION:
-                yield keys.publication(used_by), kind
-            case Service.kind:
-                yield keys.backend(used_by, id), kind
-            case Function.kind:
-                yield keys.function(used_by), kind
-            case Mirror.kind:
-                yield keys.mirror(used_by), kind
+        if kind in _USERS:
+            yield kind_of(_USERS[kind]).key(used_by, id), kind
 
 
 def _subports(id: str, found: Snapshot) -> dict[int, str]:
-    prefix = keys.used(id, records.SUBPORT, "")
+    prefix = keys.used(id, SUBPORT, "")
     tagged = ((key.removeprefix(prefix), item) for key, item in found.items.items() if key.startswith(prefix))
     return {int(vlan): item.value.decode() for vlan, item in tagged}
 

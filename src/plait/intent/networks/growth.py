@@ -2,7 +2,6 @@
 
 import msgspec
 
-from plait.intent.commit import records
 from plait.intent.errors import Clash, InUse
 from plait.intent.lookup.network_view import NetworkView
 from plait.intent.lookup.outside import refuse_host_uplink
@@ -12,6 +11,7 @@ from plait.model.entities import Subnet
 from plait.model.topology import span
 from plait.store import keys
 from plait.store.api import Compare, PrefixUnchanged, Put, Store, Write
+from plait.store.kinds import records_of
 
 
 async def plan_growth(
@@ -39,10 +39,8 @@ async def plan_growth(
         for peer in sorted(state.asked):
             await planned.peek(peer)
         roots |= {old.router, *planned.joined(old.router)}
-        present = records.of_interface(old)
-        writes += (
-            Put(key, value) for key, value in records.of_interface(new).items() if value != present[key]
-        )
+        present = records_of(old)
+        writes += (Put(key, value) for key, value in records_of(new).items() if value != present[key])
     compares += await planned.check(roots, leading=roots, project=before.project)
     return compares, [*writes, *planned.touched(roots)]
 

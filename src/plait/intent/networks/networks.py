@@ -6,9 +6,7 @@ from typing import Any
 
 from msgspec import UNSET, UnsetType
 
-from plait.intent.catalogue import Catalogue
 from plait.intent.cluster.docker import forget_docker
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.commit.vnis import VniChoice
 from plait.intent.errors import IntentError, InUse, some
@@ -20,6 +18,7 @@ from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.subnets import FIRST_ADDRESS, Subnets, check_overlap, make_subnet
 from plait.intent.ports.ports import Ports
 from plait.intent.services.services import delete_service
+from plait.intent.update import update
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import (
@@ -39,12 +38,10 @@ from plait.model.routers import Router, RouterInterface
 from plait.model.segments import place_of
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Store
+from plait.store.kinds import records_of
 
 MAX_SUBNETS_AT_CREATION = 32
 """So that a network and its subnets fit into one commit (`MAX_COMMIT_OPS`)."""
-
-
-_CATALOGUE = Catalogue(Network, keys.NETWORKS, keys.network, records.of_network)
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,13 +103,13 @@ class Networks:
                 **carried,
             )
             alone = await refuse_taken_segments(self.store, network)
-            everything = records.of_network(network)
+            everything = records_of(network)
             made: tuple[Subnet, ...] = ()
             for prefix in subnets:
                 subnet = make_subnet(network, prefix, name=None, gateway=FIRST_ADDRESS)
                 check_overlap(subnet, network, made)
                 made += (subnet,)
-                everything |= records.of_subnet(subnet)
+                everything |= records_of(subnet)
             compares, writes = born(everything)
             return Plan(network, (*alone, *compares), (*writes, *choice.cursor()))
 
@@ -161,9 +158,9 @@ class Networks:
             await refuse_older_agents(self.store, DISABLES, "disable networks")
         await self._refuse_unasked_hosts(reach)
         if segments is UNSET:
-            return await _CATALOGUE.change(self.store, self.project, ref, wanted, check=self._check_internal)
+            return await update(self.store, Network, self.project, ref, wanted, check=self._check_internal)
         wanted |= await self._on_segments(ref, segments)
-        return await _CATALOGUE.change(self.store, self.project, ref, wanted, check=self._check_segments)
+        return await update(self.store, Network, self.project, ref, wanted, check=self._check_segments)
 
     async def delete(self, ref: str, *, cascade: bool = False) -> Network:
         """Remove a network without ports and subnets; with `cascade` remove these before.
@@ -186,7 +183,7 @@ class Networks:
                 *mirrors.compares,
             )
             released = (write for use in mirrors.found for write in use.release())
-            return Plan(network, compares, (*released, *gone(records.of_network(network))))
+            return Plan(network, compares, (*released, *gone(records_of(network))))
 
         network = await carry_out(self.store, make, f"network {ref!r}")
         if network.physical is not None:

@@ -8,15 +8,13 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from plait.intent.commit import records
-from plait.intent.commit.transactions import Failed, Plan, carry_out, changed
+from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
 from plait.intent.errors import IntentError
 from plait.intent.external.floating import FloatingAddresses
 from plait.intent.lookup import names
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.qos import Qos
-from plait.store import keys
 from plait.store.api import Revision, Store
 
 Limited = Port | Network | FloatingAddress
@@ -82,8 +80,7 @@ class Limits:
                     f"floating IP {before.address} can't set a DSCP", "set the DSCP of the port itself"
                 )
             after = msgspec.structs.replace(before, qos=qos)
-            key, records_before = _records(before)
-            compares, writes = changed(records_before, _records(after)[1], key=key, revision=revision)
+            compares, writes = updated(before, after, revision)
             return Plan(after, tuple(compares), tuple(writes))
 
         return await carry_out(self.store, make, f"limits of {kind} {ref!r}")
@@ -96,14 +93,3 @@ class Limits:
                 return await names.resolve(self.store, Network, self.project, ref)
             case Kind.FLOATING:
                 return await FloatingAddresses(self.store, self.project).find(ref)
-
-
-def _records(thing: Limited) -> tuple[str, records.Records]:
-    """Return an object's main key, and all records that depend on it."""
-    match thing:
-        case Port():
-            return keys.port(thing.network, thing.id), records.of_port(thing)
-        case Network():
-            return keys.network(thing.id), records.of_network(thing)
-        case FloatingAddress():
-            return keys.floating(thing.id), records.of_floating(thing)

@@ -11,8 +11,7 @@ from typing import Unpack
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from plait.intent.commit import records
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, changed, gone
+from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, updated
 from plait.intent.errors import InUse, NotFound, Taken, counted
 from plait.intent.external.exits import is_exit, leave_subnet, leaving
 from plait.intent.lookup import listing, names
@@ -31,6 +30,7 @@ from plait.model.entities import Network, Port, Subnet
 from plait.model.host_address import refuse_reserved
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, KeyAt, PrefixUnchanged, Store
+from plait.store.kinds import records_of
 
 FIRST_ADDRESS = "first"
 """As a gateway: the first address of the prefix, where it is large enough to spare one."""
@@ -82,7 +82,7 @@ class Subnets:
                 await refuse_covered(
                     self.store, view, checks.ip(subnet.resolver), f"the resolver {subnet.resolver}"
                 )
-            compares, writes = born(records.of_subnet(subnet))
+            compares, writes = born(records_of(subnet))
             conditions = dict.fromkeys((view.unchanged, *reached, *place, *compares))
             return Plan(subnet, tuple(conditions), (*writes, touched(view.network)))
 
@@ -139,10 +139,7 @@ class Subnets:
             check_settings(after)
             if after.name != before.name:
                 await names.refuse_taken(self.store, Subnet, self.project, after.name, failed)
-            key, revision = keys.subnet(before.network, before.id), view.revisions[before.id]
-            compares, writes = changed(
-                records.of_subnet(before), records.of_subnet(after), key=key, revision=revision
-            )
+            compares, writes = updated(before, after, view.revisions[before.id])
             if after.prefix != before.prefix:
                 check_overlap(after, view.network, tuple(each for each in view.subnets if each != before))
                 _refuse_gateways_of_others(after, view)
@@ -199,7 +196,7 @@ class Subnets:
                 PrefixUnchanged(keys.address_prefix(subnet.id), claims.revision),
                 *(() if exits is None else exits.compares),
             )
-            removed = gone((*records.of_subnet(subnet), keys.cursor(subnet.id)))
+            removed = gone((*records_of(subnet), keys.cursor(subnet.id)))
             writes = (*removed, touched(view.network), *(() if exits is None else exits.writes))
             return Plan((subnet, exits is not None and not exits.are_all), compares, writes)
 
@@ -217,7 +214,7 @@ class Subnets:
         view = await load(self.store, self.project, found.network)
         subnet = next((each for each in view.subnets if each.id == found.id), None)
         if subnet is None:
-            raise names.not_found(Subnet.kind, self.project, ref)
+            raise names.not_found(Subnet, self.project, ref)
         return subnet, view
 
     async def _check_gateway(self, before: Subnet, after: Subnet, view: NetworkView) -> Sequence[Compare]:

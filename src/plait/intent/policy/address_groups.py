@@ -10,8 +10,6 @@ from dataclasses import dataclass
 
 from msgspec import UNSET, UnsetType
 
-from plait.intent.catalogue import Catalogue
-from plait.intent.commit import records
 from plait.intent.commit.transactions import (
     COMMITS_IN_FLIGHT,
     Failed,
@@ -22,15 +20,15 @@ from plait.intent.commit.transactions import (
     remove_all,
 )
 from plait.intent.errors import InUse, NotFound
-from plait.intent.lookup import names
+from plait.intent.lookup import listing, names
 from plait.intent.policy.groups import group_called
+from plait.intent.update import update
 from plait.model import checks
 from plait.model.codec import decode, encode
 from plait.model.policy import AddressEntry, AddressGroup
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, KeyAt, PrefixUnchanged, Put, Store, Write
-
-_CATALOGUE = Catalogue(AddressGroup, keys.ADDRESS_GROUPS, keys.address_group, records.of_address_group)
+from plait.store.kinds import records_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +45,7 @@ class AddressGroups:
         async def make(failed: Failed) -> Plan[AddressGroup]:
             await names.refuse_taken(self.store, AddressGroup, self.project, name, failed)
             group = AddressGroup(id=names.new_id(), name=name, project=self.project, title=title)
-            compares, writes = born(records.of_address_group(group))
+            compares, writes = born(records_of(group))
             # Rules refer to groups and address groups by id alone.
             return Plan(group, (KeyAt(keys.group(group.id), ABSENT), *compares), tuple(writes))
 
@@ -70,13 +68,13 @@ class AddressGroups:
 
     async def list(self) -> list[AddressGroup]:
         """All of the project, by name."""
-        return await _CATALOGUE.list(self.store, self.project)
+        return await listing.things(self.store, AddressGroup, keys.ADDRESS_GROUPS, self.project)
 
     async def set(
         self, ref: str, *, name: str | UnsetType = UNSET, title: str | UnsetType = UNSET
     ) -> AddressGroup:
         """Change the given fields. Raises NotFound, Taken, Invalid."""
-        return await _CATALOGUE.change(self.store, self.project, ref, {"name": name, "title": title})
+        return await update(self.store, AddressGroup, self.project, ref, {"name": name, "title": title})
 
     async def add(self, ref: str, prefixes: Sequence[str]) -> int:
         """Put prefixes or addresses in, many to a commit; how many they are. Raises NotFound, Invalid.
@@ -131,7 +129,7 @@ class AddressGroups:
                 KeyAt(keys.address_group(group.id), revision),
                 PrefixUnchanged(prefix, references.revision),
             )
-            return Plan(group, compares, tuple(gone(records.of_address_group(group))))
+            return Plan(group, compares, tuple(gone(records_of(group))))
 
         group = await carry_out(self.store, make, f"address group {ref!r}")
         entries = (await self.store.snapshot(keys.address_entry_prefix(group.id))).items
@@ -158,7 +156,7 @@ class AddressGroups:
         async def make(failed: Failed) -> Plan[None]:
             item = (await self.store.get([key])).items.get(key)
             if item is None:
-                raise names.not_found(AddressGroup.kind, self.project, group.name)
+                raise names.not_found(AddressGroup, self.project, group.name)
             return Plan(None, (KeyAt(key, item.revision),), tuple(writes))
 
         await carry_out(self.store, make, f"entries of address group {group.name!r}")

@@ -12,7 +12,6 @@ from enum import StrEnum
 
 import msgspec
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone
 from plait.intent.errors import NotFound, Sought
 from plait.intent.lookup import names
@@ -24,6 +23,7 @@ from plait.model.entities import Port
 from plait.model.policy import MAX_PRIORITY, Action, Direction, Group, Rule
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, Item, KeyAt, Put, Revision, Store, Write
+from plait.store.kinds import records_of
 
 GROUP, PORT = "group:", "port:"
 """Prefixes that distinguish a group from a port of the same name."""
@@ -144,12 +144,12 @@ class Connections:
             removed: set[str] = set()
             for key, rule in possible.items():
                 if key in wanted and key not in found:
-                    for each, value in records.of_rule(rule).items():
+                    for each, value in records_of(rule).items():
                         writes.append(Put(each, value))
                         if each.startswith(keys.NAMES):
                             compares.append(KeyAt(each, ABSENT))
                 elif key not in wanted and key in found:
-                    removed.update(records.of_rule(decode(Rule, found[key].value)))
+                    removed.update(records_of(decode(Rule, found[key].value)))
             writes.extend(gone(removed))
             for end in ends if ends[0].group.id != ends[1].group.id else ends[:1]:
                 stays = any(rule.group == end.group.id for key, rule in possible.items() if key in wanted)

@@ -10,23 +10,21 @@ from typing import Any
 
 from msgspec import UNSET, UnsetType
 
-from plait.intent.catalogue import Catalogue
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all
 from plait.intent.errors import InUse, some
 from plait.intent.lookup import listing, names
 from plait.intent.policy.rules import Rules
+from plait.intent.update import update
 from plait.model.chains import Chain
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.policy import PERSONAL, Action, Direction, Group, Logged, Rule
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Reader, Snapshot, Store
+from plait.store.kinds import records_of
 
 MEMBERS_RULE = "members"
 """The rule of a group that lets its members reach each other."""
-
-_CATALOGUE = Catalogue(Group, keys.GROUPS, keys.group, records.of_group)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,9 +60,9 @@ class Groups:
                 stateful=stateful,
                 log=log,
             )
-            everything = records.of_group(group)
+            everything = records_of(group)
             if not isolated:
-                everything |= records.of_rule(_members_rule(group))
+                everything |= records_of(_members_rule(group))
             compares, writes = born(everything)
             # Rules refer to groups and address groups by id alone.
             return Plan(group, (KeyAt(keys.address_group(group.id), ABSENT), *compares), tuple(writes))
@@ -108,9 +106,9 @@ class Groups:
         if name is not UNSET:
             check_group_name(name)
         if stateful is UNSET or (await self.get(ref)).stateful == stateful:
-            return await _CATALOGUE.change(self.store, self.project, ref, wanted)
+            return await update(self.store, Group, self.project, ref, wanted)
         wanted["stateful"] = stateful
-        return await _CATALOGUE.change(self.store, self.project, ref, wanted, check=self._without_members)
+        return await update(self.store, Group, self.project, ref, wanted, check=self._without_members)
 
     async def set_isolated(self, ref: str, *, isolated: bool) -> None:
         """Remove or add the rule that lets the members reach each other. Raises NotFound, Taken."""
@@ -141,9 +139,9 @@ class Groups:
                 PrefixUnchanged(keys.reference_prefix(group.id), references.revision),
                 PrefixUnchanged(keys.rule_prefix(group.id), rules.revision),
             )
-            removed = [*records.of_group(group)]
+            removed = [*records_of(group)]
             for item in rules.items.values():
-                removed.extend(records.of_rule(decode(Rule, item.value)))
+                removed.extend(records_of(decode(Rule, item.value)))
             return Plan((group, removed[MAX_COMMIT_OPS:]), compares, tuple(gone(removed[:MAX_COMMIT_OPS])))
 
         group, rest = await carry_out(self.store, make, f"group {ref!r}")

@@ -11,8 +11,7 @@ from functools import partial
 
 import msgspec
 
-from plait.intent.commit import records
-from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, carry_out, changed
+from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, carry_out, updated
 from plait.intent.errors import NotFound
 from plait.intent.lookup import names
 from plait.intent.ports.known_groups import refuse_mixed
@@ -83,7 +82,7 @@ class Members:
             wanted = [keys.group(group.id), *(keys.port(port.network, port.id) for port in ports)]
             found = (await self.store.get(wanted)).items
             if keys.group(group.id) not in found:
-                raise names.not_found(Group.kind, self.project, group.name)
+                raise names.not_found(Group, self.project, group.name)
             compares: list[Compare] = [KeyAt(keys.group(group.id), found[keys.group(group.id)].revision)]
             writes: list[Write] = []
             result: list[Port] = []
@@ -97,9 +96,7 @@ class Members:
                 if after == before:
                     continue
                 check_policy(after)
-                more, puts = changed(
-                    records.of_port(before), records.of_port(after), key=key, revision=found[key].revision
-                )
+                more, puts = updated(before, after, found[key].revision)
                 compares.extend(more)
                 writes.extend(puts)
             await self._refuse_mixed(result)

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, TypedDict, Unpack
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import InUse, NotFound, Sought, Taken
 from plait.intent.lookup import names
@@ -20,6 +19,7 @@ from plait.model.entities import Port
 from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, Revision, Store
+from plait.store.kinds import records_of
 
 MAX_AT_ONCE = 32
 """Rules that fit into one commit."""
@@ -101,7 +101,7 @@ class Rules:
                 await self._rule(of, direction, each, settings, compares)
                 for each, settings in zip(called, rules, strict=True)
             ]
-            more, writes = born({key: value for each in made for key, value in records.of_rule(each).items()})
+            more, writes = born({key: value for each in made for key, value in records_of(each).items()})
             return Plan(made, (*compares, *more), tuple(writes))
 
         return await carry_out(self.store, make, f"rule {name or ''} of group {group!r}")
@@ -150,7 +150,7 @@ class Rules:
                     "'plait connect' and 'plait disconnect', with --forget or not, change the whole policy",
                 )
             key = keys.rule(of.id, rule.id)
-            return Plan(rule, (KeyAt(key, revision),), tuple(gone(records.of_rule(rule))))
+            return Plan(rule, (KeyAt(key, revision),), tuple(gone(records_of(rule))))
 
         return await carry_out(self.store, make, f"rule {ref!r} of group {group!r}")
 

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from plait.intent.commit import records
 from plait.intent.commit.allocation import Search, cursors_of
 from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, born, carry_out, subject
 from plait.intent.errors import Taken
@@ -35,6 +34,7 @@ from plait.model.codec import decode, encode
 from plait.model.entities import LiveHost, Port, Subnet
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, Put, Store, Write
+from plait.store.kinds import COPY, Records, has_trait, records_of
 
 INDEPENDENT_IN_FLIGHT = 20
 """Parallel commits that can't conflict with each other: the store writes some while the next are made."""
@@ -217,7 +217,7 @@ class Creation:
                 del self._views[network]
         forget(self._groups, failed)
         for draft, port in zip(drafts, last, strict=True):
-            if failed.isdisjoint(records.of_port(port)):
+            if failed.isdisjoint(records_of(port)):
                 continue
             chosen = {addresses.text(subnet, number) for subnet, number in draft.chosen.values()}
             if draft.spec.mac is None:
@@ -291,16 +291,17 @@ def _new_records(ports: Sequence[Port]) -> tuple[list[Compare], list[Write]]:
 
     Copies need no compare: their keys contain the port's id, which its own record claims.
     """
-    claims: records.Records = {}
-    copies: records.Records = {}
+    claims: Records = {}
+    copies: Records = {}
     for port in ports:
-        own_claims, own_copies = records.claims_and_copies(port)
+        own = records_of(port)
+        own_claims = {key: value for key, value in own.items() if not has_trait(key, COPY)}
         if twice := claims.keys() & own_claims.keys():
             raise Taken(
                 f"two of the requested ports want {min(twice).rpartition('/')[2]!r}",
                 "give them different values",
             )
         claims |= own_claims
-        copies |= own_copies
+        copies |= {key: value for key, value in own.items() if key not in own_claims}
     compares, writes = born(claims)
     return compares, [*writes, *(Put(key, value) for key, value in copies.items())]

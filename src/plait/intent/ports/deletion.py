@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Iterator, Sequence
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, carry_out, gone, remove_all
 from plait.intent.errors import NotFound
 from plait.intent.lookup.uses import uses_of, uses_of_all
@@ -13,6 +12,7 @@ from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, Store
+from plait.store.kinds import records_of
 
 _SPARE_FOR_HOSTS = 6
 """Status and reach (two records) of the host, and of one that the port has just left."""
@@ -128,7 +128,7 @@ def _keys_of(port: Port, announcers: Announcers) -> list[str]:
     of_hosts += [keys.announced(host, port.network, port.id) for host in sorted(hosts)]
     of_hosts += [keys.status(host, port.id) for host in sorted(reporting)]
     beside = [keys.metadata(port.id)] if port.has_metadata else []
-    return [*records.of_port(port), *beside, *of_hosts]
+    return [*records_of(port), *beside, *of_hosts]
 
 
 async def _announcers(store: Store, ports: Sequence[Port]) -> Announcers:
@@ -149,7 +149,7 @@ def _chunks(ports: Sequence[Port]) -> Iterator[Sequence[Port]]:
     chunk: list[Port] = []
     size = 0
     for port in ports:
-        cost = len(records.of_port(port)) + port.has_metadata + _SPARE_FOR_HOSTS
+        cost = len(records_of(port)) + port.has_metadata + _SPARE_FOR_HOSTS
         if chunk and size + cost > MAX_COMMIT_OPS:
             yield chunk
             chunk, size = [], 0

@@ -9,8 +9,7 @@ from typing import Unpack
 
 import msgspec
 
-from plait.intent.commit import records
-from plait.intent.commit.transactions import Failed, Plan, carry_out, changed
+from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
 from plait.intent.errors import NotFound
 from plait.intent.lookup import names
 from plait.model.codec import decode, encode
@@ -43,10 +42,7 @@ class GuestMetadata:
             before, at = await self._read(port)
             after = msgspec.structs.replace(before or Metadata(port=port.id), **settings)
             marked = msgspec.structs.replace(port, has_metadata=True)
-            key = keys.port(port.network, port.id)
-            compares, writes = changed(
-                records.of_port(port), records.of_port(marked), key=key, revision=revision
-            )
+            compares, writes = updated(port, marked, revision)
             record = keys.metadata(port.id)
             return Plan(after, (*compares, KeyAt(record, at)), (*writes, Put(record, encode(after))))
 
@@ -58,10 +54,7 @@ class GuestMetadata:
         async def make(failed: Failed) -> Plan[Port]:
             port, revision = await names.resolve(self.store, Port, self.project, ref)
             after = msgspec.structs.replace(port, has_metadata=False)
-            key = keys.port(port.network, port.id)
-            compares, writes = changed(
-                records.of_port(port), records.of_port(after), key=key, revision=revision
-            )
+            compares, writes = updated(port, after, revision)
             return Plan(after, tuple(compares), (*writes, Delete(keys.metadata(port.id))))
 
         return await carry_out(self.store, make, f"metadata of port {ref!r}")

@@ -4,9 +4,8 @@ from dataclasses import dataclass
 
 import msgspec
 
-from plait.intent.commit import records
 from plait.intent.commit.allocation import Search, cursors_of
-from plait.intent.commit.transactions import Failed, Plan, carry_out, changed
+from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
 from plait.intent.errors import NotFound
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import load
@@ -19,8 +18,8 @@ from plait.intent.ports.port_spec import PortSpec, check_counts
 from plait.model import addresses, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port, Subnet
-from plait.store import keys
 from plait.store.api import Store
+from plait.store.kinds import records_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +62,7 @@ class SecondaryAddresses:
                 if subnet in (each.id, each.name, each.prefix) and each not in searches:
                     searches[each] = await self._search(each)
             # Another command may have given the port the chosen address in the meantime.
-            await draft.choose_again(records.of_port(before), searches)
+            await draft.choose_again(records_of(before), searches)
             for each, search in searches.items():
                 for fixed in before.addresses:
                     if fixed.subnet == each.id:
@@ -77,12 +76,7 @@ class SecondaryAddresses:
             check_counts(len(after.addresses), len(after.multicast))
             last = after
             free = await check_port(self.store, view, after)
-            compares, writes = changed(
-                records.of_port(before),
-                records.of_port(after),
-                key=keys.port(before.network, before.id),
-                revision=revision,
-            )
+            compares, writes = updated(before, after, revision)
             cursors = cursors_of(searches[each] for each in draft.searched)
             conditions, service_writes = await readdressed(self.store, before, after)
             return Plan(
@@ -107,12 +101,7 @@ class SecondaryAddresses:
                 has = ", ".join(before.ips) or "none"
                 raise NotFound(f"port {before.name!r} has no address {wanted}", f"it has {has}")
             after = msgspec.structs.replace(before, addresses=kept)
-            compares, writes = changed(
-                records.of_port(before),
-                records.of_port(after),
-                key=keys.port(before.network, before.id),
-                revision=revision,
-            )
+            compares, writes = updated(before, after, revision)
             conditions, service_writes = await readdressed(self.store, before, after)
             return Plan(after, (*compares, *conditions), (*writes, *service_writes))
 

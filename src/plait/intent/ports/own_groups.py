@@ -7,7 +7,6 @@ from collections.abc import Iterable
 
 import msgspec
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, carry_out, changed
 from plait.intent.lookup import names
 from plait.intent.ports.port_spec import check_policy
@@ -16,6 +15,7 @@ from plait.model.entities import Port
 from plait.model.policy import PERSONAL, Action, Group, Rule
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Store, Write
+from plait.store.kinds import records_of
 
 Change = tuple[list[Compare], list[Write]]
 
@@ -36,8 +36,8 @@ def joined(port: Port, revision: Revision) -> Change:
     group = group_of(port)
     after = msgspec.structs.replace(port, groups=tuple(sorted((*port.groups, group.id))))
     check_policy(after)
-    made = records.of_group(group)
-    before, more = records.of_port(port), records.of_port(after)
+    made = records_of(group)
+    before, more = records_of(port), records_of(after)
     compares, writes = changed(
         before, {**more, **made}, key=keys.port(port.network, port.id), revision=revision
     )
@@ -49,8 +49,8 @@ def left(port: Port, revision: Revision) -> Change:
     group = group_of(port)
     after = msgspec.structs.replace(port, groups=tuple(each for each in port.groups if each != group.id))
     return changed(
-        {**records.of_port(port), **records.of_group(group)},
-        records.of_port(after),
+        {**records_of(port), **records_of(group)},
+        records_of(after),
         key=keys.port(port.network, port.id),
         revision=revision,
     )
@@ -108,9 +108,9 @@ async def remains(store: Store, port: Port) -> Remains:
     references = await store.snapshot(prefix)
     there = [tuple(key.removeprefix(prefix).split("/", 1)) for key in references.items]
     others = await names.read_all(store, [keys.rule(of_group, rule) for of_group, rule in there])
-    removed = [*records.of_group(group)]
+    removed = [*records_of(group)]
     for item in (*rules.items.values(), *others.values()):
-        removed.extend(records.of_rule(decode(Rule, item.value)))
+        removed.extend(records_of(decode(Rule, item.value)))
     compares = (
         PrefixUnchanged(keys.rule_prefix(group.id), rules.revision),
         PrefixUnchanged(prefix, references.revision),

@@ -7,8 +7,7 @@ from typing import Unpack
 
 import msgspec
 
-from plait.intent.commit import records
-from plait.intent.commit.transactions import Failed, Plan, carry_out, changed
+from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
 from plait.intent.errors import IntentError
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.abilities import refuse_older_agents
@@ -184,10 +183,7 @@ class Ports:
             compares.extend(conditions)
             more_writes.extend(service_writes)
             last = after
-            key = keys.port(before.network, before.id)
-            more, writes = changed(
-                records.of_port(before), records.of_port(after), key=key, revision=revision
-            )
+            more, writes = updated(before, after, revision)
             return Plan(after, (*compares, *more), (*writes, *more_writes))
 
         return await carry_out(self.store, make, f"port {ref!r}")

@@ -11,8 +11,7 @@ from typing import Any
 
 import msgspec
 
-from plait.intent.commit import records
-from plait.intent.commit.transactions import changed
+from plait.intent.commit.transactions import updated
 from plait.intent.errors import InUse, Taken, some
 from plait.intent.lookup import names
 from plait.intent.lookup.uses import Uses, uses_of
@@ -89,8 +88,7 @@ async def carry_along(store: Store, before: Port, after: Port) -> tuple[list[Com
         raise Invalid(f"port {before.name!r} has subports, so it can't be one: choose another port")
     for subport, revision in await _read(store, uses):
         moved = msgspec.structs.replace(subport, host=after.host, sequence=subport.sequence + 1)
-        key = keys.port(subport.network, subport.id)
-        more, changes = changed(records.of_port(subport), records.of_port(moved), key=key, revision=revision)
+        more, changes = updated(subport, moved, revision)
         compares += more
         writes += changes
         if subport.host is not None:

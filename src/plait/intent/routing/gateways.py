@@ -5,8 +5,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from plait.intent.commit import records
-from plait.intent.commit.transactions import Failed, Plan, carry_out, changed
+from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
 from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup import names
@@ -130,12 +129,7 @@ class Gateways:
         for peer in sorted(state.asked):
             await planned.peek(peer)
         checked = await planned.check([after.id], leading=[], project=self.project)
-        compares, writes = changed(
-            records.of_router(state.router),
-            records.of_router(after),
-            key=keys.router(after.id),
-            revision=state.revision,
-        )
+        compares, writes = updated(state.router, after, state.revision)
         return Plan(after, tuple(dict.fromkeys((*checked, *compares))), tuple(writes))
 
     async def _refuse_second(self, state: RouterState) -> None:

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 
 import msgspec
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import Clash, IntentError, InUse, NotFound, Taken
 from plait.intent.lookup import names
@@ -28,6 +27,7 @@ from plait.model.topology import span
 from plait.model.view.way import no_router_on
 from plait.store import keys
 from plait.store.api import Compare, Store, Write
+from plait.store.kinds import Records, records_of
 
 MAX_BESIDE = 32
 """Other routers on a network: one commit compares all of them when a router joins it."""
@@ -96,7 +96,7 @@ class Interfaces:
         view = await load(self.store, self.project, found.network)
         wanted = next((each for each in view.subnets if each.id == found.id), None)
         if wanted is None:
-            raise names.not_found(Subnet.kind, self.project, subnet)
+            raise names.not_found(Subnet, self.project, subnet)
         refuse_host_uplink(view.network, "a router", "use 'plait router set-gateway ROUTER host'")
         if view.network.is_internal:
             raise IntentError(*no_router_on(view.network))
@@ -234,10 +234,10 @@ class Interfaces:
         return address
 
 
-def _own_records(interface: RouterInterface, others: RouterState) -> records.Records:
+def _own_records(interface: RouterInterface, others: RouterState) -> Records:
     """Return the records of an interface alone: `others` of its router may share the claim of its MAC."""
     claimed = {keys.mac(each.network, each.mac) for each in others.interfaces}
-    return {key: value for key, value in records.of_interface(interface).items() if key not in claimed}
+    return {key: value for key, value in records_of(interface).items() if key not in claimed}
 
 
 def _refuse_outside(view: NetworkView, subnet: Subnet, address: IPAddress) -> None:

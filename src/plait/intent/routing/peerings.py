@@ -5,7 +5,6 @@ from enum import StrEnum
 
 import msgspec
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import InUse, NotFound, Taken, some
 from plait.intent.lookup import names
@@ -16,6 +15,7 @@ from plait.model.codec import decode
 from plait.model.routers import Peering, Router
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.kinds import records_of
 
 MAX_PEERINGS = 64
 """Limit of one router: a change of its interfaces writes the records of all its peers in one commit."""
@@ -67,7 +67,7 @@ class Peerings:
             else:
                 compares = planned.unchanged(roots)
             peering = Peering(router=of.id, peer=other.id, project=of.project)
-            more, writes = born(records.of_peering(peering))
+            more, writes = born(records_of(peering))
             writes.extend(planned.touched(roots if joins else [of.id]))
             result = Peer(other, PeeringState.JOINED if joins else PeeringState.WAITING)
             return Plan(result, (*compares, *more), tuple(writes))
@@ -99,7 +99,7 @@ class Peerings:
             # Check only this side: an overlap that appears in the other side's routes must not block parting.
             compares = await planned.check(roots, leading=[of.id], project=self.project)
             peering = Peering(router=of.id, peer=other.id, project=of.project)
-            writes = (*gone(records.of_peering(peering)), *planned.touched(roots))
+            writes = (*gone(records_of(peering)), *planned.touched(roots))
             return Plan(other, compares, writes)
 
         return await carry_out(self.store, make, f"unpeering router {router!r} from {peer!r}")

@@ -6,23 +6,21 @@ from dataclasses import dataclass
 
 from msgspec import UNSET, UnsetType
 
-from plait.intent.catalogue import Catalogue
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all
 from plait.intent.commit.vnis import VniChoice
 from plait.intent.errors import InUse, some
-from plait.intent.lookup import names
+from plait.intent.lookup import listing, names
 from plait.intent.lookup.abilities import refuse_older_agents
 from plait.intent.routing.interfaces import Interfaces
 from plait.intent.routing.peerings import Peerings
 from plait.intent.routing.router_checks import RouterState, called, read_router
+from plait.intent.update import update
 from plait.model.entities import DISABLES
 from plait.model.numbers import Space
 from plait.model.routers import ROUTES_MULTICAST, Peering, Router
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
-
-_CATALOGUE = Catalogue(Router, keys.ROUTERS, keys.router, records.of_router)
+from plait.store.kinds import Records, records_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +44,7 @@ class Routers:
             id = names.new_id()
             called = id if name is None else name
             router = Router(id=id, name=called, vni=number, project=self.project, title=title)
-            compares, writes = born(records.of_router(router))
+            compares, writes = born(records_of(router))
             return Plan(router, tuple(compares), (*writes, *choice.cursor()))
 
         return await carry_out(self.store, make, f"router {name or ''}".strip())
@@ -60,12 +58,12 @@ class Routers:
         router = await self.get(ref)
         state = await read_router(self.store, router.id)
         if state is None:
-            raise names.not_found(Router.kind, self.project, ref)
+            raise names.not_found(Router, self.project, ref)
         return state
 
     async def list(self) -> list[Router]:
         """All of the project, by name."""
-        return await _CATALOGUE.list(self.store, self.project)
+        return await listing.things(self.store, Router, keys.ROUTERS, self.project)
 
     async def set(
         self,
@@ -91,7 +89,7 @@ class Routers:
             await refuse_older_agents(self.store, ROUTES_MULTICAST, "route multicast")
         if enabled is False:
             await refuse_older_agents(self.store, DISABLES, "disable routers")
-        return await _CATALOGUE.change(self.store, self.project, ref, wanted)
+        return await update(self.store, Router, self.project, ref, wanted)
 
     async def delete(self, ref: str, *, cascade: bool = False) -> Router:
         """Remove a router without interfaces and peerings; with `cascade` remove these before.
@@ -112,7 +110,7 @@ class Routers:
                 peers = [each.router.name for each in await self._states(sorted(state.asked))]
                 raise InUse(f"router {router.name!r} is to be joined to {some('router', peers)}", _WAY_OUT)
             asked = [key for other in asking for key in _records_of_request(other, router)]
-            removed = [*records.of_router(router), *asked]
+            removed = [*records_of(router), *asked]
             # Requests of other routers that don't fit into this commit may be removed before it.
             await remove_all(self.store, removed[MAX_COMMIT_OPS:])
             unchanged = KeyAt(keys.router(router.id), state.revision)
@@ -154,8 +152,8 @@ class Routers:
         return [other.router.id for other in others], [PrefixUnchanged(prefix, asked.revision)]
 
 
-def _records_of_request(other: str, router: Router) -> records.Records:
-    return records.of_peering(Peering(router=other, peer=router.id))
+def _records_of_request(other: str, router: Router) -> Records:
+    return records_of(Peering(router=other, peer=router.id))
 
 
 _WAY_OUT = "remove these first, or all at once with --force"

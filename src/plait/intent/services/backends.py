@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import Full, IntentError, NotFound, Stale, Taken
 from plait.intent.lookup import names
@@ -24,6 +23,7 @@ from plait.model.services import MAX_SLOTS, MAX_WEIGHT, Backend, Declaration, Se
 from plait.model.view.way import no_router_on
 from plait.store import keys
 from plait.store.api import Item, KeyAt, PrefixUnchanged, Put, Store
+from plait.store.kinds import records_of
 
 MAX_USES = 32
 """Services and addresses that may use one port: a change of its addresses updates them in one commit."""
@@ -110,7 +110,7 @@ class Backends:
                 is_draining=declared is not None,
                 declared=None if declared is None else _newest(declared, backends),
             )
-            compares, writes = born(records.of_backend(backend))
+            compares, writes = born(records_of(backend))
             return Plan(backend, (*found.unchanged, found.same_backends, *compares), tuple(writes))
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")
@@ -141,7 +141,7 @@ class Backends:
         async def make(failed: Failed) -> Plan[Backend]:
             found = await self._read(service, port)
             before, is_there = found.backend()
-            removed = [*records.of_backend(before), keys.backend_health(before.service, before.port)]
+            removed = [*records_of(before), keys.backend_health(before.service, before.port)]
             return Plan(before, (is_there,), tuple(gone(removed)))
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")

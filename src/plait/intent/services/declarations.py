@@ -13,7 +13,6 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from plait.intent.commit import records
 from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, gone
 from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.external.publishing import PortNumber, PublishedPorts
@@ -28,6 +27,7 @@ from plait.model.policy import Protocol
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Put, Revision, Store, Write
+from plait.store.kinds import records_of
 
 _BACKENDS_AT_ONCE = 40
 _PUBLICATIONS_AT_ONCE = 8
@@ -212,10 +212,10 @@ def _changes(
     kept = {each.id: each for each in after.publications}
     differing = [each for each in before.publications if kept.get(each.id) != each]
     for each in differing[:_PUBLICATIONS_AT_ONCE]:
-        key, had = keys.publication(each.id), records.of_publication(each)
+        key, had = keys.publication(each.id), records_of(each)
         compares.append(KeyAt(key, revisions[key]))
         if each.id in kept:
-            writes += changed(had, records.of_publication(kept[each.id]), key=key, revision=revisions[key])[1]
+            writes += changed(had, records_of(kept[each.id]), key=key, revision=revisions[key])[1]
         else:
             writes += gone(had)
     if len(differing) > _PUBLICATIONS_AT_ONCE:

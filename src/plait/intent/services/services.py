@@ -10,10 +10,8 @@ from dataclasses import dataclass
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from plait.intent.catalogue import Catalogue
-from plait.intent.commit import records
 from plait.intent.commit.allocation import Search, cursors_of
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, changed, gone, remove_all
+from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all, updated
 from plait.intent.errors import IntentError, InUse, NotFound, Taken, some
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.network_view import NetworkView, load, touched
@@ -33,8 +31,7 @@ from plait.model.entities import Subnet
 from plait.model.services import Affinity, Backend, Declaration, Service, ServicePort
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
-
-_CATALOGUE = Catalogue(Service, keys.SERVICES, keys.service, records.of_service)
+from plait.store.kinds import records_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,12 +88,7 @@ class Services:
             service_spec.check(after)
             if after.name != before.name:
                 await names.refuse_taken(self.store, Service, self.project, after.name, failed)
-            compares, writes = changed(
-                records.of_service(before),
-                records.of_service(after),
-                key=keys.service(before.id),
-                revision=revision,
-            )
+            compares, writes = updated(before, after, revision)
             if after.ports != before.ports:
                 compares.append(await self._refuse_published(before, after))
             if names_of_service(after) != names_of_service(before):
@@ -179,7 +171,7 @@ class _Making:
         for each in fixed:
             await refuse_covered(self._store, view, checks.ip(each.address), f"address {each.address}")
         named = await check_service(self._store, view, service)
-        compares, writes = born(records.of_service(service))
+        compares, writes = born(records_of(service))
         cursors = cursors_of(self._searches[each] for each in self._draft.searched)
         return Plan(service, (view.unchanged, *compares, *named), (*writes, *cursors, touched(view.network)))
 
@@ -250,12 +242,12 @@ async def delete_service(
             )
         view = await load(store, now.project, now.network)
         below = await store.snapshot(keys.service_prefix(now.id))
-        removed = [*records.of_service(now), *(write.key for use in uses.found for write in use.release())]
+        removed = [*records_of(now), *(write.key for use in uses.found for write in use.release())]
         removed += [key for key in below.items if key not in removed]
         prefix = keys.backend_prefix(now.id)
         for key, item in below.items.items():
             if key.startswith(prefix):
-                removed += [each for each in records.of_backend(decode(Backend, item.value)) if each != key]
+                removed += [each for each in records_of(decode(Backend, item.value)) if each != key]
         compares = (
             KeyAt(keys.service(now.id), revision),
             PrefixUnchanged(prefix, below.revision),

@@ -4,31 +4,17 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Self, TypeVar
 
-from plait.intent.commit.faults import kind_at
 from plait.intent.errors import NotFound
 from plait.intent.lookup.names import Named, record_key
 from plait.model.codec import decode
 from plait.model.entities import Entity, Network
 from plait.store import keys
 from plait.store.api import Item, Put, Reader, Write
+from plait.store.kinds import Trait, kinds_with, object_at
 
 E = TypeVar("E", bound=Entity)
 
-_PREFIXES = (
-    keys.NETWORKS,
-    keys.PORTS,
-    keys.METADATA,
-    keys.ROUTERS,
-    keys.GROUPS,
-    keys.ADDRESS_GROUPS,
-    keys.SERVICES,
-    keys.FUNCTIONS,
-    keys.CHAINS,
-    keys.FLOATING,
-    keys.PUBLICATIONS,
-    keys.MIRRORS,
-    keys.DOCKER,
-)
+_PREFIXES = tuple(dict.fromkeys(kind.prefix for kind in kinds_with(Trait.OF_PROJECT)))
 
 
 class Entities:
@@ -95,7 +81,7 @@ class Entities:
 
     def _write(self, writes: Iterable[Write]) -> None:
         for write in writes:
-            kind = kind_at(write.key)
+            kind = object_at(write.key)
             if kind is not None and isinstance(write, Put):
                 self._of_kind[kind][write.key] = decode(kind, write.value)
             elif kind is not None:
@@ -107,5 +93,5 @@ def decoded(writes: Iterable[Write]) -> dict[str, Entity | None]:
     return {
         write.key: decode(kind, write.value) if isinstance(write, Put) else None
         for write in writes
-        if write.key.startswith(_PREFIXES) and (kind := kind_at(write.key)) is not None
+        if write.key.startswith(_PREFIXES) and (kind := object_at(write.key)) is not None
     }

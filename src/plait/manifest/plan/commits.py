@@ -11,7 +11,6 @@ from functools import cached_property
 from itertools import takewhile
 from typing import NamedTuple
 
-from plait.intent.commit.faults import kind_at
 from plait.manifest.kinds.entities import Entities, decoded
 from plait.manifest.kinds.objects import Key
 from plait.manifest.plan.bounds import Bounds
@@ -36,6 +35,7 @@ from plait.store.api import (
     Store,
     Write,
 )
+from plait.store.kinds import object_at
 
 _ENDPOINTS = (Port, Metadata, Service, Backend, FloatingAddress, Publication)
 
@@ -145,7 +145,7 @@ def _only_adds_endpoints(commit: Commit) -> bool:
     """Whether a commit can only add connections. A change that has none but such left disturbs nothing."""
     return all(
         write == undo
-        or (kind := kind_at(write.key)) is None
+        or (kind := object_at(write.key)) is None
         or (kind in _ENDPOINTS and isinstance(undo, Delete))
         for write, undo in zip(commit.writes, commit.undo, strict=True)
     )

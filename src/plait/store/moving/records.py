@@ -5,23 +5,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from plait.model import host_uplink
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Delete, Put, Snapshot, Write
+from plait.store.kinds import LOCAL, kinds_with
 
 Records = Mapping[str, bytes]
 
-_LEASED = (
-    keys.HOSTS,
-    keys.HEALTH,
-    keys.ELECTED,
-    keys.PROBLEMS,
-    keys.OBSERVATIONS,
-    keys.OBSERVED,
-    keys.CONTROLLERS,
-    keys.CLAIMS,
-    keys.LISTED,
-)
-"""A snapshot does not show leases, and a copy without one would stay for ever."""
-_OF_ONE_STORE = (keys.STORE, *_LEASED, keys.CLUSTER, keys.ADMITTED)
-"""Fences, records under leases, and the membership in an etcd that `plait cluster` runs."""
+_OF_ONE_STORE = tuple(kind.prefix for kind in kinds_with(LOCAL))
+"""Fences, the membership in an etcd that `plait cluster` runs, and records under leases: a snapshot does not
+show leases, and a copy without one would stay for ever."""
 _OF_JOINED_HOSTS = (keys.MESH, keys.MESH_ADDRESSES, keys.GOSSIP_KEYS)
 """A target that `plait cluster` runs keeps its own."""
 MERGED = (keys.INVENTORY, keys.API_TOKENS)

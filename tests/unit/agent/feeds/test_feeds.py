@@ -13,7 +13,6 @@ from plait.agent.feeds.intent import HOSTS, IntentFeed, reach_of
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.gate import Gate
 from plait.agent.last_view import from_disk, to_disk
-from plait.intent.commit.records import of_interface, of_router
 from plait.model import codec
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.external import RouterGateway
@@ -33,6 +32,7 @@ from plait.reach.api import (
 from plait.reach.hosts import living_hosts
 from plait.store import keys
 from plait.store.api import Delete, Put
+from plait.store.kinds import records_of
 from plait.store.memory import MemoryStore
 
 RED = Network(id="red", name="red", vni=5000)
@@ -137,8 +137,8 @@ async def test_a_gateway_host_follows_its_routers_and_meets_who_is_behind_them()
         [
             Put(keys.network("red"), codec.encode(RED)),
             Put(keys.network("ext"), codec.encode(external)),
-            *(Put(key, value) for key, value in of_router(router).items()),
-            *(Put(key, value) for key, value in of_interface(interface).items()),
+            *(Put(key, value) for key, value in records_of(router).items()),
+            *(Put(key, value) for key, value in records_of(interface).items()),
         ],
     )
     async with running(IntentFeed(store, engine, interest, lambda reason: None).run()):

@@ -5,13 +5,13 @@ import msgspec
 import pytest
 
 from plait.intent import Full, Intent, IntentError, NotFound, PortSpec, Taken
-from plait.intent.commit.records import of_port
 from plait.intent.ports.port_spec import PortSettings
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import AddressPair, Endpoint, Ipv6Mode, Port, PortState, PortStatus
 from plait.store import keys
 from plait.store.api import Delete, Put
+from plait.store.kinds import records_of
 from plait.store.memory import MemoryStore
 
 
@@ -282,7 +282,7 @@ async def test_a_field_of_a_newer_version_survives_a_change(store: MemoryStore, 
     newer = port.__class__(
         **{**{f: getattr(port, f) for f in port.__struct_fields__}, "extra": (("colour", "7"),)}
     )
-    await store.commit((), tuple(Put(key, value) for key, value in of_port(newer).items()))
+    await store.commit((), tuple(Put(key, value) for key, value in records_of(newer).items()))
     assert b'"colour":7' in encode(await intent.ports.set("a", host="h2"))
 
 
@@ -378,7 +378,7 @@ async def test_two_ports_of_an_older_store_keep_names_that_differ_in_their_case(
     first = await intent.ports.create(PortSpec(network="web", name="web-a"))
     made = await intent.ports.create(PortSpec(network="web", name="b"))
     second = msgspec.structs.replace(made, name="Web-A")
-    rename = [Delete(keys.name("port", "default", "b")), *starmap(Put, of_port(second).items())]
+    rename = [Delete(keys.name("port", "default", "b")), *starmap(Put, records_of(second).items())]
     await store.commit((), rename)
     assert (await intent.ports.set("Web-A", security=False, aliases=("c",))).name == "Web-A"
     assert (await intent.ports.get("web-a")).id == first.id

@@ -1,0 +1,296 @@
+"""One declaration for each kind of record in the store. All code that handles every kind reads this table.
+
+Rule 1: `records_of` returns all records of an object. Creating writes them, changing writes the difference,
+deleting removes them, and the audit compares them with the store's. So all four agree on the claims.
+Rule 2: an object without a declaration has no records, so it can't be stored past the API's checks.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from dataclasses import KW_ONLY, dataclass
+from enum import Flag, auto
+from functools import cached_property
+from typing import Any
+
+from plait.model.chains import Chain, Function, MemberHealth, Step
+from plait.model.codec import encode
+from plait.model.docker import DockerNetwork
+from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
+from plait.model.external import Exit, FloatingAddress, Publication
+from plait.model.mesh import MeshHost
+from plait.model.metadata import Metadata
+from plait.model.mirrors import Mirror, Mirroring
+from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
+from plait.model.pool import AgentlessHost, Controller
+from plait.model.routers import Peering, Router, RouterInterface
+from plait.model.services import Backend, BackendHealth, Service
+from plait.store import keys, relations
+from plait.store.identity import HeldHost
+
+Records = dict[str, bytes]
+"""Values by their keys."""
+
+
+class Trait(Flag):
+    """How Plait treats the records of a kind."""
+
+    NONE = 0
+    OBJECT = auto()
+    """An object's own record. The API checks and logs its changes, and the audit reads it."""
+    OF_PROJECT = auto()
+    """`plait apply` reads it for its plans."""
+    CLAIM = auto()
+    """Something that only one object can have, such as a name. It is written with that object."""
+    COPY = auto()
+    """A copy or an index, whose key contains the id of its object. It is written with that object."""
+    LOCAL = auto()
+    """It stays out of backups and moves: it is under a lease, or has a meaning only in this store."""
+    BUNDLED = auto()
+    """It has been reviewed for secrets, and may leave the cluster in a support bundle."""
+
+
+NONE, OBJECT, CLAIM, COPY = Trait.NONE, Trait.OBJECT, Trait.CLAIM, Trait.COPY
+LOCAL, BUNDLED = Trait.LOCAL, Trait.BUNDLED
+INTENT = Trait.OBJECT | Trait.OF_PROJECT
+
+
+@dataclass(frozen=True)
+class RecordKind:
+    """The records whose keys have a `pattern`; an object's placeholders are the names of its fields."""
+
+    pattern: str
+    traits: Trait
+    type: "type[Entity] | None" = None
+    """None: the value is plain text, or only its own writer and reader decode it."""
+    _: KW_ONLY
+    derived: Callable[[Any], Iterable[tuple[str, str | Entity]]] = lambda _: ()
+    needs: Callable[[Any], Iterable[str]] = lambda _: ()
+    """See `relations.py`."""
+    names: str = ""
+    """The kind's word in the claims of names, if the objects have names in their project."""
+    has_name: Callable[[Any], bool] = lambda _: True
+    command: str = ""
+    """The command that lists the objects, if that is not their `type.kind`."""
+    view_id: str = ""
+    """The pattern of the record's id in a host's view, if agents read it into their views."""
+    view_set: str = ""
+    """The set of a view that has all such records below one object (`model/view/kinds.py`)."""
+
+    @cached_property
+    def prefix(self) -> str:
+        """The common beginning of all keys."""
+        return self.pattern.partition("{")[0]
+
+    @cached_property
+    def folder(self) -> str:
+        return folder_of(self.pattern)
+
+    @cached_property
+    def fields(self) -> dict[str, int]:
+        """The placeholders, each with its position among the segments of a key."""
+        return {each[1:-1]: at for at, each in enumerate(self.pattern.split("/")) if each.startswith("{")}
+
+    @cached_property
+    def _literals(self) -> list[tuple[int, str]]:
+        return [(at, each) for at, each in enumerate(self.pattern.split("/")) if not each.startswith("{")]
+
+    def key(self, *values: str) -> str:
+        """Return the key with the first of these values for the placeholders; "/" is written as "_"."""
+        return self.pattern.format_map(
+            {field: value.replace("/", "_") for field, value in zip(self.fields, values, strict=False)}
+        )
+
+    def matches(self, segments: list[str]) -> bool:
+        return all(at < len(segments) and segments[at] == word for at, word in self._literals)
+
+    def id_in_view(self, key: str) -> str | None:
+        """Return the id that the record has in a view; None if views lack it, or the key is too short."""
+        last = self.pattern.count("/")
+        segments = key.split("/", last)
+        if not self.view_id or len(segments) <= last:
+            return None
+        values = {field: segments[at] for field, at in self.fields.items()}
+        if "prefix" in values:  # An IP prefix is the only value that contains "/".
+            values["prefix"] = values["prefix"].replace("_", "/")
+        return self.view_id.format_map(values)
+
+
+# A type's own record comes before its copies, and a key belongs to the first pattern that matches it.
+# fmt: off
+KINDS = (
+    # -- Objects of projects
+    RecordKind(keys.network("{id}"), INTENT | BUNDLED, Network, names="network",
+               derived=relations.of_network, view_id="{id}"),
+    RecordKind(keys.subnet("{network}", "{id}"), INTENT | BUNDLED, Subnet, names="subnet",
+               needs=relations.subnet_needs, view_id="{id}", view_set="subnets"),
+    RecordKind(keys.port("{network}", "{id}"), INTENT | BUNDLED, Port, names="port",
+               derived=relations.of_port, needs=relations.port_needs),
+    RecordKind(keys.metadata("{port}"), INTENT | BUNDLED, Metadata, view_id="{port}"),
+    RecordKind(keys.router("{id}"), INTENT | BUNDLED, Router, names="router",
+               derived=relations.of_router, needs=relations.router_needs, view_id="{id}"),
+    RecordKind(keys.router_interface("{router}", "{subnet}"), INTENT | BUNDLED, RouterInterface,
+               derived=relations.of_interface, needs=relations.interface_needs,
+               view_id="{router}/{subnet}", view_set="interfaces"),
+    RecordKind(keys.peering("{router}", "{peer}"), INTENT | BUNDLED, Peering,
+               derived=relations.of_peering, needs=relations.peering_needs,
+               view_id="{router}/{peer}", view_set="peerings"),
+    RecordKind(keys.group("{id}"), INTENT | BUNDLED, Group,
+               names="group", has_name=lambda group: not group.is_personal,
+               needs=relations.group_needs, view_id="{id}"),
+    RecordKind(keys.rule("{group}", "{id}"), INTENT | BUNDLED, Rule,
+               derived=relations.of_rule, needs=relations.rule_needs, view_id="{id}", view_set="rules"),
+    RecordKind(keys.address_group("{id}"), INTENT | BUNDLED, AddressGroup,
+               names="address-group", command="addresses"),
+    RecordKind(keys.address_entry("{group}", "{prefix}"), INTENT | BUNDLED, AddressEntry,
+               needs=relations.entry_needs, view_id="{group}/{prefix}", view_set="entries"),
+    RecordKind(keys.service("{id}"), INTENT | BUNDLED, Service, names="service",
+               derived=relations.of_service, needs=relations.service_needs, view_id="{id}"),
+    RecordKind(keys.backend("{service}", "{port}"), INTENT | BUNDLED, Backend,
+               derived=relations.of_backend, needs=relations.backend_needs,
+               view_id="{service}/{port}", view_set="backends"),
+    RecordKind(keys.backend_health("{service}", "{port}"), INTENT | BUNDLED, BackendHealth,
+               needs=relations.backend_health_needs, view_id="{service}/{port}", view_set="healths"),
+    RecordKind(keys.function("{id}"), INTENT | BUNDLED, Function, names="function",
+               derived=relations.of_function, needs=relations.function_needs),
+    RecordKind(keys.chain("{id}"), INTENT | BUNDLED, Chain, names="chain",
+               derived=relations.of_chain, needs=relations.chain_needs, view_id="{id}"),
+    RecordKind(keys.member_health("{chain}", "{function}", "{port}"), INTENT | BUNDLED, MemberHealth,
+               needs=relations.member_health_needs,
+               view_id="{chain}/{function}/{port}", view_set="member healths"),
+    RecordKind(keys.floating("{id}"), INTENT | BUNDLED, FloatingAddress,
+               names=relations.FLOATING, command="floating",
+               derived=relations.of_floating, needs=relations.floating_needs),
+    RecordKind(keys.publication("{id}"), INTENT | BUNDLED, Publication,
+               names=relations.PUBLICATION, command="published",
+               derived=relations.of_publication, needs=relations.publication_needs),
+    RecordKind(keys.mirror("{id}"), INTENT | BUNDLED, Mirror, names="mirror",
+               derived=relations.of_mirror, needs=relations.mirror_needs),
+    RecordKind(keys.docker("{host}", "{id}"), INTENT | BUNDLED, DockerNetwork,
+               derived=relations.of_docker, needs=relations.docker_needs),
+
+    # -- Objects of the cluster
+    RecordKind(keys.inventory("{name}"), OBJECT | BUNDLED, Host),
+    RecordKind(keys.agentless("{name}"), OBJECT | BUNDLED, AgentlessHost,
+               needs=relations.agentless_host_needs),
+    RecordKind(keys.controller("{name}"), OBJECT | LOCAL | BUNDLED, Controller),
+    RecordKind(keys.mesh_host("{name}"), OBJECT | BUNDLED, MeshHost, derived=relations.of_mesh_host),
+    RecordKind(keys.exit("{host}", "{network}"), OBJECT | BUNDLED, Exit,
+               derived=relations.of_exit, needs=relations.exit_needs, view_id="{network}/{host}"),
+
+    # -- Copies below the prefixes that agents follow
+    RecordKind(keys.bound("{host}", "{id}"), COPY | BUNDLED, Port, view_id="{id}"),
+    RecordKind(keys.router_on_network("{network}", "{router}", "{subnet}"), COPY | BUNDLED, RouterInterface),
+    RecordKind(keys.service_on_network("{network}", "{service}"), COPY | BUNDLED),
+    RecordKind(keys.chain_on_network("{network}", "{chain}", "{function}"), COPY | BUNDLED),
+    RecordKind(keys.floating_of_network("{network}", "{id}"), COPY | BUNDLED, FloatingAddress,
+               view_id="{id}", view_set="floating of network"),
+    RecordKind(keys.publication_on_network("{network}", "{id}"), COPY | BUNDLED, Publication,
+               view_id="{id}", view_set="publications"),
+    RecordKind(keys.mirroring("{network}", "{mirror}"), COPY | BUNDLED, Mirroring,
+               view_id="{network}/{mirror}", view_set="mirrors on"),
+    RecordKind(keys.step("{chain}", "{function}"), COPY | BUNDLED, Step,
+               view_id="{chain}/{function}", view_set="steps"),
+    RecordKind(keys.external("{physical}", "{network}"), COPY | BUNDLED),
+    RecordKind(keys.gateway_host("{host}", "{router}"), COPY | BUNDLED),
+
+    # -- Claims and indexes
+    RecordKind(keys.name("{kind}", "{project}", "{name}"), CLAIM | BUNDLED),
+    RecordKind(keys.ALLOCATIONS + "{what}", CLAIM | BUNDLED),
+    RecordKind(keys.used("{port}", "{kind}", "{id}"), CLAIM | BUNDLED),
+    RecordKind(keys.TITLED + "{what}", COPY | BUNDLED),
+    RecordKind(keys.member("{group}", "{port}"), COPY | BUNDLED),
+    RecordKind(keys.called("{network}", "{name}", "{port}"), COPY | BUNDLED),
+    RecordKind(keys.address_pairs("{network}", "{port}"), COPY | BUNDLED),
+    RecordKind(keys.reference("{group}", "{of_group}", "{rule}"), COPY | BUNDLED),
+    RecordKind(keys.asked("{router}", "{by}"), COPY | BUNDLED),
+    RecordKind(keys.gateway("{network}", "{router}"), COPY | BUNDLED),
+    RecordKind(keys.docked("{network}", "{host}", "{id}"), COPY | BUNDLED),
+    RecordKind(keys.cursor("{space}"), BUNDLED),
+
+    # -- Reports of hosts
+    RecordKind(keys.host("{name}"), LOCAL | BUNDLED, LiveHost),
+    RecordKind(keys.health("{host}"), LOCAL | BUNDLED, Health),
+    RecordKind(keys.held("{host}"), LOCAL | BUNDLED, HeldHost),
+    RecordKind(keys.status("{host}", "{port}"), BUNDLED, PortStatus),
+    RecordKind(keys.reach("{network}", "{port}", "{host}"), BUNDLED),
+    RecordKind(keys.announced("{host}", "{network}", "{port}"), BUNDLED),
+    RecordKind(keys.LISTED + "{what}", LOCAL | BUNDLED),
+    RecordKind(keys.problems("{reporter}"), LOCAL | BUNDLED),
+    RecordKind(keys.observed("{host}", "{observation}"), LOCAL),
+
+    # -- The cluster's own state
+    RecordKind(keys.STORE + "{what}", LOCAL | BUNDLED),
+    RecordKind(keys.CLUSTER + "{what}", LOCAL),
+    RecordKind(keys.admitted("{host}"), LOCAL | BUNDLED),
+    RecordKind(keys.claim("{host}"), LOCAL | BUNDLED),
+    RecordKind(keys.elected("{work}"), LOCAL | BUNDLED),
+    RecordKind(keys.OBSERVATIONS + "{number}", LOCAL),
+    RecordKind(keys.rekey("{host}"), BUNDLED),
+    RecordKind(keys.leftover("{id}"), BUNDLED),
+    RecordKind(keys.swarm("{pool}", "{address}"), BUNDLED),
+    RecordKind(keys.service_labels("{swarm}"), NONE),
+    RecordKind(keys.api_token("{name}"), NONE),
+    RecordKind(keys.GOSSIP_KEYS, NONE),
+)
+# fmt: on
+
+
+def folder_of(key: str) -> str:
+    """Return the first word of a key behind the root."""
+    return key.removeprefix(keys.ROOT).partition("/")[0]
+
+
+_OF_TYPE = {kind.type: kind for kind in reversed(KINDS)}
+_IN_FOLDER = defaultdict[str, list[RecordKind]](list)
+for _kind in KINDS:
+    _IN_FOLDER[_kind.folder].append(_kind)
+
+
+def kinds_with(traits: Trait) -> list[RecordKind]:
+    """Return the kinds that have any of these traits."""
+    return [kind for kind in KINDS if kind.traits & traits]
+
+
+def kind_of(type: type[Entity]) -> RecordKind:
+    """Return the kind of a type's own records. Raises KeyError if it has no declaration."""
+    return _OF_TYPE[type]
+
+
+def kind_at(key: str) -> RecordKind | None:
+    """Return the kind of the record at a key; None if this version knows none."""
+    segments = key.split("/")
+    return next((kind for kind in _IN_FOLDER.get(folder_of(key), ()) if kind.matches(segments)), None)
+
+
+def has_trait(key: str, traits: Trait) -> bool:
+    """Whether the record at a key has any of these traits."""
+    return (kind := kind_at(key)) is not None and bool(kind.traits & traits)
+
+
+def type_at(key: str) -> type[Entity] | None:
+    """Return the type of the object, copy or report at a key."""
+    return None if (kind := kind_at(key)) is None else kind.type
+
+
+def object_at(key: str) -> type[Entity] | None:
+    """Return the type of the object whose own record has this key; None for copies, claims and reports."""
+    return kind.type if (kind := kind_at(key)) is not None and OBJECT in kind.traits else None
+
+
+def key_of(thing: Entity) -> str:
+    """Return the key of an object's own record."""
+    kind = _OF_TYPE[type(thing)]
+    return kind.key(*(getattr(thing, field) for field in kind.fields))
+
+
+def records_of(thing: Any) -> Records:
+    """Return all records of an object: its own first, then its claims, copies and indexes."""
+    kind, own = _OF_TYPE[type(thing)], encode(thing)
+    records = {key_of(thing): own}
+    if kind.names and kind.has_name(thing):
+        records[keys.name(kind.names, thing.project, thing.name)] = thing.id.encode()
+    if isinstance(thing, Titled) and thing.title:
+        records[keys.titled(thing.kind, thing.project, thing.title, thing.id)] = thing.name.encode()
+    for key, value in kind.derived(thing):
+        records[key] = value.encode() if isinstance(value, str) else own if value is thing else encode(value)
+    return records

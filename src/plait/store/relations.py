@@ -1,0 +1,301 @@
+"""What belongs to an object in the store, and what it refers to. `kinds.py` assigns these functions to kinds.
+
+of_KIND      the claims, copies and indexes that are written with the object, besides its name and title
+KIND_needs   the keys of the records that must exist as long as the object does
+"""
+
+from collections.abc import Iterator
+
+import msgspec
+
+from plait.model.chains import Chain, Function, MemberHealth, Step
+from plait.model.dns_names import names_of_port, names_of_service
+from plait.model.docker import DockerNetwork
+from plait.model.entities import Entity, FixedAddress, Network, Port, Subnet
+from plait.model.external import Exit, FloatingAddress, Publication
+from plait.model.mesh import MeshHost
+from plait.model.mirrors import Mirror
+from plait.model.policy import PERSONAL, AddressEntry, Group, Rule
+from plait.model.pool import AgentlessHost
+from plait.model.routers import Peering, Router, RouterInterface
+from plait.model.segments import place_of
+from plait.model.services import Backend, BackendHealth, Service
+from plait.store import keys
+
+Derived = Iterator[tuple[str, str | Entity]]
+"""Keys with their values. The value of a claim is the id of its owner."""
+
+FLOATING = "floating"
+PUBLICATION = "publication"
+"""The kinds as they appear in the keys of name claims and of a port's uses."""
+SUBPORT = "subport"
+"""The kind of a port's use by a subport, whose key ends in the VLAN tag."""
+
+
+def _claims_in(network: str, mac: str | None, addresses: tuple[FixedAddress, ...], owner: str) -> Derived:
+    if mac is not None:
+        yield keys.mac(network, mac), owner
+    for fixed in addresses:
+        yield keys.address(fixed.subnet, fixed.address), owner
+
+
+def _subnets_in(network: str, addresses: tuple[FixedAddress, ...]) -> Iterator[str]:
+    yield keys.network(network)
+    yield from (keys.subnet(network, fixed.subnet) for fixed in addresses)
+
+
+# -- networks and ports
+
+
+def of_network(network: Network) -> Derived:
+    """Its VNI; of an external network also its places on physical ones."""
+    yield keys.vni(network.vni), network.id
+    for physical, vlan in map(place_of, network.segments):
+        yield keys.external(physical, network.id), network.name
+        if vlan is not None:
+            yield keys.vlan(physical, vlan), network.id
+
+
+def subnet_needs(subnet: Subnet) -> Iterator[str]:
+    yield keys.network(subnet.network)
+
+
+def of_port(port: Port) -> Derived:
+    """Its MAC, addresses and DNS names; its place in its groups, and its tag at its parent; on a host also
+    its copy there, and its device."""
+    yield from _claims_in(port.network, port.mac, port.addresses, port.id)
+    for group in port.groups:
+        yield keys.member(group, port.id), port.name
+    for name in names_of_port(port):
+        if name != port.name:
+            yield keys.called(port.network, name, port.id), port.name
+    if port.address_pairs:
+        yield keys.address_pairs(port.network, port.id), msgspec.json.encode(port.address_pairs).decode()
+    if port.parent is not None:
+        yield keys.used(port.parent, SUBPORT, str(port.vlan)), port.id
+    if port.host is not None:
+        yield keys.bound(port.host, port.id), port
+        if port.device is not None:
+            yield keys.device(port.host, port.device), port.id
+
+
+def port_needs(port: Port) -> Iterator[str]:
+    yield from _subnets_in(port.network, port.addresses)
+    yield from map(keys.group, port.groups)
+    if port.has_metadata:
+        yield keys.metadata(port.id)
+
+
+# -- routing
+
+
+def of_router(router: Router) -> Derived:
+    """Its VNI; its gateway's network, hosts and addresses."""
+    yield keys.vni(router.vni), router.id
+    if (gateway := router.gateway) is not None:
+        yield keys.gateway(gateway.network, router.id), router.name
+        for host in gateway.hosts:
+            yield keys.gateway_host(host, router.id), router.name
+        yield from _claims_in(gateway.network, gateway.mac, gateway.addresses, router.id)
+
+
+def router_needs(router: Router) -> Iterator[str]:
+    if router.gateway is not None:
+        yield from _subnets_in(router.gateway.network, router.gateway.addresses)
+
+
+def of_interface(interface: RouterInterface) -> Derived:
+    """Its copy below its network, its MAC and its address."""
+    yield keys.router_on_network(interface.network, interface.router, interface.subnet), interface
+    yield keys.mac(interface.network, interface.mac), interface.router
+    yield keys.address(interface.subnet, interface.address), interface.router
+
+
+def interface_needs(interface: RouterInterface) -> Iterator[str]:
+    yield keys.router(interface.router)
+    yield keys.subnet(interface.network, interface.subnet)
+
+
+def of_peering(peering: Peering) -> Derived:
+    """The index by which the other router finds the request."""
+    yield keys.asked(peering.peer, peering.router), peering.router
+
+
+def peering_needs(peering: Peering) -> Iterator[str]:
+    yield from (keys.router(peering.router), keys.router(peering.peer))
+
+
+# -- policy
+
+
+def group_needs(group: Group) -> Iterator[str]:
+    if group.is_personal:
+        yield keys.member(group.id, group.id.removeprefix(PERSONAL))
+    else:
+        yield from map(keys.chain, group.chains)
+
+
+def of_rule(rule: Rule) -> Derived:
+    """Its name within its group, and its reference to another security group or address group."""
+    yield keys.name(Rule.kind, rule.group, rule.name), rule.id
+    if rule.remote_set is not None:
+        yield keys.reference(rule.remote_set, rule.group, rule.id), rule.name
+
+
+def rule_needs(rule: Rule) -> Iterator[str]:
+    yield keys.group(rule.group)
+    if rule.remote_group is not None:
+        yield keys.group(rule.remote_group)
+    if rule.address_group is not None:
+        yield keys.address_group(rule.address_group)
+
+
+def entry_needs(entry: AddressEntry) -> Iterator[str]:
+    yield keys.address_group(entry.group)
+
+
+# -- services and chains
+
+
+def of_service(service: Service) -> Derived:
+    """Its DNS names in its network, its own name first; its MAC and addresses."""
+    names = dict.fromkeys((service.name.lower(), *names_of_service(service)))
+    yield keys.service_on_network(service.network, service.id), " ".join(names)
+    yield from _claims_in(service.network, service.mac, service.addresses, service.id)
+
+
+def service_needs(service: Service) -> Iterator[str]:
+    return _subnets_in(service.network, service.addresses)
+
+
+def of_backend(backend: Backend) -> Derived:
+    """The service's use of the port."""
+    yield keys.used(backend.port, Service.kind, backend.service), backend.service
+
+
+def backend_needs(backend: Backend) -> Iterator[str]:
+    yield from (keys.service(backend.service), keys.port(backend.network, backend.port))
+
+
+def backend_health_needs(health: BackendHealth) -> Iterator[str]:
+    yield keys.backend(health.service, health.port)
+
+
+def of_function(function: Function) -> Derived:
+    """Its uses of ports; in a chain also its copy there, and the chain's place in its networks."""
+    for member in function.members:
+        yield from ((keys.used(port, Function.kind, function.id), function.id) for port in member.ports)
+    if (chain := function.chain) is not None:
+        yield keys.step(chain, function.id), Step(chain=chain, function=function)
+        for network in function.networks:
+            yield keys.chain_on_network(network, chain, function.id), function.id
+
+
+def function_needs(function: Function) -> Iterator[str]:
+    for member in function.members:
+        yield from map(keys.port, function.networks, member.ports)
+    if function.chain is not None:
+        yield keys.chain(function.chain)
+
+
+def of_chain(chain: Chain) -> Derived:
+    """Its position."""
+    yield f"{keys.chain_positions(chain.project)}{chain.position}", chain.id
+
+
+def chain_needs(chain: Chain) -> Iterator[str]:
+    yield from map(keys.group, sorted(chain.groups))
+    yield from (keys.step(chain.id, function) for function in chain.functions)
+
+
+def member_health_needs(health: MemberHealth) -> Iterator[str]:
+    yield keys.step(health.chain, health.function)
+    yield keys.used(health.port, Function.kind, health.function)
+
+
+# -- external networks
+
+
+def of_floating(floating: FloatingAddress) -> Derived:
+    """Its MAC and address. With a port it has a copy below the port's network and a use of the port; with a
+    router it has a copy below its own network."""
+    yield keys.mac(floating.network, floating.mac), floating.id
+    yield keys.address(floating.subnet, floating.address), floating.id
+    if floating.port is not None and floating.port_network is not None:
+        yield keys.floating_of_network(floating.port_network, floating.id), floating
+        yield keys.used(floating.port, FLOATING, floating.id), floating.name
+    if floating.router is not None:
+        yield keys.floating_of_network(floating.network, floating.id), floating
+
+
+def floating_needs(floating: FloatingAddress) -> Iterator[str]:
+    yield keys.subnet(floating.network, floating.subnet)
+    if floating.port is not None and floating.port_network is not None:
+        yield keys.port(floating.port_network, floating.port)
+
+
+def of_publication(published: Publication) -> Derived:
+    """Its copy below its external network, its number, and its uses of the target port or service and of its
+    floating IP, if it has one."""
+    yield keys.publication_on_network(published.network, published.id), published
+    number = keys.published(published.network, str(published.protocol), published.number, published.holder)
+    yield number, published.id
+    for used in filter(None, (published.port or published.service, published.floating)):
+        yield keys.used(used, PUBLICATION, published.id), published.name
+
+
+def publication_needs(published: Publication) -> Iterator[str]:
+    yield keys.network(published.network)
+    if published.port is not None and published.port_network is not None:
+        yield keys.port(published.port_network, published.port)
+    if published.service is not None:
+        yield keys.service(published.service)
+    if published.floating is not None:
+        yield keys.floating(published.floating)
+
+
+def of_exit(exit: Exit) -> Derived:
+    """The host's MAC and SNAT addresses. Its agent claims them while the network is as it was read."""
+    return _claims_in(exit.network, exit.mac, exit.addresses, exit.id)
+
+
+def exit_needs(exit: Exit) -> Iterator[str]:
+    return _subnets_in(exit.network, exit.addresses)
+
+
+# -- mirrors
+
+
+def of_mirror(mirror: Mirror) -> Derived:
+    """Its VNI, its parts below their networks, and its uses of ports and networks."""
+    yield keys.vni(mirror.vni), mirror.id
+    yield from ((keys.mirroring(each.network, mirror.id), each) for each in mirror.mirrorings())
+    yield from ((keys.used(each.id, Mirror.kind, mirror.id), mirror.id) for each in mirror.tapped)
+
+
+def mirror_needs(mirror: Mirror) -> Iterator[str]:
+    for each in mirror.tapped:
+        yield keys.port(each.network, each.port) if each.port else keys.network(each.network)
+
+
+# -- hosts
+
+
+def of_mesh_host(host: MeshHost) -> Derived:
+    """Its address in the mesh."""
+    yield keys.mesh_address(host.address), host.name
+
+
+def agentless_host_needs(host: AgentlessHost) -> Iterator[str]:
+    yield keys.inventory(host.name)
+
+
+def of_docker(docker: DockerNetwork) -> Derived:
+    """The index from Plait's network to this one, with its subnets."""
+    subnets = dict.fromkeys(pool.subnet for pool in docker.pools)
+    yield keys.docked(docker.network, docker.host, docker.id), " ".join((docker.host, *subnets))
+
+
+def docker_needs(docker: DockerNetwork) -> Iterator[str]:
+    yield keys.network(docker.network)
+    yield from (keys.subnet(docker.network, pool.subnet) for pool in docker.pools)

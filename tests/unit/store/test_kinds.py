@@ -1,0 +1,71 @@
+"""The table of kinds covers the whole layout of the store."""
+
+import inspect
+
+import pytest
+
+from plait.model.entities import Entity, Port, Subnet
+from plait.model.policy import AddressEntry
+from plait.store import keys
+from plait.store.kinds import (
+    BUNDLED,
+    KINDS,
+    OBJECT,
+    RecordKind,
+    key_of,
+    kind_at,
+    kinds_with,
+    object_at,
+    records_of,
+    type_at,
+)
+
+NO_KEYS = ("is_subnet", "swarm_pool")
+
+
+def test_every_key_of_the_layout_has_a_kind() -> None:
+    functions = (each for name, each in inspect.getmembers(keys, inspect.isfunction) if name not in NO_KEYS)
+    made = [each(*["1"] * len(inspect.signature(each).parameters)) for each in functions]
+    made += (each for name, each in vars(keys).items() if name.isupper() and isinstance(each, str))
+    records = [key for key in made if not key.endswith("/")]
+    assert len(records) > 60
+    assert [key for key in records if kind_at(key) is None] == []
+
+
+@pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.pattern.removeprefix(keys.ROOT))
+def test_no_earlier_pattern_takes_the_keys_of_a_kind(kind: RecordKind) -> None:
+    assert kind_at(kind.key("1", "2", "3")) is kind
+
+
+def test_the_placeholders_of_an_object_are_its_fields() -> None:
+    assert [kind for kind in kinds_with(OBJECT) if set(kind.fields) - {*kind.type.__struct_fields__}] == []
+
+
+def test_the_kinds_of_one_folder_are_all_in_bundles_or_all_not() -> None:
+    bundled = {kind.folder for kind in kinds_with(BUNDLED)}
+    assert [kind for kind in KINDS if kind.folder in bundled and BUNDLED not in kind.traits] == []
+
+
+def test_an_object_without_a_declaration_has_no_records() -> None:
+    class Undeclared(Entity, frozen=True):
+        pass
+
+    with pytest.raises(KeyError):
+        records_of(Undeclared())
+
+
+def test_a_copy_has_a_type_but_is_no_object() -> None:
+    assert (type_at(keys.bound("h1", "p")), object_at(keys.bound("h1", "p"))) == (Port, None)
+    assert object_at(keys.subnet("n", "s")) is Subnet
+
+
+@pytest.mark.parametrize("key", ["", "other/v1/port/n/p", keys.NETWORKS + "n", keys.NETWORKS + "n/newer/1"])
+def test_a_foreign_short_or_newer_key_has_no_kind(key: str) -> None:
+    assert kind_at(key) is None
+
+
+def test_the_id_of_an_entry_keeps_its_prefix_through_its_key() -> None:
+    entry = AddressEntry(group="a_b", prefix="10.0.0.0/8")
+    key = key_of(entry)
+    assert key == keys.address_entry("a_b", "10.0.0.0/8")
+    assert kind_at(key).id_in_view(key) == entry.id
