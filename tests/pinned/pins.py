@@ -9,7 +9,6 @@ import os
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import get_args
 from unittest.mock import patch
 
 import msgspec
@@ -25,7 +24,8 @@ from plait.apps import APP_NAMES
 from plait.cli.document import commands
 from plait.cli.main import cli
 from plait.compile import app_of, compile_all
-from plait.model.view.records import Change, ViewRecord
+from plait.model.view.kinds import VIEW_KINDS
+from plait.model.view.records import Change
 
 Texts = Iterator[tuple[str, str]]
 DIGESTS = Path(__file__).parent / "digests"
@@ -81,9 +81,8 @@ def store(world: World) -> Texts:
 def state_cache(world: World) -> Texts:
     kinds: dict[str, str] = {}
     for _, view in views(world):
-        # A view lists its records without their ids, which the test needs for the keys.
-        for kind in get_args(ViewRecord):
-            changes = [Change(kind, id, each) for id, each in sorted(view._records[kind].items())]
+        for kind in VIEW_KINDS:
+            changes = [Change(kind, id, view.get(kind, id)) for id in sorted(view.ids(kind))]
             for key, value in to_disk(changes):
                 name = key.partition("/")[0]
                 kinds[name] = f"{kinds.get(name, '')}{key} is_own={is_own(key)} {value.decode()}\n"

@@ -10,29 +10,12 @@ import msgspec
 import structlog
 
 from plait.model import codec
-from plait.model.asking import Asking, Question
-from plait.model.chains import Chain, MemberHealth, Step
 from plait.model.checks import Invalid
-from plait.model.direct import DirectConnection
-from plait.model.entities import Endpoint, Entity, LiveHost, Network, Port, Subnet
-from plait.model.external import Exit, FloatingAddress, Publication
-from plait.model.metadata import Metadata
-from plait.model.mirrors import Mirroring
-from plait.model.policy import AddressEntry, Group, Rule
-from plait.model.routers import Peering, Router, RouterInterface
-from plait.model.services import Backend, BackendHealth, Service
+from plait.model.entities import Entity, Network, Port
+from plait.model.view.kinds import VIEW_KINDS
 from plait.model.view.records import (
     Change,
-    Claim,
-    DirectHere,
-    LearnedAddresses,
-    Neighbour,
-    Number,
-    RemotePrefix,
-    Restraint,
-    Subscription,
     ViewRecord,
-    Withheld,
 )
 from plait.model.view.view import View
 from plait.store import keys
@@ -40,54 +23,14 @@ from plait.store.identity import Known
 
 log = structlog.get_logger("plait.lastview")
 
-_KINDS: dict[str, type[ViewRecord]] = {
-    "port": Port,
-    "endpoint": Endpoint,
-    "network": Network,
-    "subnet": Subnet,
-    "host": LiveHost,
-    "router": Router,
-    "interface": RouterInterface,
-    "peering": Peering,
-    "group": Group,
-    "rule": Rule,
-    "address": AddressEntry,
-    "floating": FloatingAddress,
-    "publication": Publication,
-    "exit": Exit,
-    "service": Service,
-    "backend": Backend,
-    "backend-health": BackendHealth,
-    "metadata": Metadata,
-    "chain": Chain,
-    "step": Step,
-    "member-health": MemberHealth,
-    "mirroring": Mirroring,
-    "neighbour": Neighbour,
-    "withheld": Withheld,
-    "direct": DirectHere,
-    "direct-connection": DirectConnection,
-    "remote-prefix": RemotePrefix,
-    "number": Number,
-    "subscription": Subscription,
-    "claim": Claim,
-    "learned": LearnedAddresses,
-    "asking": Asking,
-    "question": Question,
-    "restraint": Restraint,
-}
+_KINDS = {kind.cached_as: type for type, kind in VIEW_KINDS.items() if kind.cached_as}
 _KNOWN_STORE = "known-store/"
-_OWN = (
-    *(Neighbour, Withheld, Number, Subscription, Claim, LearnedAddresses),
-    *(DirectHere, DirectConnection, Restraint),
-)
-_PREFIXES = {kind: prefix for prefix, kind in _KINDS.items()}
 
 
 def to_disk(changes: Iterable[Change]) -> Iterator[tuple[str, bytes | None]]:
     """The records of those changes that are kept."""
     for change in changes:
-        if (prefix := _PREFIXES.get(change.type)) is not None:
+        if prefix := VIEW_KINDS[change.type].cached_as:
             yield f"{prefix}/{change.id}", None if change.value is None else _encode(change.value)
 
 
@@ -107,7 +50,8 @@ def from_disk(records: Mapping[str, bytes]) -> Iterator[Change]:
 
 def is_own(key: str) -> bool:
     """Whether only this host has the record, so that it can't be read from the store again."""
-    return key == _KNOWN_STORE or _KINDS.get(key.partition("/")[0]) in _OWN
+    type = _KINDS.get(key.partition("/")[0])
+    return key == _KNOWN_STORE or (type is not None and VIEW_KINDS[type].is_own)
 
 
 def known_to_disk(known: Known | None) -> Iterator[tuple[str, bytes | None]]:

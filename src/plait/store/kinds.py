@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass
 from enum import Flag, auto
 from functools import cached_property
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from plait.model.chains import Chain, Function, MemberHealth, Step
 from plait.model.codec import encode
@@ -26,6 +26,9 @@ from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys, relations
 from plait.store.identity import HeldHost
+
+if TYPE_CHECKING:
+    from plait.model.view.records import KeyKind
 
 Records = dict[str, bytes]
 """Values by their keys."""
@@ -73,7 +76,7 @@ class RecordKind:
     """The command that lists the objects, if that is not their `type.kind`."""
     view_id: str = ""
     """The pattern of the record's id in a host's view, if agents read it into their views."""
-    view_set: str = ""
+    view_set: "KeyKind | None" = None
     """The set of a view that has all such records below one object (`model/view/kinds.py`)."""
 
     @cached_property

@@ -16,13 +16,13 @@ from contextlib import aclosing
 from functools import partial
 
 from plait.agent.engine import Engine
-from plait.agent.feeds.gateway_source import GatewaysSource
 from plait.agent.feeds.prefixes import PrefixFollower
 from plait.agent.feeds.sources import (
     AddressesSource,
     ChainSource,
     ExitsSource,
     ExternalSource,
+    GatewaysSource,
     GroupSource,
     MetadataSource,
     NetworkSource,

@@ -5,7 +5,8 @@ import structlog
 from plait.agent.faults import Faults
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.view.records import Change, Recorded
+from plait.model.entities import Entity
+from plait.model.view.records import Change
 
 log = structlog.get_logger("plait.intent")
 
@@ -19,7 +20,7 @@ class Records:
         self._faults = faults
         self.refused: dict[str, str] = {}
 
-    def change(self, kind: type[Recorded], id: str, value: bytes | None) -> Change | None:
+    def change(self, kind: type[Entity], id: str, value: bytes | None) -> Change | None:
         """Return the change of the view that follows from a record; None if there is none."""
         if value is None:
             self.forget(kind, id)
@@ -27,8 +28,8 @@ class Records:
         name = f"{kind.kind} {id}"
         try:
             entity = decode(kind, value)
-            if entity.id != id:
-                raise Invalid(f"it describes {kind.kind} {entity.id!r}: write it under its own key")
+            if (own := getattr(entity, "id", None)) != id:
+                raise Invalid(f"it describes {kind.kind} {own!r}: write it under its own key")
         except Invalid as error:
             if self.refused.get(name) != str(error):
                 self.refused[name] = str(error)
@@ -41,7 +42,7 @@ class Records:
         self.forget(kind, id)
         return Change(kind, id, entity)
 
-    def forget(self, kind: type[Recorded], id: str) -> None:
+    def forget(self, kind: type[Entity], id: str) -> None:
         """Drop a record's error, because it is removed or not followed any more."""
         name = f"{kind.kind} {id}"
         if self.refused.pop(name, None) is not None and self._faults is not None:

@@ -9,6 +9,7 @@
     service              service/<s>/            Service, Backend, BackendHealth
     chain                chain/<c>/              Chain, Step, MemberHealth
     SNAT addresses       exit/<host>/            Exit
+    gateways of host     gateway-host/<host>/    which routers this host is a gateway host of
     external networks    external/               which networks are outside, and where
     metadata of a port   metadata/<port>/        Metadata
 
@@ -21,39 +22,38 @@ Rule 4: a port leaves this host when its own record is removed or names another 
 below this host is missing.
 """
 
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache
+from typing import ClassVar
 
 from plait.agent.feeds.bindings import put_back
 from plait.agent.feeds.records import Records
-from plait.model.chains import Chain, MemberHealth, Step
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.entities import Network, Port, Subnet
-from plait.model.external import Exit, FloatingAddress, Publication
-from plait.model.metadata import Metadata
-from plait.model.mirrors import Mirroring
-from plait.model.policy import AddressEntry, Group, Rule
-from plait.model.routers import Peering, Router, RouterInterface
+from plait.model.entities import Entity, Network, Port
+from plait.model.external import Exit
+from plait.model.policy import Group, Rule
+from plait.model.routers import Router, RouterInterface
 from plait.model.segments import physical_of
-from plait.model.services import Backend, BackendHealth, Service
 from plait.model.view.needs import Place
-from plait.model.view.records import Attachment, Change, Recorded, Uplinks
+from plait.model.view.records import Attachment, Change, KeyKind, Uplinks
+from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import View
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.kinds import KINDS, kind_at
 
 Items = Mapping[str, bytes | None]
 """Values by their keys without the prefix; None: removed."""
 
-Subject = tuple[type[Recorded], str]
+Subject = tuple[type[Entity], str]
 """The type and id of a record in the view."""
 
 SourceId = tuple[type["Source"], str]
 """The identity of a source: its kind, and the id of its object."""
 
 
-class Source(ABC):
+class Source:
     """One prefix of the store. `name` is for the gate and for people.
 
     `take` gets all records at first (`is_full`), then changes, and collects the changes of the view.
@@ -62,10 +62,13 @@ class Source(ABC):
 
     rank = 0
     kind = ""
+    prefix_of: ClassVar[Callable[[str], str]]
+    """Returns the prefix for an id. The kinds of records below it are those of `store/kinds.py`."""
 
     def __init__(self, id: str, view: View, records: Records) -> None:
         self.id = id
         self.name = self.named(id)
+        self.prefix = type(self).prefix_of(id)
         self._view = view
         self._records = records
         self._kept: list[Change] = []
@@ -76,11 +79,6 @@ class Source(ABC):
     def named(cls, id: str) -> str:
         """The name of the source of that id."""
         return f"{cls.kind} {id}"
-
-    @property
-    @abstractmethod
-    def prefix(self) -> str:
-        """The prefix in the store that this source follows."""
 
     async def checked(self, store: Store, items: Items, *, is_full: bool) -> Items:
         """Return `items` for `take`, completed by records that are missing by mistake. Raises StoreError."""
@@ -129,13 +127,27 @@ class Source(ABC):
             self._records.forget(*subject)
         self._unread = self._unread - unread
 
-    @abstractmethod
     def _subject(self, rest: str) -> Subject | None:
         """Return the type and id of a record, by its key alone; None if the view has no use for it."""
+        kind = kind_at(key := self.prefix + rest)
+        id = None if kind is None else kind.id_in_view(key)
+        return None if kind is None or kind.type is None or id is None else (kind.type, id)
 
-    @abstractmethod
     def _in_view(self) -> Iterator[Subject]:
         """The records of this source in the view."""
+        for kind, members in _records_below(type(self)):
+            if members is not None:
+                yield from ((kind, id) for id in self._view.members(members, self.id))
+            elif self._view.get(kind, self.id) is not None:
+                yield kind, self.id
+
+
+@cache
+def _records_below(source: type[Source]) -> list[tuple[type[Entity], KeyKind | None]]:
+    """Return the types that a source brings into the view, with their sets; None for the object itself."""
+    folder = source.prefix_of("{").partition("{")[0]
+    kinds = (kind for kind in KINDS if kind.view_id and kind.prefix == folder)
+    return [(kind.type, kind.view_set) for kind in kinds if kind.type is not None]
 
 
 class PortsSource(Source):
@@ -143,10 +155,7 @@ class PortsSource(Source):
 
     rank = 2
     kind = "ports of host"
-
-    @property
-    def prefix(self) -> str:
-        return keys.bound_prefix(self.id)
+    prefix_of = keys.bound_prefix
 
     async def checked(self, store: Store, items: Items, *, is_full: bool) -> Items:
         if is_full:
@@ -175,9 +184,6 @@ class PortsSource(Source):
         new = set(port.groups) - set(before.groups) if before is not None else set()
         return any(not is_complete(GroupSource.named(group)) for group in new)
 
-    def _subject(self, rest: str) -> Subject:
-        return Port, rest
-
     def _in_view(self) -> Iterator[Subject]:
         return ((Port, port.id) for port in self._view.all(Port))
 
@@ -186,16 +192,13 @@ class NetworkSource(Source):
     """A network with its subnets; `places`: which routers are there, as far as is known."""
 
     kind = "network"
+    prefix_of = keys.network_prefix
 
     def __init__(self, id: str, view: View, records: Records) -> None:
         super().__init__(id, view, records)
         self._places: dict[str, Place] = {}
         self._services: set[str] = set()
         self._steps: set[str] = set()
-
-    @property
-    def prefix(self) -> str:
-        return keys.network_prefix(self.id)
 
     def take(self, items: Items, *, is_full: bool) -> None:
         super().take(items, is_full=is_full)
@@ -227,55 +230,12 @@ class NetworkSource(Source):
         steps = self._steps if self._is_read else self._view.members("steps of network", self.id)
         return {step.partition("/")[0] for step in steps}
 
-    def _subject(self, rest: str) -> Subject | None:
-        kind, _, id = rest.partition("/")
-        match kind:
-            case "info":
-                return Network, self.id
-            case "subnet":
-                return Subnet, id
-            case "floating":
-                return FloatingAddress, id
-            case "publication":
-                return Publication, id
-            case "mirror":
-                return Mirroring, f"{self.id}/{id}"
-        return None
-
-    def _in_view(self) -> Iterator[Subject]:
-        if self._view.get(Network, self.id) is not None:
-            yield Network, self.id
-        yield from ((Subnet, id) for id in self._view.members("subnets", self.id))
-        yield from ((FloatingAddress, id) for id in self._view.members("floating of network", self.id))
-        yield from ((Publication, id) for id in self._view.members("publications", self.id))
-        yield from ((Mirroring, id) for id in self._view.members("mirrors on", self.id))
-
 
 class RouterSource(Source):
     """A router with its interfaces, and its peerings with other routers."""
 
     kind = "router"
-
-    @property
-    def prefix(self) -> str:
-        return keys.router_prefix(self.id)
-
-    def _subject(self, rest: str) -> Subject | None:
-        kind, _, other = rest.partition("/")
-        match kind:
-            case "info":
-                return Router, self.id
-            case "if":
-                return RouterInterface, f"{self.id}/{other}"
-            case "peer":
-                return Peering, f"{self.id}/{other}"
-        return None
-
-    def _in_view(self) -> Iterator[Subject]:
-        if self._view.get(Router, self.id) is not None:
-            yield Router, self.id
-        yield from ((RouterInterface, id) for id in self._view.members("interfaces", self.id))
-        yield from ((Peering, id) for id in self._view.members("peerings", self.id))
+    prefix_of = keys.router_prefix
 
 
 class GroupSource(Source):
@@ -283,10 +243,7 @@ class GroupSource(Source):
 
     rank = 1
     kind = "group"
-
-    @property
-    def prefix(self) -> str:
-        return keys.group_prefix(self.id)
+    prefix_of = keys.group_prefix
 
     def release(self, is_complete: Callable[[str], bool]) -> list[Change]:
         awaited = (
@@ -305,124 +262,71 @@ class GroupSource(Source):
         rules = (change.value for change in self._kept)
         return {rule.address_group for rule in rules if isinstance(rule, Rule) and rule.address_group}
 
-    def _subject(self, rest: str) -> Subject | None:
-        kind, _, rule = rest.partition("/")
-        if kind == "info":
-            return Group, self.id
-        return (Rule, rule) if kind == "rule" else None
-
-    def _in_view(self) -> Iterator[Subject]:
-        if self._view.get(Group, self.id) is not None:
-            yield Group, self.id
-        yield from ((Rule, id) for id in self._view.members("rules", self.id))
-
 
 class AddressesSource(Source):
     """The entries of an address group."""
 
     kind = "address group"
-
-    @property
-    def prefix(self) -> str:
-        return keys.address_entry_prefix(self.id)
-
-    def _subject(self, rest: str) -> Subject:
-        return AddressEntry, f"{self.id}/{rest.replace('_', '/')}"
-
-    def _in_view(self) -> Iterator[Subject]:
-        return ((AddressEntry, id) for id in self._view.members("entries", self.id))
+    prefix_of = keys.address_entry_prefix
 
 
 class ServiceSource(Source):
     """A load-balanced service with its backends and their health."""
 
     kind = "service"
-
-    @property
-    def prefix(self) -> str:
-        return keys.service_prefix(self.id)
-
-    def _subject(self, rest: str) -> Subject | None:
-        kind, _, port = rest.partition("/")
-        match kind:
-            case "info":
-                return Service, self.id
-            case "backend":
-                return Backend, f"{self.id}/{port}"
-            case "health":
-                return BackendHealth, f"{self.id}/{port}"
-        return None
-
-    def _in_view(self) -> Iterator[Subject]:
-        if self._view.get(Service, self.id) is not None:
-            yield Service, self.id
-        yield from ((Backend, id) for id in self._view.members("backends", self.id))
-        yield from ((BackendHealth, id) for id in self._view.members("healths", self.id))
+    prefix_of = keys.service_prefix
 
 
 class ChainSource(Source):
     """A chain with its functions, and the health of their members."""
 
     kind = "chain"
-
-    @property
-    def prefix(self) -> str:
-        return keys.chain_prefix(self.id)
-
-    def _subject(self, rest: str) -> Subject | None:
-        kind, _, part = rest.partition("/")
-        match kind:
-            case "info":
-                return Chain, self.id
-            case "step":
-                return Step, f"{self.id}/{part}"
-            case "health":
-                return MemberHealth, f"{self.id}/{part}"
-        return None
-
-    def _in_view(self) -> Iterator[Subject]:
-        if self._view.get(Chain, self.id) is not None:
-            yield Chain, self.id
-        yield from ((Step, id) for id in self._view.members("steps", self.id))
-        yield from ((MemberHealth, id) for id in self._view.members("member healths", self.id))
+    prefix_of = keys.chain_prefix
 
 
 class ExitsSource(Source):
     """A host's SNAT addresses on external networks."""
 
     kind = "exits of host"
-
-    @property
-    def prefix(self) -> str:
-        return keys.exit_prefix(self.id)
-
-    def _subject(self, rest: str) -> Subject:
-        return Exit, f"{rest}/{self.id}"
+    prefix_of = keys.exit_prefix
 
     def _in_view(self) -> Iterator[Subject]:
         return ((Exit, each.id) for each in self._view.all(Exit))
 
 
-class ExternalSource(Source):
-    """The external networks, by their physical network."""
-
-    kind = "external networks"
+class _IndexSource(Source):
+    """An index in the store, which has nothing for the view but names further sources."""
 
     def __init__(self, id: str, view: View, records: Records) -> None:
         super().__init__(id, view, records)
-        self._networks: set[tuple[str, str]] = set()
-
-    @property
-    def prefix(self) -> str:
-        return keys.EXTERNAL
+        self._entries: set[str] = set()
 
     def take(self, items: Items, *, is_full: bool) -> None:
-        super().take(items, is_full=is_full)
         if is_full:
-            self._networks.clear()
+            self._entries.clear()
+            self._is_read = True
         for rest, value in items.items():
-            physical, _, network = rest.partition("/")
-            (self._networks.discard if value is None else self._networks.add)((physical, network))
+            (self._entries.discard if value is None else self._entries.add)(rest)
+
+
+class GatewaysSource(_IndexSource):
+    """The routers that use this host for egress, or may do so."""
+
+    kind = "gateways of host"
+    prefix_of = keys.gateway_host_prefix
+
+    def routers(self) -> list[str]:
+        """The routers' ids; until the source is complete, those that the view knows."""
+        if self._is_read:
+            return sorted(self._entries)
+        return sorted(each.id for each in self._view.all(Router) if self.id in gateway_hosts(each))
+
+
+class ExternalSource(_IndexSource):
+    """The external networks, by their physical network."""
+
+    kind = "external networks"
+    prefix_of = staticmethod(lambda _: keys.EXTERNAL)
 
     def networks(self, besides: Iterable[str] = ()) -> list[str]:
         """The ids of networks with an uplink here, or on the physical networks `besides`.
@@ -433,54 +337,34 @@ class ExternalSource(Source):
         segments = () if uplinks is None else uplinks.ofports
         physicals = {physical_of(name) for name, _ in segments}.union(besides)
         known = {(physical_of(on), each.id) for each in self._view.all(Network) for on in each.segments}
-        networks = self._networks if self._is_read else known
+        networks = {each.partition("/")[::2] for each in self._entries} if self._is_read else known
         return sorted({network for physical, network in networks if physical in physicals})
-
-    def _subject(self, rest: str) -> None:
-        return None
-
-    def _in_view(self) -> Iterator[Subject]:
-        return iter(())
 
 
 class MetadataSource(Source):
     """The metadata of the guest at a port of this host."""
 
     kind = "metadata of port"
-
-    @property
-    def prefix(self) -> str:
-        return keys.metadata_prefix(self.id)
-
-    def _subject(self, rest: str) -> Subject:
-        return Metadata, self.id
-
-    def _in_view(self) -> Iterator[Subject]:
-        if self._view.get(Metadata, self.id) is not None:
-            yield Metadata, self.id
+    prefix_of = keys.metadata_prefix
 
 
 def of_view(view: View) -> set[SourceId]:
     """Return the sources of the records in the view, except for the host's ports."""
-    networks = {network.id for network in view.all(Network)}.union(
-        view.sets("subnets"),
-        view.sets("floating of network"),
-        view.sets("publications"),
-        view.sets("mirrors on"),
+    sources = (
+        NetworkSource,
+        RouterSource,
+        GroupSource,
+        AddressesSource,
+        ServiceSource,
+        ChainSource,
+        MetadataSource,
     )
-    routers = {router.id for router in view.all(Router)}.union(view.sets("interfaces"), view.sets("peerings"))
-    groups = {group.id for group in view.all(Group)}.union(view.sets("rules"))
-    found: set[SourceId] = {(NetworkSource, id) for id in networks}
-    found |= {(RouterSource, id) for id in routers}
-    found |= {(GroupSource, id) for id in groups}
-    services = {service.id for service in view.all(Service)}.union(
-        view.sets("backends"), view.sets("healths")
-    )
-    found |= {(ServiceSource, id) for id in services}
-    chains = {chain.id for chain in view.all(Chain)}.union(view.sets("steps"), view.sets("member healths"))
-    found |= {(ChainSource, id) for id in chains}
-    found |= {(MetadataSource, each.port) for each in view.all(Metadata)}
-    return found | {(AddressesSource, id) for id in view.sets("entries")}
+    return {
+        (source, id)
+        for source in sources
+        for kind, members in _records_below(source)
+        for id in (view.ids(kind) if members is None else view.sets(members))
+    }
 
 
 def interfaces_known(view: View, network: str) -> list[Place]:

@@ -4,22 +4,14 @@ The store and the reach planes deliver entities (`entities.py`, `routers.py`, `p
 reports the records in this module.
 """
 
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 import msgspec
 
-from plait.model.asking import Asking, Question
-from plait.model.chains import Chain, MemberHealth, Step
-from plait.model.direct import DirectConnection
-from plait.model.entities import Endpoint, LiveHost, Network, Port, Subnet, Transport
-from plait.model.external import Exit, FloatingAddress, Publication
-from plait.model.metadata import Metadata
-from plait.model.mirrors import Collector, Mirroring
+from plait.model.entities import Network, Transport
+from plait.model.mirrors import Collector
 from plait.model.observation import Cause, Observation
-from plait.model.policy import AddressEntry, Group, Rule
-from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.segments import DirectLink
-from plait.model.services import Backend, BackendHealth, Service
 
 KeyKind = Literal[
     # Single things.
@@ -366,100 +358,8 @@ class Restraint(msgspec.Struct, frozen=True, gc=False):
     meters: tuple[OwnMeter, ...] = ()
 
 
-Recorded = (
-    Port
-    | Network
-    | Subnet
-    | Router
-    | RouterInterface
-    | Peering
-    | Group
-    | Rule
-    | AddressEntry
-    | FloatingAddress
-    | Publication
-    | Exit
-    | Service
-    | Backend
-    | BackendHealth
-    | Metadata
-    | Chain
-    | Step
-    | MemberHealth
-    | Mirroring
-)
-"""Entities that an agent reads from the store unchanged."""
-
-ViewRecord = (
-    Recorded
-    | Attachment
-    | Subscription
-    | Claim
-    | LearnedAddresses
-    | Endpoint
-    | LiveHost
-    | Tunnels
-    | CollectorPorts
-    | Uplinks
-    | PeerPorts
-    | PeerStates
-    | HostServices
-    | Neighbour
-    | Withheld
-    | DirectHere
-    | DirectConnection
-    | RemotePrefix
-    | Number
-    | Observed
-    | Asking
-    | Question
-    | Restraint
-)
-F = TypeVar(
-    "F",
-    Port,
-    Attachment,
-    Subscription,
-    Claim,
-    LearnedAddresses,
-    Endpoint,
-    Network,
-    Subnet,
-    LiveHost,
-    Tunnels,
-    CollectorPorts,
-    Router,
-    RouterInterface,
-    Peering,
-    Group,
-    Rule,
-    AddressEntry,
-    FloatingAddress,
-    Publication,
-    Exit,
-    Service,
-    Backend,
-    BackendHealth,
-    Metadata,
-    Chain,
-    Step,
-    MemberHealth,
-    Mirroring,
-    Uplinks,
-    PeerPorts,
-    PeerStates,
-    HostServices,
-    Neighbour,
-    Withheld,
-    DirectHere,
-    DirectConnection,
-    RemotePrefix,
-    Number,
-    Observed,
-    Asking,
-    Question,
-    Restraint,
-)
+ViewRecord = msgspec.Struct
+"""A record of one of the types in `kinds.py`."""
 
 
 class Change(msgspec.Struct, frozen=True, gc=False):

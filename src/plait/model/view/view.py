@@ -15,9 +15,6 @@ Rule 3: the view allocates no numbers; they arrive as records (`Number`).
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TypeVar
 
-from plait.model.asking import Asking, Question
-from plait.model.chains import Chain, MemberHealth, Step
-from plait.model.direct import DirectConnection
 from plait.model.dns_names import names_of_port
 from plait.model.entities import (
     MAX_MTU_BYTES,
@@ -26,48 +23,33 @@ from plait.model.entities import (
     LiveHost,
     Network,
     Port,
-    Subnet,
     Transport,
 )
-from plait.model.external import Exit, FloatingAddress, Publication, uplink_mtu_bytes
-from plait.model.metadata import Metadata
-from plait.model.mirrors import Mirroring
-from plait.model.policy import AddressEntry, Group, Rule
-from plait.model.routers import Peering, Router, RouterInterface
+from plait.model.external import Publication, uplink_mtu_bytes
+from plait.model.routers import Router, RouterInterface
 from plait.model.segments import DirectLink
-from plait.model.services import Backend, BackendHealth, Service
+from plait.model.services import Service
 from plait.model.topology import Route
 from plait.model.view.direct import usable_links
-from plait.model.view.indexes import SETS_OF, Indexes, Members, holders, of_endpoint
+from plait.model.view.indexes import Indexes, Members, holders, of_endpoint
 from plait.model.view.islands import Islands, joined_by, network_key
+from plait.model.view.kinds import VIEW_KINDS
 from plait.model.view.records import (
     LAST_OFPORT,
     Attachment,
     Change,
     Claim,
-    CollectorPorts,
-    DirectHere,
-    F,
-    HostServices,
     Key,
     KeyKind,
     LearnedAddresses,
-    Neighbour,
     Number,
-    Observed,
-    PeerPorts,
-    PeerStates,
-    RemotePrefix,
     ResolvedEndpoint,
-    Restraint,
     Subscription,
-    Tunnels,
-    Uplinks,
     ViewRecord,
-    Withheld,
 )
 
 T = TypeVar("T")
+R = TypeVar("R", bound=ViewRecord)
 SWITCH = Key("switch", "")
 _RECENT_ENDPOINTS = 1000
 
@@ -89,9 +71,7 @@ class View:
     def __init__(self, host: str) -> None:
         self.host = host
         self.leads = 0
-        self._records: dict[type[ViewRecord], dict[str, ViewRecord]] = {
-            kind: {} for kind in (*_ENDPOINT_RECORDS, *_KIND_OF)
-        }
+        self._records: dict[type[ViewRecord], dict[str, ViewRecord]] = {type: {} for type in VIEW_KINDS}
         self._indexes = Indexes()
         self.topology = Islands(self._records[Router], self._indexes)
         self._room: dict[Transport, int | None] = dict.fromkeys(Transport)
@@ -115,14 +95,13 @@ class View:
         rejoined: set[Key] = set()
         renamed: set[Key] = set()
         for change in changes:
-            if change.type in _ENDPOINT_RECORDS:
+            if VIEW_KINDS[change.type].is_of_endpoint:
                 self._apply_to_endpoint(change, dirty)
                 continue
             before = self._records[change.type].get(change.id)
             is_switched = _is_enabled(before) != _is_enabled(change.value)
             endpoints = self._endpoints_of(change) if is_switched or change.type is Number else {}
             if self._set(change, dirty):
-                dirty.add(Key(_KIND_OF[change.type], change.id))
                 hosts_differ |= change.type is LiveHost
                 rejoined.update(joined_by(before), joined_by(change.value))
                 if change.type is Network:
@@ -155,8 +134,11 @@ class View:
             del records[change.id]
         else:
             records[change.id] = change.value
-        if (sets_of := SETS_OF.get(change.type)) is not None:
-            self._flip(self._indexes.move(change.id, before, change.value, sets_of, dirty), dirty)
+        kind = VIEW_KINDS[change.type]
+        if kind.key is not None:
+            dirty.add(Key(kind.key, change.id))
+        if kind.sets is not None:
+            self._flip(self._indexes.move(change.id, before, change.value, kind.sets, dirty), dirty)
         if before is not None:
             dirty.update(_lost(before, change.value))
         return True
@@ -198,8 +180,7 @@ class View:
     def _apply_to_endpoint(self, change: Change, dirty: set[Key]) -> None:
         before = self.endpoint(change.id)
         self.leads += change.type is Port and bool(self.members("mirrors of", change.id))
-        if self._set(change, dirty) and change.type in _KIND_OF_ENDPOINT_RECORDS:
-            dirty.add(Key(_KIND_OF_ENDPOINT_RECORDS[change.type], change.id))
+        self._set(change, dirty)
         self._endpoint_changed(change.id, before, dirty)
 
     def _places_of(self, router: str) -> Iterator[Key]:
@@ -325,13 +306,17 @@ class View:
 
     # -- reading
 
-    def get(self, record: type[F], id: str) -> F | None:
+    def get(self, record: type[R], id: str) -> R | None:
         """Return one record; None if there is none."""
         return self._records[record].get(id)  # type: ignore[return-value]  # It is the hottest line of all.
 
-    def all(self, record: type[F]) -> Iterator[F]:
+    def all(self, record: type[R]) -> Iterator[R]:
         """Return every record of a type, in the order of arrival."""
         return (value for value in self._records[record].values() if isinstance(value, record))
+
+    def ids(self, record: type[ViewRecord]) -> Collection[str]:
+        """Return the ids of the records of a type."""
+        return self._records[record].keys()
 
     def count(self, record: type[ViewRecord]) -> int:
         """Return the number of records of a type."""
@@ -436,9 +421,9 @@ class View:
     def owners(self) -> Iterator[Key]:
         """Yield everything that owns flows, in a stable order."""
         yield SWITCH
-        for record in _OWNING_RECORDS:
-            for id in self._records[record]:
-                yield Key(_KIND_OF[record], id)
+        for kind, type in _OWNERS.items():
+            for id in self._records[type]:
+                yield Key(kind, id)
         for kind in _OWNING_SETS:
             for id in self._indexes.of_kind(kind):
                 yield Key(kind, id)
@@ -451,9 +436,7 @@ class View:
             return bool(self.members(key.kind, key.id))
         if key.kind == "station":
             return key.id in self._records[Port] or key.id in self._records[Endpoint]
-        return key == SWITCH or any(
-            key.id in self._records[record] for record in _OWNING_RECORDS if _KIND_OF[record] == key.kind
-        )
+        return key == SWITCH or (key.kind in _OWNERS and key.id in self._records[_OWNERS[key.kind]])
 
     def derived(self, key: Key) -> object | None:
         """Return a value derived from the topology: see `Lens.routes`, `domain` and `scopes`."""
@@ -527,66 +510,8 @@ def _addresses(endpoint: ResolvedEndpoint | None) -> set[str]:
     return set() if endpoint is None else {f"{endpoint.network}/{address}" for address in endpoint.ips}
 
 
-_OWNING_RECORDS: tuple[type[ViewRecord], ...] = (
-    LiveHost,
-    Network,
-    Router,
-    RouterInterface,
-    Rule,
-    Service,
-    Exit,
-    Neighbour,
-    Withheld,
-    RemotePrefix,
-    Publication,
-    FloatingAddress,
-    Chain,
-    Question,
-    DirectConnection,
-)
+_OWNERS = {kind.key: type for type, kind in VIEW_KINDS.items() if kind.owns_flows and kind.key}
 _OWNING_SETS: tuple[KeyKind, ...] = ("slot", "policy", "prefix", "backends", "backends of port", "mirror")
-_ENDPOINT_RECORDS: frozenset[type[ViewRecord]] = frozenset(
-    {Port, Attachment, Subscription, Claim, LearnedAddresses, Endpoint}
-)
-_KIND_OF_ENDPOINT_RECORDS: dict[type[ViewRecord], KeyKind] = {Port: "port", Attachment: "attachment"}
-_KIND_OF: dict[type[ViewRecord], KeyKind] = {
-    Network: "network",
-    Subnet: "subnet",
-    LiveHost: "host",
-    Tunnels: "tunnels",
-    Router: "router",
-    RouterInterface: "interface",
-    Peering: "peering",
-    Group: "group",
-    Rule: "rule",
-    AddressEntry: "address entry",
-    FloatingAddress: "floating",
-    Publication: "publication",
-    Exit: "exit",
-    Service: "service",
-    Backend: "backend",
-    BackendHealth: "backend health",
-    Metadata: "metadata",
-    Chain: "chain",
-    Step: "step",
-    MemberHealth: "member health",
-    Mirroring: "mirroring",
-    CollectorPorts: "collector ports",
-    Uplinks: "uplinks",
-    PeerPorts: "peer ports",
-    PeerStates: "peer states",
-    HostServices: "host services",
-    Neighbour: "neighbour",
-    Withheld: "withheld",
-    DirectHere: "direct here",
-    DirectConnection: "direct connection",
-    RemotePrefix: "remote prefix",
-    Number: "number",
-    Observed: "observed",
-    Asking: "asking",
-    Question: "question",
-    Restraint: "restraint",
-}
 
 
 def _next_hops(derived: object) -> set[str]:

@@ -1,0 +1,247 @@
+"""One declaration for each kind of record in a view: its key, its sets, and its name in the state cache."""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
+
+from plait.model.asking import Asking, Question
+from plait.model.chains import Chain, MemberHealth, Step
+from plait.model.direct import DirectConnection
+from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Subnet
+from plait.model.external import FIRST_SHARED_PORT, Exit, FloatingAddress, Publication
+from plait.model.metadata import Metadata
+from plait.model.mirrors import Mirroring
+from plait.model.policy import AddressEntry, Group, Rule
+from plait.model.routers import Peering, Router, RouterInterface
+from plait.model.services import Backend, BackendHealth, Service
+from plait.model.slots import slots_of
+from plait.model.view.indexes import number_outside, twins
+from plait.model.view.records import (
+    Attachment,
+    Claim,
+    CollectorPorts,
+    DirectHere,
+    HostServices,
+    Key,
+    KeyKind,
+    LearnedAddresses,
+    Neighbour,
+    Number,
+    Observed,
+    PeerPorts,
+    PeerStates,
+    RemotePrefix,
+    Restraint,
+    Subscription,
+    Tunnels,
+    Uplinks,
+    ViewRecord,
+    Withheld,
+)
+
+
+class ViewKind(NamedTuple):
+    """How a view, and the agent's state cache, keep the records of a type."""
+
+    key: KeyKind | None
+    """The kind of the key that a change marks as dirty; None if apps read only the resolved endpoint."""
+    cached_as: str = ""
+    """The name in the state cache, which must never change; "" if the record is not saved."""
+    sets: Callable[..., Iterator[Key]] | None = None
+    """Yields the sets that a record is in (`indexes.py`)."""
+    owns_flows: bool = False
+    is_of_endpoint: bool = False
+    """The record is a part of a `ResolvedEndpoint`, and has its port's id."""
+    is_own: bool = False
+    """Only this host has the record, so it can't be read from the store again."""
+
+
+def _of_port(port: Port) -> Iterator[Key]:
+    yield Key("ports of network", port.network)
+    if port.name != port.id:
+        yield Key("ports by name", port.name)
+    for group in port.groups:
+        yield Key("ports of group", group)
+    if port.qos is not None:
+        yield Key("limited", "port")
+    if port.namespace is not None:
+        yield Key("ports of namespace", port.namespace)
+    if port.parent is not None:
+        yield Key("subports", port.parent)
+    if port.has_metadata:
+        yield Key("has metadata", port.id)
+
+
+def _of_network(network: Network) -> Iterator[Key]:
+    if network.qos is not None:
+        yield Key("limited", "network")
+    if network.reach is not ReachMode.ALL:
+        yield Key("reach", network.reach)
+
+
+def _of_asking(asking: Asking) -> Iterator[Key]:
+    yield Key("asked networks", "")
+
+
+def _of_endpoint(endpoint: Endpoint) -> Iterator[Key]:
+    yield Key("endpoints", endpoint.network)
+
+
+def _of_interface(interface: RouterInterface) -> Iterator[Key]:
+    yield Key("interfaces", interface.router)
+    yield Key("interfaces of network", interface.network)
+
+
+def _of_subnet(subnet: Subnet) -> Iterator[Key]:
+    yield Key("subnets", subnet.network)
+
+
+def _of_rule(rule: Rule) -> Iterator[Key]:
+    yield Key("rules", rule.group)
+    if rule.log:
+        yield Key("logging", rule.group)
+    if rule.remote_set is not None:
+        yield Key("uses", f"{rule.remote_set}@{rule.rank}")
+    for slot in slots_of(rule):
+        yield Key("slot", slot.id)
+        yield twins(slot.id, rule)
+    if rule.address_group is not None:
+        yield Key("rules by address group", rule.address_group)
+
+
+def _of_entry(entry: AddressEntry) -> Iterator[Key]:
+    yield Key("entries", entry.group)
+    yield Key("prefix", entry.prefix)
+
+
+def _of_attachment(attachment: Attachment) -> Iterator[Key]:
+    yield Key("ofport", str(attachment.ofport))
+
+
+def _of_peering(peering: Peering) -> Iterator[Key]:
+    yield Key("peerings", peering.router)
+
+
+def _of_router(router: Router) -> Iterator[Key]:
+    if router.gateway is not None:
+        yield Key("gateways to", router.gateway.network)
+
+
+def _of_floating(floating: FloatingAddress) -> Iterator[Key]:
+    if floating.port_network is not None:
+        yield Key("floating of network", floating.port_network)
+        if floating.qos is not None:
+            yield Key("limited", "floating")
+    elif floating.router is not None:
+        yield Key("floating of network", floating.network)
+
+
+def _of_publication(publication: Publication) -> Iterator[Key]:
+    yield Key("publications", publication.network)
+    yield number_outside(publication.network, publication.protocol, publication.number)
+    if publication.number >= FIRST_SHARED_PORT:
+        yield Key("published high", f"{publication.network}/{publication.holder or '*'}")
+    target = publication.port_network or publication.service
+    kind = "service" if publication.port_network is None else "network"
+    yield Key("lead in", f"{publication.network}/{publication.holder or '*'}/{kind}/{target}")
+    for address in publication.inside if publication.is_shared else ():
+        yield Key("published shared", f"{publication.port_network}/{address}")
+
+
+def _of_service(service: Service) -> Iterator[Key]:
+    yield Key("services", service.network)
+    for version in {6 if ":" in address else 4 for address in service.ips}:
+        yield Key("services of version", f"{service.network}/{version}")
+
+
+def _of_mirroring(mirroring: Mirroring) -> Iterator[Key]:
+    yield Key("mirror", mirroring.mirror)
+    yield Key("mirrors on", mirroring.network)
+    yield from (Key("mirrors of", each.id) for each in mirroring.sources)
+    if mirroring.target is not None:
+        yield Key("mirrors to", mirroring.target.port)
+
+
+def _of_number(number: Number) -> Iterator[Key]:
+    yield Key("numbers", number.space)
+
+
+def _of_backend(backend: Backend) -> Iterator[Key]:
+    yield Key("backends", backend.service)
+    yield Key("backends of port", backend.port)
+
+
+def _of_health(health: BackendHealth) -> Iterator[Key]:
+    yield Key("healths", health.service)
+
+
+def _of_group(group: Group) -> Iterator[Key]:
+    yield from (Key("groups of chain", chain) for chain in group.chains)
+    if group.log is not None:
+        yield Key("logging", group.id)
+
+
+def _of_chain(chain: Chain) -> Iterator[Key]:
+    return (Key("chains of group", group) for group in chain.groups)
+
+
+def _of_step(step: Step) -> Iterator[Key]:
+    yield Key("steps", step.chain)
+    yield from (Key("steps of network", network) for network in step.function.networks)
+    yield from (Key("steps of port", port) for member in step.function.members for port in member.ports)
+    if step.function.probe_ms is not None:
+        yield Key("limited", "probes")
+
+
+def _of_member_health(health: MemberHealth) -> Iterator[Key]:
+    yield Key("member healths", health.chain)
+
+
+VIEW_KINDS: Mapping[type[ViewRecord], ViewKind] = {
+    # Owners of flows, in the order of `View.owners`.
+    LiveHost: ViewKind("host", "host", owns_flows=True),
+    Network: ViewKind("network", "network", _of_network, owns_flows=True),
+    Router: ViewKind("router", "router", _of_router, owns_flows=True),
+    RouterInterface: ViewKind("interface", "interface", _of_interface, owns_flows=True),
+    Rule: ViewKind("rule", "rule", _of_rule, owns_flows=True),
+    Service: ViewKind("service", "service", _of_service, owns_flows=True),
+    Exit: ViewKind("exit", "exit", owns_flows=True),
+    Neighbour: ViewKind("neighbour", "neighbour", owns_flows=True, is_own=True),
+    Withheld: ViewKind("withheld", "withheld", owns_flows=True, is_own=True),
+    RemotePrefix: ViewKind("remote prefix", "remote-prefix", owns_flows=True),
+    Publication: ViewKind("publication", "publication", _of_publication, owns_flows=True),
+    FloatingAddress: ViewKind("floating", "floating", _of_floating, owns_flows=True),
+    Chain: ViewKind("chain", "chain", _of_chain, owns_flows=True),
+    Question: ViewKind("question", "question", owns_flows=True),
+    DirectConnection: ViewKind("direct connection", "direct-connection", owns_flows=True, is_own=True),
+    # Parts of endpoints.
+    Port: ViewKind("port", "port", _of_port, is_of_endpoint=True),
+    Attachment: ViewKind("attachment", sets=_of_attachment, is_of_endpoint=True),
+    Endpoint: ViewKind(None, "endpoint", _of_endpoint, is_of_endpoint=True),
+    Subscription: ViewKind(None, "subscription", is_of_endpoint=True, is_own=True),
+    Claim: ViewKind(None, "claim", is_of_endpoint=True, is_own=True),
+    LearnedAddresses: ViewKind(None, "learned", is_of_endpoint=True, is_own=True),
+    # Other records from the store.
+    Subnet: ViewKind("subnet", "subnet", _of_subnet),
+    Peering: ViewKind("peering", "peering", _of_peering),
+    Group: ViewKind("group", "group", _of_group),
+    AddressEntry: ViewKind("address entry", "address", _of_entry),
+    Backend: ViewKind("backend", "backend", _of_backend),
+    BackendHealth: ViewKind("backend health", "backend-health", _of_health),
+    Metadata: ViewKind("metadata", "metadata"),
+    Step: ViewKind("step", "step", _of_step),
+    MemberHealth: ViewKind("member health", "member-health", _of_member_health),
+    Mirroring: ViewKind("mirroring", "mirroring", _of_mirroring),
+    # The agent's own state.
+    Number: ViewKind("number", "number", _of_number, is_own=True),
+    DirectHere: ViewKind("direct here", "direct", is_own=True),
+    Restraint: ViewKind("restraint", "restraint", is_own=True),
+    Asking: ViewKind("asking", "asking", _of_asking),
+    Observed: ViewKind("observed"),
+    # The state of the switch, which is always read again.
+    Tunnels: ViewKind("tunnels"),
+    CollectorPorts: ViewKind("collector ports"),
+    Uplinks: ViewKind("uplinks"),
+    PeerPorts: ViewKind("peer ports"),
+    PeerStates: ViewKind("peer states"),
+    HostServices: ViewKind("host services"),
+}
