@@ -3,7 +3,9 @@
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Sequence
+from pathlib import Path
 from typing import assert_never
+from urllib.parse import unquote, urlsplit
 
 from plait.store.api import (
     Batch,
@@ -40,6 +42,8 @@ from plait.store.etcd_ranges import range_of, text
 from plait.store.etcd_reading import EtcdReading, is_compacted, item
 from plait.store.etcd_watch import BUFFER_BYTES, PATIENCE_S, EtcdWatches
 from plait.store.limits import check_commit, check_get, check_ttl
+from plait.store.open import options_of
+from plait.store.url import address_of, password_of
 
 TIMEOUT_S = 5.0
 """How long a request may take, with every endpoint tried, before the store counts as unavailable."""
@@ -49,6 +53,9 @@ FEW_COMPARES = 32
 fails. They are a third of its operations, and etcd writes them to its log even if it does not need them."""
 
 _MOD, _GREATER, _LESS = pb.Compare.MOD, pb.Compare.GREATER, pb.Compare.LESS
+
+_OPTIONS = ("ca", "cert", "key", "password-file")
+_PORT = 2379
 
 
 class EtcdStore:
@@ -257,3 +264,19 @@ def _fill_write(message: pb.RequestOp, write: Write) -> None:
             put.lease = write.lease
     else:
         message.request_delete_range.key = write.key.encode()
+
+
+def open_store(url: str) -> EtcdStore:
+    """Return the store at an etcd:// or etcds:// URL. Raises StoreError."""
+    parts = urlsplit(url)
+    options = options_of(parts, _OPTIONS)
+    files = {name: Path(options[name]) for name in ("ca", "cert", "key") if name in options}
+    if files and parts.scheme == "etcd":
+        raise StoreError("store URL names TLS files, and no TLS: use etcds:// instead of etcd://")
+    login, _, addresses = parts.netloc.rpartition("@")
+    user, _, password = login.partition(":")
+    return EtcdStore(
+        [str(address_of(address, "etcd", _PORT)) for address in addresses.split(",")],
+        tls=Tls(**files) if parts.scheme == "etcds" else None,
+        login=Login(unquote(user), password_of(unquote(password), options, user)) if user else None,
+    )

@@ -33,8 +33,6 @@ _ROOMS = {
 """Scheme -> the package below `plait.store`, and the extra that installs its client library."""
 
 _SQLITE_OPTIONS = ("synchronous",)
-_ETCD_OPTIONS = ("ca", "cert", "key", "password-file")
-_ETCD_PORT = 2379
 
 
 def open_store(url: str) -> Driver:
@@ -60,7 +58,7 @@ def open_store(url: str) -> Driver:
 
             return SqliteStore(unquote(parts.path), synchronous=_synchronous(parts))
         case "etcd" | "etcds" if parts.netloc and parts.path in ("", "/"):
-            return _open_etcd(parts)
+            return cast(Driver, import_module("plait.store.etcd").open_store(url))
         case scheme if scheme not in _DIRECT:
             return _open_by_name(scheme.removesuffix(TLS_SUFFIX), url)
     raise _wrong(url)
@@ -161,21 +159,3 @@ def _synchronous(parts: SplitResult) -> "Synchronous":
             return synchronous
         case other:
             raise StoreError(f"store URL has synchronous={other!r}: use full or normal")
-
-
-def _open_etcd(parts: SplitResult) -> Driver:
-    from plait.store.etcd import EtcdStore
-    from plait.store.etcd_client import Login, Tls
-    from plait.store.url import address_of, password_of
-
-    options = options_of(parts, _ETCD_OPTIONS)
-    files = {name: Path(options[name]) for name in ("ca", "cert", "key") if name in options}
-    if files and parts.scheme == "etcd":
-        raise StoreError("store URL names TLS files, and no TLS: use etcds:// instead of etcd://")
-    login, _, addresses = parts.netloc.rpartition("@")
-    user, _, password = login.partition(":")
-    return EtcdStore(
-        [str(address_of(address, "etcd", _ETCD_PORT)) for address in addresses.split(",")],
-        tls=Tls(**files) if parts.scheme == "etcds" else None,
-        login=Login(unquote(user), password_of(unquote(password), options, user)) if user else None,
-    )
