@@ -135,7 +135,7 @@ class Source:
 
     def _in_view(self) -> Iterator[Subject]:
         """The records of this source in the view."""
-        for kind, members in _records_below(type(self)):
+        for kind, members in _records_below(type(self).prefix_of):
             if members is not None:
                 yield from ((kind, id) for id in self._view.members(members, self.id))
             elif self._view.get(kind, self.id) is not None:
@@ -143,9 +143,9 @@ class Source:
 
 
 @cache
-def _records_below(source: type[Source]) -> list[tuple[type[Entity], KeyKind | None]]:
+def _records_below(prefix_of: Callable[[str], str]) -> list[tuple[type[Entity], KeyKind | None]]:
     """Return the types that a source brings into the view, with their sets; None for the object itself."""
-    folder = source.prefix_of("{").partition("{")[0]
+    folder = prefix_of("{").partition("{")[0]
     kinds = (kind for kind in KINDS if kind.view_id and kind.prefix == folder)
     return [(kind.type, kind.view_set) for kind in kinds if kind.type is not None]
 
@@ -322,11 +322,15 @@ class GatewaysSource(_IndexSource):
         return sorted(each.id for each in self._view.all(Router) if self.id in gateway_hosts(each))
 
 
+def _external_prefix(_: str) -> str:
+    return keys.EXTERNAL
+
+
 class ExternalSource(_IndexSource):
     """The external networks, by their physical network."""
 
     kind = "external networks"
-    prefix_of = staticmethod(lambda _: keys.EXTERNAL)
+    prefix_of = _external_prefix
 
     def networks(self, besides: Iterable[str] = ()) -> list[str]:
         """The ids of networks with an uplink here, or on the physical networks `besides`.
@@ -362,7 +366,7 @@ def of_view(view: View) -> set[SourceId]:
     return {
         (source, id)
         for source in sources
-        for kind, members in _records_below(source)
+        for kind, members in _records_below(source.prefix_of)
         for id in (view.ids(kind) if members is None else view.sets(members))
     }
 
