@@ -132,8 +132,9 @@ beside_ufw() {
 beside_firewalld() {
     say "firewalld is started on the manager"
     works_or_is_reported h1 'systemctl enable --now firewalld'
-    say "it is reloaded"
+    say "it is reloaded, and admits new connections to the store"
     works_or_is_reported h1 'firewall-cmd --reload'
+    on h2 <<<'plait network list'
 }
 
 beside_nftables() {

@@ -5,6 +5,7 @@ Only a lost packet makes a finding, because `net/firewall/rules.py` gives no mor
 
 import asyncio
 
+from plait.cluster.files import Files
 from plait.doctor import openings
 from plait.doctor.facts import Facts
 from plait.doctor.finding import Finding, error
@@ -22,9 +23,15 @@ async def between_hosts(facts: Facts, problem: str, remedy: str, *ports: Opening
     """
 
     def find() -> list[Block]:
+        tables = listing.read()
         if facts.is_encrypted:
-            return blocks(listing.read(), openings.needs(facts.config, list(facts.living.values())))
-        return blocks(listing.read(), openings.on_underlay(facts.config, ports))
+            found = blocks(tables, openings.needs(facts.config, list(facts.living.values())))
+        else:
+            found = blocks(tables, openings.on_underlay(facts.config, ports))
+        # A new firewall spares the open connections to a manager, so its closed ports fail only at a restart.
+        if found and Files().is_manager:
+            found += blocks(tables, openings.on_underlay(facts.config, openings.OF_MANAGERS))
+        return found
 
     return _finding(problem, remedy, await asyncio.to_thread(find))
 

@@ -26,6 +26,7 @@ from plait.reach.opening import Plane
 
 TO_MANAGERS = Opening("tcp", JOIN_PORT), Opening("tcp", ETCD_PORT)
 BETWEEN_MANAGERS = (Opening("tcp", PEER_PORT),)
+OF_MANAGERS = *TO_MANAGERS, *BETWEEN_MANAGERS
 RELAYS = Opening("udp", relays.FIRST_PORT, relays.LAST_PORT)
 
 
@@ -44,7 +45,7 @@ def of_tunnel(tunnel: Tunnel) -> Opening:
 
 def needs(config: Config, living: Collection[LiveHost], *, is_manager: bool = False) -> Needs:
     """Return all that this host's own firewall must allow. Blocks."""
-    ports = [*between_hosts(config, living), *((*TO_MANAGERS, *BETWEEN_MANAGERS) if is_manager else ())]
+    ports = [*between_hosts(config, living), *(OF_MANAGERS if is_manager else ())]
     if config.encryption is Encryption.OFF:
         return on_underlay(config, ports)
     inside = [*_plain(config, living), Opening("udp", questions.PORT)]

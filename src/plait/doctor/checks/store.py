@@ -24,7 +24,8 @@ async def store(facts: Facts) -> Results:
         remedy = "start the store, or correct option store"
         if member_files(facts.config):
             remedy = (
-                "run 'systemctl start etcd' on the managers; 'journalctl -u etcd' there shows why it stopped"
+                f"run 'systemctl start etcd' and '{firewall.OPEN}' on the managers; "
+                "'journalctl -u etcd' there shows why etcd stopped"
             )
         yield (
             await firewall.to_server(facts, problem, remedy, int(port))
