@@ -17,6 +17,7 @@ from plait.agent.agent import Agent
 from plait.agent.last_view_journal import DiskView
 from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping
+from plait.agent.report.exits import Exits
 from plait.agent.resolver.entries import EntryFeed
 from plait.agent.switch import database, tunnel_ports
 from plait.dns.book import Book
@@ -87,6 +88,10 @@ def attributes(thing: object) -> Iterator[tuple[str, object]]:
                 yield name, getattr(thing, name)
 
 
+def _sends_packets(part: object) -> bool:
+    return type(part).__module__.startswith(("plait.agent.punts.", "plait.agent.direct."))
+
+
 class Host:
     """An agent whose switch is in memory: whatever plugs in and confirms is done here."""
 
@@ -113,11 +118,10 @@ class Host:
             agent.presence,
             agent._hosts.living,
             agent._intent,
-            agent._opened_reach.plane,
+            agent.planes.plane,
             agent._reach,
-            agent._reporting,
-            agent._exits,
-            *agent.packets.parts,
+            agent.reporting,
+            *(part for part in agent.parts if isinstance(part, Exits) or _sends_packets(part)),
         )
         tasks = [asyncio.create_task(part.run()) for part in parts]
         here = LiveHost(name="h1", vtep="192.0.2.1")
@@ -126,8 +130,8 @@ class Host:
         engine.change(
             [Change(LiveHost, "h1", here), Change(Tunnels, "", tunnels), Change(Uplinks, "", uplinks)]
         )
-        agent._switch_database.problem = lambda port: None  # type: ignore[method-assign]
-        agent._reporting.switch_ready(True)
+        agent._database.problem = lambda port: None  # type: ignore[method-assign]
+        agent.reporting.confirmed()
         engine.switch.dumped(*self.switch.dump())
         engine.gate.mark_complete(database.SOURCE, tunnel_ports.SOURCE)
         try:
@@ -161,7 +165,7 @@ class Host:
         while mods := self.engine.switch.take(500):
             assert not self.switch.commit(mods)
             self.engine.switch.committed()
-        self.agent._reporting.confirmed()
+        self.agent.reporting.confirmed()
 
 
 async def begin(store: Store) -> None:
@@ -206,7 +210,7 @@ async def live(host: Host, store: Store, number: int) -> None:
     await intent.backends.add("shop", "a")
     floating = await intent.floating.create(office, port="a")
     published = await intent.published.publish(PortNumber(8080), network=office, port="b")
-    await host.until(lambda: host.agent._reporting.statuses.counts().get("up") == len(near) + 1)
+    await host.until(lambda: host.agent.reporting.statuses.counts().get("up") == len(near) + 1)
     assert all(host.book.client(ofport) for ofport in host.book.clients())
 
     await intent.published.unpublish(published.id)
@@ -223,7 +227,7 @@ async def live(host: Host, store: Store, number: int) -> None:
     for network in (inner, outer, office):
         await intent.networks.delete(network, cascade=True)
     await host.until(
-        lambda: host.agent._reporting.statuses.counts().get("up") == 1 == host.engine.view.count(Endpoint)
+        lambda: host.agent.reporting.statuses.counts().get("up") == 1 == host.engine.view.count(Endpoint)
     )
 
 

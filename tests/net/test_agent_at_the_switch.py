@@ -12,18 +12,24 @@ import msgspec
 import pytest
 
 from plait.agent.engine import Engine
+from plait.agent.machine import Machine
+from plait.agent.options.config import Config
+from plait.agent.options.switch import Datapath
+from plait.agent.part import Part, Parts
+from plait.agent.punts.uplink_neighbours import packets_to_neighbours
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SwitchDatabase
 from plait.agent.switch.flows import FlowProgramming
+from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.flows.pipeline import Table
 from plait.model.entities import LiveHost, Network, Port, Transport
 from plait.model.qos import Qos
 from plait.model.view.records import Attachment, Change, Key, Neighbour, Number, Tunnels, Uplinks
 from plait.net.openflow import OpenFlowConnection
-from plait.net.vswitch import BridgeInfo, PortIo, Underlay, Vswitch
+from plait.net.vswitch import BridgeInfo, Underlay, Vswitch
 from plait.wire.openflow.mods import FlushConnections
 from plait.wire.ovsdb.operations import OvsdbError
 
@@ -42,7 +48,7 @@ def port(id: str, device: str | None = None, *, mac: str = "02:00:00:00:00:01", 
     return Port(id=id, name=id, network="red", mac=mac, host="h1", device=device, **fields)
 
 
-class Host:
+class Host(Part):
     """An engine with the parts of an agent that drive its switch."""
 
     def __init__(self, switch: Any) -> None:
@@ -51,27 +57,25 @@ class Host:
         self.control = Path(switch.rundir, "control")
         self.control.symlink_to(f"{switch.rundir}/{BRIDGE}.mgmt")
         self.engine = Engine("h1")
-        self.states: dict[str, str] = {}
-        self.confirmed = 0
+        self.states = self.engine.components.states
+        self.confirmations = 0
+        self.stuck_reasons: list[str] = []
+        self.link = SwitchLink()
+        self.parts = Parts(self, PacketServices(self.engine, self.link))
         self.plugging = SwitchDatabase(
             self.engine,
+            self.parts,
+            SwitchLink(),
             LocalSwitch(switch.target, f"unix:{self.control}"),
-            bridge=BRIDGE,
-            datapath=DATAPATH,
-            underlay_address=ADDRESS,
+            config=Config(host="h1", bridge=BRIDGE, datapath=Datapath(DATAPATH)),
+            machine=Machine(),
+            address=ADDRESS,
             tunnels=TunnelPorts(self.engine, address=ADDRESS, transports=(Transport.VXLAN,)),
-            port_io=PortIo.PACKET,
-            on_state=lambda state: self.states.update(database=state),
-            on_underlay=self._appear,
+            on_bridge=self._appear,
         )
-        self.programming = FlowProgramming(
-            self.engine,
-            PacketServices(self.engine),
-            LocalSwitch(switch.target, f"unix:{switch.rundir}/{BRIDGE}.mgmt"),
-            portion=500,
-            on_state=lambda state: self.states.update(flows=state),
-            on_confirmed=self._confirm,
-        )
+        self.parts.add(self.plugging)
+        access = LocalSwitch(switch.target, f"unix:{switch.rundir}/{BRIDGE}.mgmt")
+        self.programming = FlowProgramming(self.engine, self.parts, self.link, access, portion=500)
         self.engine.gate.on_ready(self.engine.open_gate)
         self.engine.change([Change(Network, "red", RED)])
 
@@ -79,8 +83,11 @@ class Host:
         live = LiveHost(name="h1", vtep=underlay.address, underlay_mtu_bytes=underlay.mtu_bytes)
         self.engine.change([Change(LiveHost, "h1", live)])
 
-    def _confirm(self) -> None:
-        self.confirmed += 1
+    def confirmed(self) -> None:
+        self.confirmations += 1
+
+    def stuck(self, reason: str) -> None:
+        self.stuck_reasons.append(reason)
 
     def attachment(self, id: str) -> Attachment | None:
         return self.engine.view.get(Attachment, id)
@@ -98,7 +105,7 @@ class Host:
         parts = (self.engine, self.plugging, self.programming)
         tasks = [asyncio.create_task(part.run()) for part in parts]
         try:
-            await until(lambda: self.states == {"database": "ok", "flows": "ok"})
+            await until(lambda: self.states.get("switch database") == self.states.get("switch flows") == "ok")
             await until(lambda: self.engine.view.get(Tunnels, "") is not None)
             await until(self.is_right)
             yield
@@ -197,30 +204,23 @@ class SeemsOld:
 
 
 async def test_a_switch_that_is_too_old_is_named_and_its_flows_stay(host: Host) -> None:
-    stuck: list[str] = []
+    stuck = host.stuck_reasons
     old = SeemsOld(host)
     async with host.running():
         flows = host.flows()
     host.switch.ofctl("add-flow", BRIDGE, "table=99,priority=7,actions=drop")
     flows |= host.flows()
-    host.programming = FlowProgramming(
-        host.engine,
-        PacketServices(host.engine),
-        LocalSwitch(host.switch.target, f"unix:{old.socket}"),
-        portion=500,
-        on_state=lambda state: host.states.update(flows=state),
-        on_confirmed=host._confirm,
-        on_stuck=stuck.append,
-    )
+    access = LocalSwitch(host.switch.target, f"unix:{old.socket}")
+    host.programming = FlowProgramming(host.engine, host.parts, host.link, access, portion=500)
     async with old.standing():
         running = asyncio.create_task(host.programming.run())
         await until(lambda: stuck)
-        assert stuck == [host.states["flows"]]
+        assert stuck == [host.states["switch flows"]]
         assert "Open vSwitch 2.17.9 is too old" in stuck[0]
         assert host.flows() == flows
         old.is_old = False
         old.hang_up()
-        await until(lambda: host.states["flows"] == "ok" and host.is_right())
+        await until(lambda: host.states["switch flows"] == "ok" and host.is_right())
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
 
@@ -245,14 +245,14 @@ async def test_a_flow_that_can_not_be_is_named_and_the_others_are_there(
         bad = Network(id="bad", name="bad", vni=5001, transport=Transport.GRE)
         host.engine.change([Change(Network, "bad", bad), Change(Tunnels, "", no_port)])
         host.engine.change([Change(Port, "p", port("p")), Change(Attachment, "p", Attachment("p", 5))])
-        await until(lambda: reason in host.states["flows"] and host.engine.switch.pending == 0)
+        await until(lambda: reason in host.states["switch flows"] and host.engine.switch.pending == 0)
         assert len(host.flows()) > before
         of_port = host.engine.compiler.made_by(Key("station", "p"))
         assert of_port
         assert host.engine.switch.in_step(of_port)
         usable = Tunnels(((Transport.VXLAN, 65001),))
         host.engine.change([Change(Network, "bad", None), Change(Tunnels, "", usable)])
-        await until(lambda: host.states["flows"] == "ok" and host.is_right())
+        await until(lambda: host.states["switch flows"] == "ok" and host.is_right())
 
 
 FOREIGN = (
@@ -394,7 +394,7 @@ async def test_meters_that_somebody_changes_or_deletes_are_put_back_with_the_flo
         await until(lambda: meters() == wanted)
         host.switch.ofctl("del-meters", BRIDGE)
         await until(lambda: meters() == wanted and host.flows() == wanted_flows)
-        await until(lambda: host.states["flows"] == "ok" and host.is_right())
+        await until(lambda: host.states["switch flows"] == "ok" and host.is_right())
         assert host.programming.repaired
         # This empties the bridge, and the switch reports the flows alone.
         host.switch.vsctl("set-fail-mode", BRIDGE, "standalone")
@@ -408,12 +408,12 @@ async def test_agent_does_not_send_flows_and_meters_that_the_switch_has(host: Ho
         limited = port("p", "veth1", qos=Qos(egress_kbit_s=2000))
         host.engine.change([Change(Port, "p", limited)])
         await until(lambda: host.attachment("p") and host.is_right())
-        sent, confirmed = host.programming.sent, host.confirmed
+        sent, confirmed = host.link.sent, host.confirmations
         assert sent > len(host.flows())
         # Compared anew, as after a restart.
         host.programming._compare_again()
-        await until(lambda: host.confirmed > confirmed)
-        assert host.programming.sent == sent
+        await until(lambda: host.confirmations > confirmed)
+        assert host.link.sent == sent
         host.engine.change([Change(Port, "p", msgspec.structs.replace(limited, qos=None))])
         await until(lambda: host.is_right() and "meter=1000 " not in host.switch.ofctl("dump-meters", BRIDGE))
 
@@ -437,7 +437,7 @@ async def test_a_problem_that_was_solved_while_the_database_was_away_is_forgotte
         host.engine.change([Change(Port, "p", wanted)])
         await until(lambda: host.plugging.problem(wanted) is not None)
         host.switch.kill()
-        await until(lambda: host.states["database"] != "ok")
+        await until(lambda: host.states["switch database"] != "ok")
         host.switch.add_veths("veth1")
         host.switch.start()
         await until(lambda: host.attachment("p") is not None)
@@ -548,7 +548,7 @@ async def test_packets_to_neighbours_outside_are_counted_by_whose_they_are(host:
             host.switch.ofctl("packet-out", BRIDGE, f"in_port=controller packet={frame} actions={actions}")
 
         async def counts() -> dict[tuple[int, str], int]:
-            return await host.programming.packets.outlet.packets_to_neighbours()
+            return await packets_to_neighbours(host.link)
 
         async with asyncio.timeout(20):
             while sum((await counts()).values()) < 2:  # noqa: ASYNC110 - what is waited for is outside

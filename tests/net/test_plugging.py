@@ -7,11 +7,15 @@ import pytest
 from structlog.testing import capture_logs
 
 from plait.agent.engine import Engine
+from plait.agent.machine import Machine
+from plait.agent.options.config import Config
+from plait.agent.options.switch import Datapath
+from plait.agent.part import Part, Parts
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.database import SwitchDatabase
+from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.model.entities import Transport
-from plait.net.vswitch import PortIo
 
 from .conftest import DATAPATH
 
@@ -21,17 +25,18 @@ pytestmark = pytest.mark.lab
 async def test_an_unusable_underlay_is_reported_at_every_attempt_and_logged_once(switch: Any) -> None:
     reported: asyncio.Queue[str] = asyncio.Queue()
     engine = Engine("h1")
+    listener = Part()
+    listener.stuck = reported.put_nowait
     plugging = SwitchDatabase(
         engine,
+        Parts(listener),
+        SwitchLink(),
         LocalSwitch(switch.target, "unix:/nowhere"),
-        bridge="br-int",
-        datapath=DATAPATH,
-        underlay_address="192.0.2.77",
+        config=Config(host="h1", datapath=Datapath(DATAPATH)),
+        machine=Machine(),
+        address="192.0.2.77",
         tunnels=TunnelPorts(engine, address="192.0.2.77", transports=(Transport.VXLAN,)),
-        port_io=PortIo.PACKET,
-        on_state=lambda state: None,
-        on_underlay=lambda underlay, bridge: None,
-        on_stuck=reported.put_nowait,
+        on_bridge=lambda underlay, bridge: None,
     )
     with capture_logs() as logs:
         running = asyncio.create_task(plugging.run())

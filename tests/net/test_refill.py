@@ -9,10 +9,12 @@ from tests.trace.scenes.routed_scene import A, Routed, gateway_mac, records
 from tests.trace.scenes.scene import ME, known
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part, Parts
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.switch import flows
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.flow_mods import carry_out
+from plait.agent.switch.link import SwitchLink
 from plait.compile import EntryKey
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
@@ -63,10 +65,11 @@ async def test_flows_that_packets_miss_are_sent_before_the_other_postponed_ones(
     engine = Engine(ME)
     engine.change([*records(), *(change for each in (*NEAR, *ROUTED) for change in known(each))])
     engine.open_gate()
-    services = PacketServices(engine)
+    link, listener = SwitchLink(), Part()
+    parts = Parts(PacketServices(engine, link), listener)
     reasons: list[int] = []
     missing: dict[Routed, Packet] = {}
-    services.punts.on_punt = lambda reason, ofport: reasons.append(reason)
+    parts.punts.on_punt = lambda reason, ofport: reasons.append(reason)
     portions_after: list[Sequence[Mod]] = []
     pending_when_confirmed: list[int] = []
 
@@ -83,18 +86,12 @@ async def test_flows_that_packets_miss_are_sent_before_the_other_postponed_ones(
         return refusals
 
     monkeypatch.setattr(flows, "carry_out", with_packets)
-    states: list[str] = []
-    programming = flows.FlowProgramming(
-        engine,
-        services,
-        LocalSwitch(switch.target, f"unix:{switch.rundir}/{BRIDGE}.mgmt"),
-        portion=PORTION,
-        on_state=states.append,
-        on_confirmed=lambda: pending_when_confirmed.append(engine.switch.pending),
-    )
+    listener.confirmed = lambda: pending_when_confirmed.append(engine.switch.pending)
+    access = LocalSwitch(switch.target, f"unix:{switch.rundir}/{BRIDGE}.mgmt")
+    programming = flows.FlowProgramming(engine, parts, link, access, portion=PORTION)
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(part.run()) for part in (engine, programming)]
-        await until(lambda: "ok" in states)
+        await until(lambda: engine.components.states.get(flows.COMPONENT) == "ok")
         for task in tasks:
             task.cancel()
 

@@ -5,6 +5,7 @@ feeds/   store, reach planes --+                            +--> switch/       f
 switch/  OVSDB: ports, peers --+    compiled into flows     +--> resolver/     names that endpoints ask for
                                                             +--> last_view.py  the state cache
 
+part.py   the interface that all parts have; machine.py: those that only a local switch has
 wiring/   all parts joined: those that work from anywhere, and those that need the host's own machine
 punts/    packets that the switch hands over, and the agent's answers
 shares/   per-port limits, which throttle ports that use too much of their host

@@ -2,11 +2,11 @@
 
 import asyncio
 import signal
+from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
 from plait.agent.api.calls import listening
-from plait.agent.frontend import MakeFrontends, no_frontends
 from plait.agent.last_view_journal import DiskView
 from plait.agent.mesh.entry import Entered, MeshSettings, enter, leave
 from plait.agent.options.config import Config
@@ -14,8 +14,8 @@ from plait.agent.resolver.options import socket_of
 from plait.agent.resolver.supervisor import end_resolver
 from plait.agent.shutdown import host_is_shutting_down
 from plait.agent.switch.access import LocalSwitch
-from plait.agent.wiring.driver import Driver
-from plait.agent.wiring.own_machine import OwnMachine
+from plait.agent.wiring.driver import Driver, Extension
+from plait.agent.wiring.own_machine import own_machine
 from plait.model.mesh import Encryption
 from plait.net.host_services import digest_of
 from plait.net.notify import Notifier
@@ -25,7 +25,7 @@ from plait.store.seal import Unsealed
 
 
 class Agent:
-    """All parts that run on one host for one switch, including the `frontends`."""
+    """All parts that run on one host for one switch, including those of `extensions`."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class Agent:
         store: Store,
         disk: DiskView,
         underlay_address: str,
-        frontends: MakeFrontends = no_frontends,
+        extensions: Iterable[Extension] = (),
         mesh: Entered | None = None,
     ) -> None:
         self._config = config
@@ -45,8 +45,8 @@ class Agent:
             access=LocalSwitch(config.ovsdb, config.openflow, config.tls),
             last_view=disk,
             boot=Path("/proc/sys/kernel/random/boot_id").read_text().strip(),
-            machine=partial(OwnMachine, entered=mesh, notifier=self._notifier),
-            frontends=frontends,
+            machine=partial(own_machine, entered=mesh, notifier=self._notifier),
+            extensions=extensions,
             mesh=mesh,
         )
 
@@ -56,7 +56,7 @@ class Agent:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop)
         # Open the socket first: a second agent on this host ends here, before it changes anything.
-        async with listening(config.socket, self.driver.handlers()):
+        async with listening(config.socket, self.driver.parts.handlers):
             if not (config.dns and config.host_services):
                 # An agent with another configuration may have left one behind.
                 await end_resolver(socket_of(config))
@@ -73,7 +73,7 @@ class Agent:
         self.driver.stop()
 
 
-async def run(config: Config, underlay_address: str, frontends: MakeFrontends = no_frontends) -> bool:
+async def run(config: Config, underlay_address: str, extensions: Iterable[Extension] = ()) -> bool:
     """Run the agent, and return True if it has to be restarted.
 
     Raises StoreError, or OSError for the state directory. The message includes the remedy.
@@ -97,7 +97,7 @@ async def run(config: Config, underlay_address: str, frontends: MakeFrontends = 
             underlay_address = mesh.vtep
         disk = DiskView(Path(config.state_dir) / "view")
         try:
-            return await Agent(config, store, disk, underlay_address, frontends, mesh).run()
+            return await Agent(config, store, disk, underlay_address, extensions, mesh).run()
         finally:
             disk.close()
     finally:

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable
 from time import monotonic
 
-from plait.agent.faults import Faults
+from plait.agent.faults import Components, Faults
 from plait.agent.gate import Gate
 from plait.apps import APPS_BY_KIND
 from plait.compile import Compiler, Touched
@@ -49,6 +49,7 @@ class Engine:
         self.compiler = Compiler(self.view)
         self.switch = SwitchState(self.compiler.flows, self.compiler.groups, self.compiler.meters)
         self.gate = Gate()
+        self.components = Components()
         self.faults = Faults(host)
         self.work = asyncio.Event()
         self.switch_rests = asyncio.Event()

@@ -1,4 +1,4 @@
-"""A host's faults that are not the state of a component. `plait status` shows them until cleared."""
+"""A host's health, which `plait status` shows: the states of its components, and all other faults."""
 
 from collections.abc import Callable, Iterable
 
@@ -10,8 +10,26 @@ MAX_TEXT = 600
 """Limits of the host's record of health, which every `plait status` reads."""
 
 
+class Components:
+    """`states` has "ok" or the problem for each component that has reported."""
+
+    def __init__(self) -> None:
+        self.states: dict[str, str] = {}
+        self._watchers: list[Callable[[str], None]] = []
+
+    def on_change(self, watcher: Callable[[str], None]) -> None:
+        """Call `watcher` with the name of each component whose state changes."""
+        self._watchers.append(watcher)
+
+    def set(self, name: str, state: str) -> None:
+        if self.states.get(name) != state:
+            self.states[name] = state
+            for watcher in self._watchers:
+                watcher(name)
+
+
 class Faults:
-    """The present problems by their source. `on_change` gets those to report, errors first."""
+    """Problems by their source, until they are cleared. `on_change` gets those to report, errors first."""
 
     def __init__(self, host: str) -> None:
         self.on_change: Callable[[tuple[Problem, ...]], None] = lambda problems: None

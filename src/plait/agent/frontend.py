@@ -1,15 +1,14 @@
 """Frontends: interfaces for other programs, such as a container engine's plugin, that run in the agent.
 
-The agent knows none of them. Its caller passes a function that makes them from this host's `Site`:
+The agent knows none of them. Its caller passes an extension that makes their parts from this host's `Site`:
 
-    Driver(..., frontends=lambda site: Frontends(parts=(Docker(site),)))
+    Driver(..., extensions=[lambda driver: [Docker(driver.site)]])
 """
 
-from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping
+from collections.abc import AsyncGenerator, Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from plait.agent.api.calls import Handler
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.intent import Intent
@@ -20,24 +19,6 @@ from plait.store.api import Store
 
 Ask = Callable[[str, str], AsyncGenerator[bytes, None]]
 """Method and target of an HTTP request -> the answer's body in portions, the first of them empty."""
-
-
-class Runs(Protocol):
-    """A part that works until it is cancelled."""
-
-    async def run(self) -> None: ...
-
-
-@dataclass(frozen=True, slots=True)
-class Frontends:
-    """Tasks for the agent's root task group, beside its own parts, and handlers for calls of its socket.
-
-    `abilities`: their part of `LiveHost.abilities`.
-    """
-
-    parts: tuple[Runs, ...] = ()
-    handlers: Mapping[str, Handler] = field(default_factory=dict)
-    abilities: tuple[str, ...] = ()
 
 
 class RemoteEndpoints(Protocol):
@@ -74,16 +55,14 @@ class HostPorts(Protocol):
 @dataclass(frozen=True, slots=True)
 class Site:
     """A frontend's access to its host. It writes intent by `intent`, and reads the results in `engine.view`
-    and `ports`. `component` publishes the state of a part: "ok", or the problem. `others`: None if there are
-    no other hosts. `takes_offloads`: whether endpoints may leave checksums and segments to the host.
-    `ask_docker`: None if Docker answers on this machine, at the socket of the options. `host_uplink`: None on
-    a host without an agent."""
+    and `ports`. `others`: None if there are no other hosts. `takes_offloads`: whether endpoints may leave
+    checksums and segments to the host. `ask_docker`: None if Docker answers on this machine, at the socket of
+    the options. `host_uplink`: None on a host without an agent."""
 
     config: Config
     store: Store
     engine: Engine
     ports: PortStates
-    component: Callable[[str, str], None]
     others: RemoteEndpoints | None = None
     takes_offloads: Callable[[], bool] = lambda: True
     links: HostLinks = field(default_factory=HostLinks)
@@ -103,11 +82,3 @@ class Site:
     def forget(self, project: str) -> None:
         """Drop the `intent` of a project that does not return."""
         self._intents.pop(project, None)
-
-
-MakeFrontends = Callable[[Site], Frontends]
-
-
-def no_frontends(site: Site) -> Frontends:
-    """Return no frontends, for an agent that runs alone."""
-    return Frontends()

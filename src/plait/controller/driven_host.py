@@ -6,15 +6,16 @@ import dataclasses
 import structlog
 
 from plait.agent.api.calls import listening
-from plait.agent.frontend import Frontends, Site
 from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping, Datapath
+from plait.agent.part import Part
 from plait.agent.report.presence import Tenure
+from plait.agent.switch import flows
 from plait.agent.switch.database import SwitchTrouble
 from plait.agent.wiring.driver import Driver
 from plait.controller.calling_switch import CallingSwitch
 from plait.controller.docker.far_docker import FarDocker
-from plait.controller.far_machine import FarMachine
+from plait.controller.far_machine import far_machine
 from plait.controller.memory import SwitchMemory
 from plait.controller.options import Options
 from plait.controller.switchboard import Line
@@ -87,18 +88,18 @@ class DrivenHost:
             access=self._access,
             last_view=memory,
             boot="",
-            machine=FarMachine,
-            frontends=self._frontends,
+            machine=far_machine,
+            extensions=[self._frontends],
             tenure=self._tenure,
         )
-        driver.presence.component("switch flows", "not compared yet")
-        async with listening(config.socket, driver.handlers()), asyncio.TaskGroup() as tasks:
+        driver.engine.components.set(flows.COMPONENT, "not compared yet")
+        async with listening(config.socket, driver.parts.handlers), asyncio.TaskGroup() as tasks:
             saving = tasks.create_task(memory.run())
             await driver.run()
             saving.cancel()
 
-    def _frontends(self, site: Site) -> Frontends:
-        return Frontends(parts=(FarDocker(site, self._line),) if self._host.docker else ())
+    def _frontends(self, driver: Driver) -> list[Part]:
+        return [FarDocker(driver.site, self._line)] if self._host.docker else []
 
     async def _recall(self) -> SwitchMemory:
         memory = SwitchMemory(self._access)

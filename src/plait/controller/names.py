@@ -5,19 +5,21 @@ query by UDP --PacketIn--> the resolver --ours--> answer --PacketOut--> the endp
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from random import SystemRandom
 from time import monotonic
 from typing import cast
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Punted
-from plait.agent.punts.wiring import SwitchOutlet
+from plait.agent.part import Part
+from plait.agent.punts.punted import Punted, Service
 from plait.agent.resolver.entries import EntryFeed
 from plait.agent.resolver.outputs import Outputs
+from plait.agent.switch.link import SwitchLink
 from plait.dns.asking import Answer, Ask
 from plait.dns.protocol import Report
 from plait.dns.resolver import Resolver, Settings
+from plait.flows.punt import Punt
 from plait.tasks import until_one_ends
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.openflow.actions import output
@@ -26,17 +28,17 @@ _Asker = tuple[int, Datagram]
 """The port that a query came by, and the query."""
 
 
-class Names:
+class Names(Part):
     """One host's resolver. Entries are derived only after the first query, because many hosts have none.
 
     `ask` returns when the view has the endpoints that the resolver asks for, or False.
     """
 
     def __init__(
-        self, engine: Engine, outlet: SwitchOutlet, settings: Settings, ask: Callable[[Ask], Awaitable[bool]]
+        self, engine: Engine, switch: SwitchLink, settings: Settings, ask: Callable[[Ask], Awaitable[bool]]
     ) -> None:
         self._ask = ask
-        self._outlet = outlet
+        self._switch = switch
         self._resolver = Resolver(SystemRandom().getrandbits)
         self._resolver.configure(settings, monotonic())
         self._engine = engine
@@ -47,6 +49,9 @@ class Names:
         self._outputs = Outputs(self._resolver, self._reply, self._asked.put_nowait)
         # Bounded by the resolver's limit of queries under way.
         self._late: asyncio.Queue[tuple[_Asker, bytes]] = asyncio.Queue()
+
+    def punts(self) -> Mapping[Punt, Service]:
+        return {Punt.NAME: self.answer}
 
     @property
     def report(self) -> Report:
@@ -72,7 +77,7 @@ class Names:
     async def _send_late(self) -> None:
         while True:
             (ofport, query), answer = await self._late.get()
-            await self._outlet.put_out(_frame(query, answer), output(ofport))
+            await self._switch.put_out(_frame(query, answer), output(ofport))
 
     async def _follow(self) -> None:
         """Derive entries between queries, too, so that stale ones don't pile up."""

@@ -8,32 +8,36 @@ import asyncio
 from contextlib import suppress
 
 from plait.agent.engine import Engine
-from plait.agent.punts.wiring import SwitchOutlet
+from plait.agent.part import Part, Turn
+from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.underlay import REFRESH_S
 from plait.flows.vtep import tunnel_to
 from plait.model.entities import LiveHost
 from plait.model.view.records import Key, Tunnels
+from plait.net.openflow import OpenFlowConnection
 from plait.wire.openflow.actions import output
 
 _FRAME = bytes(60)
 
 
-class TunnelNeighbours:
+class TunnelNeighbours(Part):
     """Sends the frames for the host at the underlay `address`."""
 
-    def __init__(self, engine: Engine, outlet: SwitchOutlet, address: str) -> None:
+    turn = Turn.DATAPATH
+
+    def __init__(self, engine: Engine, switch: SwitchLink, address: str) -> None:
         self._engine = engine
-        self._outlet = outlet
+        self._switch = switch
         self._address = address
         self._greeted: set[str] = set()
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    def forget(self) -> None:
+    async def prepare(self, connection: OpenFlowConnection) -> None:
         """Send all frames again, because the switch may have restarted."""
         self._greeted.clear()
 
-    def check(self) -> None:
+    def confirmed(self) -> None:
         """Send the first frames, once the switch is connected."""
         if not self._greeted:
             self._wake.set()
@@ -47,8 +51,8 @@ class TunnelNeighbours:
                         await self._wake.wait()
                         self._wake.clear()
                         await self._greet()
-            self.forget()
-            self.check()
+            self._greeted.clear()
+            self._wake.set()
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if any(key.kind in ("host", "tunnels") for key in dirty):
@@ -56,11 +60,11 @@ class TunnelNeighbours:
 
     async def _greet(self) -> None:
         tunnels = self._engine.view.get(Tunnels, "")
-        if self._outlet.connection is None or tunnels is None or not tunnels.ofports:
+        if self._switch.connection is None or tunnels is None or not tunnels.ofports:
             return
         (_, ofport), *_ = tunnels.ofports
         is_v6 = ":" in self._address
         vteps = {host.vtep for host in self._engine.view.all(LiveHost) if host.vtep_is_v6 == is_v6}
         new, self._greeted = vteps - self._greeted - {self._address}, vteps
         for vtep in sorted(new):
-            await self._outlet.put_out(_FRAME, tunnel_to(vtep) + output(ofport))
+            await self._switch.put_out(_FRAME, tunnel_to(vtep) + output(ofport))

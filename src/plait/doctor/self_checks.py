@@ -13,6 +13,7 @@ from plait.agent.engine import Engine
 from plait.agent.faults import Faults
 from plait.agent.options.config import Config
 from plait.agent.options.option import ConfigError
+from plait.agent.part import Part
 from plait.doctor.examination import findings_of
 from plait.doctor.facts import gather_local
 from plait.doctor.finding import Finding, error_of, warning
@@ -25,7 +26,7 @@ REST_PER_PORT_S = 0.05
 _SOURCE = "self-checks"
 
 
-class SelfChecks:
+class SelfChecks(Part):
     """`load` reads the options anew, as the next start of the agent would. It raises ConfigError."""
 
     def __init__(self, engine: Engine, load: Callable[[], Config]) -> None:

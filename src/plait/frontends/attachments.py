@@ -23,6 +23,7 @@ import msgspec
 import structlog
 
 from plait.agent.frontend import Site
+from plait.agent.part import Part
 from plait.frontends.endpoint_config import InterfaceConfig, interface_config, refuse_small_mtu
 from plait.frontends.former_addresses import FormerAddresses
 from plait.frontends.publishing import leads_out, publish
@@ -94,7 +95,7 @@ class Attached(msgspec.Struct, frozen=True, kw_only=True):
     config: InterfaceConfig
 
 
-class Attachments:
+class Attachments(Part):
     """This host's attachments. Keys are texts of up to 255 bytes, such as `cni/web/4f3a/eth0`."""
 
     def __init__(self, site: Site) -> None:

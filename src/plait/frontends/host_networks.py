@@ -19,6 +19,7 @@ import msgspec
 import structlog
 
 from plait.agent.frontend import Site
+from plait.agent.part import Part
 from plait.frontends.attachments import REFUSALS, TROUBLE, Attached, Attachments, AttachmentSpec, Veth
 from plait.intent import PortSpec
 from plait.intent.errors import Taken
@@ -39,7 +40,7 @@ _LONGEST, _LONGEST_NAME = 12, 63
 _COMPONENT = "networks of the host"
 
 
-class HostNetworks:
+class HostNetworks(Part):
     """Keeps this host's own ports in the configured networks."""
 
     def __init__(self, site: Site, attachments: Attachments) -> None:
@@ -67,7 +68,7 @@ class HostNetworks:
                 self._wake.clear()
                 problems = [*await self._leave(), *await self._join()]
                 if self._wanted or problems:
-                    self._site.component(_COMPONENT, "; ".join(problems) or "ok")
+                    self._site.engine.components.set(_COMPONENT, "; ".join(problems) or "ok")
                 if not problems:
                     break
             await self._wake.wait()

@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 
 from plait.agent.api.calls import Handler, NotNow
+from plait.agent.part import Part
 from plait.frontends.attachments import REFUSALS, Attached, Attachments, AttachmentSpec, Tap, Veth
 from plait.intent import PortSpec
 from plait.model.checks import Invalid
@@ -54,7 +55,7 @@ class Plug(_Named, kw_only=True):
         return AttachmentSpec(port=port, project=self.project, link=link)
 
 
-class Plugging:
+class Plugging(Part):
     """The calls; see docs/how-to/virtual-machines.md."""
 
     def __init__(self, attachments: Attachments) -> None:

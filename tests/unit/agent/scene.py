@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
+from plait.agent.engine import Engine
 from plait.model.entities import Port
 
 
@@ -29,3 +30,8 @@ async def running(*works: Awaitable[None]) -> AsyncIterator[None]:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def on_each_state(engine: Engine, receive: Callable[[str], None]) -> None:
+    """Pass on each state that a component reports, also one that has not changed."""
+    engine.components.set = lambda name, state: receive(state)

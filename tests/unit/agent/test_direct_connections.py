@@ -54,7 +54,7 @@ class Host:
     async def receive(self, offer: Offer) -> None:
         ends = packed("172.16.0.97"), packed("172.16.0.33"), MESSAGE_PORT, MESSAGE_PORT
         frame = encode_datagram(Datagram(bytes(6), bytes(6), *ends, encode_message(offer)))
-        self.numbered.services[Punt.DIRECT_MESSAGE](Punted(0, 0, frame, note=b"h3"))
+        self.numbered.punts()[Punt.DIRECT_MESSAGE](Punted(0, 0, frame, note=b"h3"))
         await self._rest()
 
     async def confirm(self) -> None:

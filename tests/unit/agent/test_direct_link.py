@@ -57,6 +57,6 @@ def test_the_link_of_the_last_view_ends_when_the_host_encrypts(
 
     async def send(frame: bytes, actions: bytes) -> None: ...
 
-    LinkPresence(engine, config(direct_gateways="192.0.2.1", **options).direct_link, send, lambda state: None)
+    LinkPresence(engine, config(direct_gateways="192.0.2.1", **options).direct_link, send)
 
     assert engine.view.get(DirectHere, "") == (before if is_kept else None)

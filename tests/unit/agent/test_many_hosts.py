@@ -10,10 +10,10 @@ from tests.unit.agent.scene import running, until
 from tests.unit.reach.test_losses import host
 
 from plait.agent.last_view_journal import DiskView
+from plait.agent.machine import Machine
 from plait.agent.options.config import Config
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.wiring.driver import Driver
-from plait.agent.wiring.machine import Machine
 from plait.model import codec
 from plait.model.entities import LiveHost
 from plait.store import keys

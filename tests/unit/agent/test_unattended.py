@@ -12,6 +12,7 @@ from tests.unit.agent.scene import running, until
 from plait.agent.health import unattended
 from plait.agent.health.echoes import Echoes
 from plait.agent.health.unattended import MAX_KEPT, UnattendedHosts
+from plait.agent.switch.link import SwitchLink
 from plait.intent import Intent
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.entities import LiveHost
@@ -30,7 +31,7 @@ class Underlay(Echoes):
     """Rounds that take no time; all switches answer while it `is_up`."""
 
     def __init__(self) -> None:
-        super().__init__(View("here"), lambda: None)
+        super().__init__(View("here"), SwitchLink())
         self.is_up, self.rounds = True, 0
 
     async def round(self, hosts: Collection[LiveHost]) -> set[str]:

@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from pathlib import Path
 
 import pytest
+from tests.unit.agent.scene import on_each_state
 
 from plait.agent.engine import Engine
 from plait.agent.frontend import Site
@@ -57,12 +58,9 @@ class Dockerd:
 async def dockerd(tmp_path: Path) -> AsyncIterator[Dockerd]:
     dockerd, engine = Dockerd(), Engine("h1")
     engine.gate.open()
-
-    def component(name: str, state: str) -> None:
-        dockerd.states.put_nowait(state)
-
+    on_each_state(engine, dockerd.states.put_nowait)
     config = Config(host="h1", state_dir=tmp_path)
-    site = Site(config, MemoryStore(), engine, None, component, ask_docker=dockerd.ask)
+    site = Site(config, MemoryStore(), engine, None, ask_docker=dockerd.ask)
     following = asyncio.create_task(Docker(site, Attachments(site)).follow())
     yield dockerd
     following.cancel()

@@ -28,7 +28,7 @@ class Cluster:
 
     def host(self, name: str) -> Networks:
         ports = None  # Networks ask for none.
-        return Networks(Site(Config(host=name), self.store, Engine(name), ports, lambda *_: None))
+        return Networks(Site(Config(host=name), self.store, Engine(name), ports))
 
     def new_id(self) -> str:
         self._number += 1

@@ -38,7 +38,7 @@ CALLS = {
 
 @pytest.fixture
 def site() -> Site:
-    return Site(Config(host="h1"), MemoryStore(), Engine("h1"), None, lambda *_: None)
+    return Site(Config(host="h1"), MemoryStore(), Engine("h1"), None)
 
 
 @pytest.fixture

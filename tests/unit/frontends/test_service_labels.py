@@ -24,7 +24,7 @@ GIVE = json.dumps({"PoolID": f"{OF_SWARM}10.0.0.0/24", "Address": ""}).encode()
 
 
 def plugin(store: MemoryStore, engine: Path) -> Plugin:
-    site = Site(Config(host="h1", docker_engine=engine), store, Engine("h1"), None, lambda *_: None)
+    site = Site(Config(host="h1", docker_engine=engine), store, Engine("h1"), None)
     return Plugin(site, Attachments(site))
 
 

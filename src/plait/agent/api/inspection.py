@@ -7,11 +7,13 @@ from typing import Any
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.api.drops import dropped
 from plait.agent.engine import PORTION, Engine
+from plait.agent.machine import Machine
+from plait.agent.part import Part
+from plait.agent.punts.dispatch import Punts
 from plait.agent.report.ports import Reporting
-from plait.agent.report.presence import Presence
 from plait.agent.shares.restraints import restrained
 from plait.agent.switch.flows import FlowProgramming, actual
-from plait.agent.wiring.machine import Machine
+from plait.agent.switch.link import SwitchLink
 from plait.apps import APP_NAMES, RULES
 from plait.compile import Compiler, EntryKey, FlowEntry, app_of, compile_all, cookies_of
 from plait.flows.connection import FIRST, state_text
@@ -22,6 +24,7 @@ from plait.model.policy import Rule
 from plait.model.view.records import Attachment, PeerStates
 from plait.model.view.view import METER
 from plait.net.appctl import AppctlError, appctl
+from plait.net.openflow import OpenFlowConnection
 from plait.net.stream import Unreachable
 from plait.wire.openflow.text import instructions_text, match_text
 
@@ -32,23 +35,25 @@ _TRACKERS_MAX = 8
 Answer = dict[str, Any]
 
 
-class Inspection:
+class Inspection(Part):
     """The calls of the agent's socket. None of them changes anything."""
 
     def __init__(
         self,
         engine: Engine,
-        programming: FlowProgramming,
-        reporting: Reporting,
-        presence: Presence,
+        switch: SwitchLink,
         *,
+        programming: FlowProgramming,
+        punts: Punts,
+        reporting: Reporting,
         bridge: str,
         machine: Machine,
     ) -> None:
         self._engine = engine
         self._programming = programming
         self._reporting = reporting
-        self._presence = presence
+        self._switch = switch
+        self._punts = punts
         self._bridge = bridge
         self._machine = machine
 
@@ -64,12 +69,17 @@ class Inspection:
             "ofproto_trace": self.ofproto_trace,
         }
 
+    def _connected(self) -> OpenFlowConnection:
+        if self._switch.connection is None:
+            raise NotNow("the switch is not connected: see `plait status`")
+        return self._switch.connection
+
     async def status(self, request: Answer) -> Answer:
         """Return the agent's status: parts, counts, awaited sources, pending and refused flows."""
         view, switch, names = self._engine.view, self._engine.switch, self._machine.names_report()
         return {
             "host": view.host,
-            "components": self._presence.components,
+            "components": dict(self._engine.components.states),
             "awaited": sorted(self._engine.gate.awaited),
             "ports": self._reporting.statuses.counts(),
             "networks": view.count(Network),
@@ -79,17 +89,19 @@ class Inspection:
             "flows": len(self._engine.compiler.flows),
             "groups": len(self._engine.compiler.groups),
             "meters": len(self._engine.compiler.meters),
-            "pending": switch.pending + self._engine.behind + self._machine.are_cached_behind,
+            "pending": switch.pending + self._engine.behind + self._switch.is_cache_stale,
             "refused": len(switch.refusals),
-            "sent": self._programming.sent,
+            "sent": self._switch.sent,
             "repaired": self._programming.repaired,
-            "packets_answered": self._programming.packets.punts.answered,
-            "packets_refused": self._programming.packets.punts.refused,
+            "packets_answered": self._punts.answered,
+            "packets_refused": self._punts.refused,
             "questions_answered": names.answered,
             "questions_forwarded": names.forwarded,
             "questions_dropped": names.dropped,
             "restrained": restrained(view),
-            "fast_path": self._machine.fast_path_report(),
+            "fast_path": {"state": "off"}
+            if self._machine.fast_path is None
+            else self._machine.fast_path.report,
             "conflicts": [
                 {"flow": _named(key), "owners": [owner.id for owner in owners]}
                 for key, owners in self._engine.compiler.conflicts().items()
@@ -98,7 +110,7 @@ class Inspection:
 
     async def flows(self, request: Answer) -> Answer:
         """Every desired flow with its table's name, app and owner, and the counters of the switch."""
-        connection = self._programming.connection
+        connection = self._switch.connection
         counters = {}
         if connection is not None:
             for stats in await connection.dump_many_flows(len(self._engine.compiler.flows)):
@@ -126,9 +138,7 @@ class Inspection:
 
     async def rule_counters(self, request: Answer) -> Answer:
         """Return each rule's packets and bytes on this host, both ways, since its flows were installed."""
-        connection = self._programming.connection
-        if connection is None:
-            raise NotNow("the switch is not connected: see `plait status`")
+        connection = self._connected()
         counters: dict[str, dict[str, int]] = {
             rule.id: {"packets": 0, "bytes": 0} for rule in self._engine.view.all(Rule)
         }
@@ -138,10 +148,11 @@ class Inspection:
             if entry is not None and (counter := counters.get(entry.owner.id)) is not None:
                 counter["packets"] += stats.n_packets
                 counter["bytes"] += stats.n_bytes
-        for unit, past in zip(("packets", "bytes"), await self._machine.decided_past(), strict=True):
-            for rule, count in past.items():
-                if rule in counters:
-                    counters[rule][unit] += count
+        if self._machine.fast_path is not None:
+            for unit, past in zip(("packets", "bytes"), await self._machine.fast_path.rules(), strict=True):
+                for rule, count in past.items():
+                    if rule in counters:
+                        counters[rule][unit] += count
         return {"host": self._engine.view.host, "rules": counters}
 
     async def limit_counters(self, request: Answer) -> Answer:
@@ -149,9 +160,7 @@ class Inspection:
 
         Keys are owners (`model/view/metering.py`).
         """
-        connection = self._programming.connection
-        if connection is None:
-            raise NotNow("the switch is not connected: see `plait status`")
+        connection = self._connected()
         owners = {each.number: each.owner for each in self._engine.view.numbers(METER)}
         counted = {owners.get(each.meter_id): each for each in await connection.dump_meter_stats()}
         limits = {
@@ -166,18 +175,15 @@ class Inspection:
 
         Both are None if the port is not here.
         """
-        connection = self._programming.connection
-        if connection is None:
-            raise NotNow("the switch is not connected: see `plait status`")
+        connection = self._connected()
         endpoint = self._engine.view.endpoint(str(request.get("port")))
-        is_here = endpoint is not None and endpoint.ofport is not None
-        drops = (
-            await dropped(self._engine, connection, endpoint) if is_here and endpoint is not None else None
-        )
-        junctions = self._machine.junctions if is_here else None
-        past = None if junctions is None or endpoint is None else junctions.counters(endpoint.id)
-        if drops is not None and self._machine.budgets is not None and endpoint is not None:
-            drops |= self._machine.budgets.dropped(endpoint.id)
+        drops = past = None
+        if endpoint is not None and endpoint.ofport is not None:
+            drops = await dropped(self._engine, connection, endpoint)
+            if self._machine.fast_path is not None:
+                past = self._machine.fast_path.junctions.counters(endpoint.id)
+            if self._machine.budgets is not None:
+                drops |= self._machine.budgets.dropped(endpoint.id)
         return {"host": self._engine.view.host, "dropped": drops, "past_switch": past}
 
     async def peers(self, request: Answer) -> Answer:
@@ -187,9 +193,7 @@ class Inspection:
 
     async def audit(self, request: Answer) -> Answer:
         """Compare the current flows with those of a fresh compile, and with the switch's."""
-        connection = self._programming.connection
-        if connection is None:
-            raise NotNow("the switch is not connected: see `plait status`")
+        connection = self._connected()
         fresh = await self._compiled_afresh()
         stats = await connection.dump_many_flows(len(self._engine.compiler.flows))
         has = {flow.key: flow for flow in map(actual, stats)}

@@ -11,12 +11,14 @@ underlay could then forge an endpoint's location.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 from plait.agent.ask.locations import Locations
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Punted
+from plait.agent.part import Part
+from plait.agent.punts.punted import Punted, Service
 from plait.apps.ask import HINT_HEADER, hint_to
+from plait.flows.punt import Punt
 from plait.intent.lookup import names
 from plait.model.entities import Endpoint, LiveHost, Network
 from plait.reach.api import Place
@@ -26,7 +28,7 @@ MAX_UNFOUND = 64
 """Hinted ports without an endpoint that are followed at a time; further hints are ignored."""
 
 
-class Hints:
+class Hints(Part):
     """Sends and receives hints. `senders_to` returns the ports whose packets wait for an endpoint."""
 
     def __init__(
@@ -42,6 +44,9 @@ class Hints:
         self._due: asyncio.Queue[tuple[bytes, bytes]] = asyncio.Queue()
         self._unfound: set[Place] = set()
         locations.on_found = self._found
+
+    def punts(self) -> Mapping[Punt, Service]:
+        return {Punt.HINT: self.receive}
 
     async def run(self) -> None:
         """Run for ever."""

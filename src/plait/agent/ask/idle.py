@@ -8,12 +8,13 @@ Connections on the fast path pass the switch again within 20 s, which is often e
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
 from contextlib import suppress
 from time import monotonic
 
 from plait.agent.ask.inquiries import Inquiries
 from plait.agent.engine import Engine
+from plait.agent.part import Part
+from plait.agent.switch.link import SwitchLink
 from plait.apps import SERVICES, SPARING
 from plait.compile import cookies_of
 from plait.flows.flow import flow_key
@@ -36,7 +37,7 @@ Guests keep a neighbour's MAC for up to 50 s (RFC 4861, section 10), and learn o
 """
 
 
-class Idle:
+class Idle(Part):
     """The task that expires idle lookups. `idle_s` is how long an unused endpoint or service is watched."""
 
     def __init__(
@@ -45,7 +46,7 @@ class Idle:
         store: Store,
         inquiries: Inquiries,
         *,
-        switch: Callable[[], OpenFlowConnection | None],
+        switch: SwitchLink,
         idle_s: float,
     ) -> None:
         self._engine = engine
@@ -61,7 +62,7 @@ class Idle:
         """Run for ever."""
         while True:
             await asyncio.sleep(self._unknown_s / 2)
-            if self._engine.view.count(Asking) and (switch := self._switch()) is not None:
+            if self._engine.view.count(Asking) and (switch := self._switch.connection) is not None:
                 with suppress(SwitchUnavailable, SwitchRefused, StoreError):
                     await self.forget(await self._used(switch), monotonic())
 

@@ -22,6 +22,7 @@ from plait.agent.ask.standing import Standing
 from plait.agent.engine import Engine
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.reach import ReachFeed
+from plait.agent.part import Part
 from plait.apps.l2 import ways
 from plait.apps.resolve import answers
 from plait.model.asking import About, Question
@@ -53,7 +54,7 @@ class Inquiry:
     again: asyncio.Event = field(default_factory=asyncio.Event)
 
 
-class Inquiries:
+class Inquiries(Part):
     """The lookups in progress and the open ones. Call the methods only after `run` has started."""
 
     def __init__(self, engine: Engine, store: KnownStore, reach: ReachFeed) -> None:

@@ -14,6 +14,7 @@ import structlog
 
 from plait.agent.ask.lookups import listed_prefix, subnets_with
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.model.asking import About, Question
 from plait.model.entities import Port, ReachMode
 from plait.model.view.autoconfiguration import is_link_local
@@ -31,7 +32,7 @@ _RENEWED_EVERY_S = 30.0
 """The longest interval between renewals, because a store that has lost the lease has lost the keys."""
 
 
-class Listing:
+class Listing(Part):
     """The task that writes these keys. `ttl_s` is how long the host counts as alive without its agent."""
 
     def __init__(self, engine: Engine, store: Store, *, ttl_s: float) -> None:

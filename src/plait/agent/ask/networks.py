@@ -13,6 +13,7 @@ from plait.agent.ask.standing import DECIDING, asked_networks, standing
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import reach_of
 from plait.agent.feeds.reach import ReachFeed
+from plait.agent.part import Part
 from plait.model.asking import Asking
 from plait.model.entities import Endpoint, Network
 from plait.model.view.records import Change, Key
@@ -21,7 +22,7 @@ from plait.reach.api import Place
 SOURCE = "endpoints that were asked for"
 
 
-class AskedNetworks:
+class AskedNetworks(Part):
     """The networks with on-demand lookup. If `may_ask` is False, the host watches all networks in full."""
 
     def __init__(self, engine: Engine, inquiries: Inquiries, reach: ReachFeed, *, may_ask: bool) -> None:

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from plait.agent.ask.hints import Hints
 from plait.agent.ask.inquiries import Inquiries
 from plait.agent.engine import Engine
+from plait.agent.part import Part, Turn
 from plait.agent.punts.punted import Punted
 from plait.apps.ask import origin_of
 from plait.flows.pipeline import Table
@@ -48,8 +49,10 @@ class _Paused(NamedTuple):
     ofport: int
 
 
-class WaitingPackets:
+class WaitingPackets(Part):
     """The paused packets. `resumed` and `dropped` count packets."""
+
+    turn = Turn.PAUSED_PACKETS
 
     def __init__(self, engine: Engine, inquiries: Inquiries, hints: Hints) -> None:
         self._engine = engine

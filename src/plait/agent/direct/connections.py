@@ -14,6 +14,7 @@ from time import monotonic
 from typing import Literal
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.punts.punted import Punted, Service
 from plait.agent.punts.router_advertisements import Send
 from plait.apps import DIRECT_CONNECTIONS
@@ -45,7 +46,7 @@ Dump = Callable[[int, int], Awaitable[list[FlowStats] | None]]
 """Returns the flows with a cookie, under a mask; None without a switch."""
 
 
-class NumberedConnections:
+class NumberedConnections(Part):
     """This host's numbered connections. If `is_wanted` is False, the host has no link and keeps none."""
 
     def __init__(self, engine: Engine, send: Send, dump: Dump, *, is_wanted: bool) -> None:
@@ -63,9 +64,8 @@ class NumberedConnections:
         elif recalled:
             engine.change(Change(DirectConnection, each.id, None) for each in recalled)
 
-    @property
-    def services(self) -> Mapping[Punt, Service]:
-        """The services for the packets that the switch hands over. All raise MalformedMessage."""
+    def punts(self) -> Mapping[Punt, Service]:
+        """Return the services, which all raise MalformedMessage."""
         return {
             Punt.DIRECT_OPENING: self._take_opening,
             Punt.DIRECT_NUMBER: self._take_numbered,

@@ -9,15 +9,17 @@ The ranges have a MAC of their own, because frames to the host's MAC reach its k
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Mapping
 
 import structlog
 from msgspec.structs import replace
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Punted
+from plait.agent.part import Part
+from plait.agent.punts.punted import Punted, Service
 from plait.agent.punts.router_advertisements import Send
 from plait.apps.direct import Here, here_of
+from plait.flows.punt import Punt
 from plait.model.entities import LiveHost
 from plait.model.segments import DirectLink
 from plait.model.view.direct import conflicts
@@ -36,27 +38,31 @@ RETRY_S = 1.0
 _RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"direct here", "direct link", "uplinks"})
 
 
-class LinkPresence:
+class LinkPresence(Part):
     """Announces this host on the link, and resolves its gateways.
 
-    If `link` is None, this host takes no part, regardless of its state cache. `on_state` gets "ok" or the
-    problem.
+    If `link` is None, this host takes no part, regardless of its state cache.
     """
 
     def __init__(
-        self, engine: Engine, link: DirectLink | None, send: Send, on_state: Callable[[str], None]
+        self,
+        engine: Engine,
+        link: DirectLink | None,
+        send: Send,
     ) -> None:
         self._engine = engine
         self._link = link
         self._send = send
-        self._on_state = on_state
         self._wake = asyncio.Event()
         known = engine.view.get(DirectHere, "")
         if link != (known and known.link):
             engine.change([Change(DirectHere, "", None if link is None else DirectHere(link))])
         if link is not None:
             engine.on_dirty(self._on_dirty)
-            on_state("waiting for the view")
+            self._engine.components.set("direct", "waiting for the view")
+
+    def punts(self) -> Mapping[Punt, Service]:
+        return {Punt.DIRECT_GATEWAY: self.receive_answer}
 
     def receive_answer(self, punted: Punted) -> None:
         """Take a gateway's answer. Raises MalformedMessage."""
@@ -85,7 +91,7 @@ class LinkPresence:
             if here is not None:
                 await self._announce(here)
             problem = self._problem(self._link, here)
-            self._on_state(problem or "ok")
+            self._engine.components.set("direct", problem or "ok")
             await wait_at_most(self._wake, RETRY_S if problem else REFRESH_S)
 
     def _on_dirty(self, dirty: set[Key]) -> None:

@@ -33,6 +33,7 @@ from plait.agent.feeds.sources import (
     SourceId,
     interfaces_known,
 )
+from plait.agent.part import Part
 from plait.model import host_uplink
 from plait.model.entities import LiveHost, Network
 from plait.model.view.needs import Needs, Place, needs
@@ -45,7 +46,7 @@ from plait.store.follow import Available, Unavailable
 HOSTS = "hosts"
 
 
-class IntentFeed:
+class IntentFeed(Part):
     """Passes the store's records to the engine; sets `interest` to the networks whose endpoints are needed.
 
     `on_store` gets "" when the store answers, or the reason of an outage. `living`: see `reach/hosts.py`;

@@ -16,6 +16,7 @@ from collections.abc import Callable
 import structlog
 
 from plait.agent.feeds.known_store import KnownStore
+from plait.agent.part import Part
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Put, StoreError
@@ -26,7 +27,7 @@ EPOCH_TTL_S = 3600
 """The key expires after this time, so that none is left behind. A still later commit would be applied."""
 
 
-class LateWrites:
+class LateWrites(Part):
     """`on_fenced` is called when each unanswered commit has been carried out, or never will be."""
 
     def __init__(self, store: KnownStore, host: str, on_fenced: Callable[[], None]) -> None:

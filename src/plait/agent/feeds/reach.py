@@ -10,6 +10,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.feeds.bursts import DELAY_S, Bursts
 from plait.agent.feeds.intent import reach_of
+from plait.agent.part import Part
 from plait.model.asking import Asking
 from plait.model.entities import Endpoint
 from plait.model.view.records import Change, Key
@@ -32,7 +33,7 @@ PORTION = 200
 """Events taken in before other tasks get a turn: about 20 ms of compiling."""
 
 
-class ReachFeed:
+class ReachFeed(Part):
     """Passes a plane's events to the engine. Endpoints stay while the plane is unavailable.
 
     Endpoints of networks with on-demand lookup are left to `agent/ask`. `on_handover` is called when the

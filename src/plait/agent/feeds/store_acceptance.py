@@ -18,6 +18,7 @@ from uuid import uuid4
 import structlog
 
 from plait.agent.feeds.known_store import KnownStore
+from plait.agent.part import Part
 from plait.model.codec import encode
 from plait.model.entities import Port
 from plait.store import keys
@@ -31,7 +32,7 @@ CHECK_EVERY_S = 2.0
 LEASE_TTL_S = 15.0
 
 
-class StoreAcceptance:
+class StoreAcceptance(Part):
     """Waits until `known` is closed, then polls the store until it may be followed.
 
     `ports` are this host's ports in the view; `restart` starts the agent again.

@@ -23,7 +23,9 @@ from plait.agent.engine import Engine
 from plait.agent.health.probing import Answer, Probe, ask, open_sockets
 from plait.agent.health.targets import Checked, checked_at
 from plait.agent.health.verdicts import Verdicts
+from plait.agent.part import Part
 from plait.agent.punts.view_cache import ViewCache
+from plait.agent.switch.link import SwitchLink
 from plait.model.entities import Port
 from plait.model.services import Backend, BackendHealth
 from plait.model.view.records import Attachment, Key
@@ -61,13 +63,11 @@ class _Watched:
         self.course = course
 
 
-class HealthChecks:
-    """The scheduler of health checks. `switch` is the connection for flows, or None if there is none."""
+class HealthChecks(Part):
+    """The scheduler of health checks."""
 
-    def __init__(
-        self, engine: Engine, store: Store, place: Place, *, switch: Callable[[], object | None]
-    ) -> None:
-        self.verdicts = Verdicts(engine, store)
+    def __init__(self, engine: Engine, store: Store, place: Place, *, switch: SwitchLink) -> None:
+        self._verdicts = Verdicts(engine, store)
         self._engine = engine
         self._place = place
         self._switch = switch
@@ -82,12 +82,15 @@ class HealthChecks:
         self._clock = asyncio.get_running_loop().time
         engine.on_dirty(self._on_dirty)
 
+    def allow_writes(self, is_allowed: bool) -> None:
+        self._verdicts.allow_writes(is_allowed)
+
     async def run(self) -> None:
         """Run for ever."""
         await self._engine.gate.opened()
         self._stale.update(port.id for port in self._engine.view.all(Port))
         async with asyncio.TaskGroup() as group:
-            group.create_task(self.verdicts.run())
+            group.create_task(self._verdicts.run())
             while True:
                 self._wake.clear()
                 self._catch_up()
@@ -122,7 +125,7 @@ class HealthChecks:
             wanted = {each.id: each for each in self._checked.of(port)} if is_ours else {}
             for id in self._by_port.get(port, set()) - wanted.keys():
                 del self._watched[id]
-                self.verdicts.remove(id)
+                self._verdicts.remove(id)
             for each in wanted.values():
                 self._watch(each)
             if wanted:
@@ -215,7 +218,7 @@ class HealthChecks:
 
     def _set_verdict(self, checked: Checked, course: Course) -> None:
         assert course.is_alive is not None
-        self.verdicts.put(
+        self._verdicts.put(
             BackendHealth(
                 service=checked.service,
                 port=checked.port,
@@ -227,13 +230,17 @@ class HealthChecks:
 
     def _way(self) -> tuple[object, int]:
         """Return a value that identifies the checks' path, and changes with a restart or a repair."""
-        return self._switch(), self._place.repairs
+        return self._switch.connection, self._place.repairs
 
     def _is_reached(self, checked: Checked) -> bool:
         """Whether the switch has confirmed all flows to the backend and back."""
         owner = Key("station", checked.port)
         engine = self._engine
-        if not checked.probes or self._switch() is None or engine.view.get(Attachment, checked.port) is None:
+        if (
+            not checked.probes
+            or self._switch.connection is None
+            or engine.view.get(Attachment, checked.port) is None
+        ):
             return False
         return not engine.is_behind(owner) and engine.switch.in_step(engine.compiler.made_by(owner))
 

@@ -4,10 +4,15 @@ this agent --echo--> its switch ==tunnel==> the far switch's flow --back--> this
 """
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 
+from plait.agent.part import Part
+from plait.agent.punts.punted import Punted, Service
+from plait.agent.punts.tunnel_probes import echo_in
+from plait.agent.switch.link import SwitchLink
 from plait.apps.tunnel_probes import way_to
+from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
@@ -20,27 +25,30 @@ REST_S = 0.45
 """The pause after a round in which all answered."""
 
 
-class Echoes:
+class Echoes(Part):
     """Rounds of echoes.
 
     A round ends only when this host's switch has confirmed it, and rounds never catch up: a stall of this
     agent or its switch costs another host one round.
     """
 
-    def __init__(self, view: View, switch: Callable[[], OpenFlowConnection | None]) -> None:
+    def __init__(self, view: View, switch: SwitchLink) -> None:
         self.here = view.host
         self._view = view
         self._switch = switch
         self._open_rounds: dict[object, set[str]] = {}
 
-    def receive(self, host: str) -> None:
-        """Take an echo that has come back from a host."""
-        for answered in self._open_rounds.values():
-            answered.add(host)
+    def punts(self) -> Mapping[Punt, Service]:
+        return {Punt.TUNNEL_PROBE: self._receive}
+
+    def _receive(self, punted: Punted) -> None:
+        if (echo := echo_in(punted.frame)) is not None:
+            for answered in self._open_rounds.values():
+                answered.add(echo.host)
 
     async def round(self, hosts: Collection[LiveHost]) -> set[str] | None:
         """Return those of `hosts` that answer one echo; None without a switch."""
-        if (switch := self._switch()) is None:
+        if (switch := self._switch.connection) is None:
             return None
         clock, this = asyncio.get_running_loop().time, object()
         ends_at = clock() + ROUND_S

@@ -5,12 +5,14 @@ packets of endpoints leave: so a provider's switch that drops unknown MACs drops
 """
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Punted
-from plait.agent.punts.router_advertisements import Send
+from plait.agent.part import Part
+from plait.agent.punts.punted import Punted, Service
+from plait.agent.switch.link import SwitchLink
+from plait.flows.punt import Punt
 from plait.model.entities import Problem, Subnet
 from plait.model.external import Exit, silent_gateway
 from plait.model.host_uplink import is_host_uplink
@@ -37,16 +39,18 @@ class _Probe(NamedTuple):
     uplink: int
 
 
-class GatewayProbes:
-    """Probes the gateways. `is_connected` returns whether the agent is connected to the switch."""
+class GatewayProbes(Part):
+    """Probes the gateways."""
 
-    def __init__(self, engine: Engine, send: Send, is_connected: Callable[[], bool]) -> None:
+    def __init__(self, engine: Engine, switch: SwitchLink) -> None:
         self._engine = engine
-        self._send = send
-        self._is_connected = is_connected
+        self._switch = switch
         self._probes = UnansweredProbes[_Gateway](ROUNDS)
         self._macs: dict[_Gateway, str | None] = {}
         """The MACs of gateways that answered the last probe, so that the next probe is unicast."""
+
+    def punts(self) -> Mapping[Punt, Service]:
+        return {Punt.NEIGHBOUR: self.receive}
 
     def receive(self, punted: Punted) -> None:
         """Take a neighbour's answer. Raises MalformedMessage."""
@@ -61,12 +65,12 @@ class GatewayProbes:
         """Run for ever."""
         await self._engine.gate.opened()
         while True:
-            probes = dict(self._wanted()) if self._is_connected() else {}
+            probes = dict(self._wanted()) if self._switch.connection is not None else {}
             self._probes.sent(probes)
             macs, self._macs = self._macs, {}
             for gateway, probe in probes.items():
                 frame = encode_question(probe.sender, gateway.address, to_mac=macs.get(gateway))
-                await self._send(frame, output(probe.uplink))
+                await self._switch.put_out(frame, output(probe.uplink))
             await asyncio.sleep(ROUND_S)
             silent = self._probes.silent
             self._engine.faults.replace("gateways", (self._problem(each, probes[each]) for each in silent))

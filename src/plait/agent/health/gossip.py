@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.model.entities import LiveHost
 from plait.protocols.unanswered_probes import UnansweredProbes
 from plait.reach.opening import Inspect
@@ -13,7 +14,7 @@ ROUNDS = 3
 """A host that starts is in the store a moment before gossip knows it."""
 
 
-class UnheardHosts:
+class UnheardHosts(Part):
     """`inspect` returns the members as `plait gossip members` shows them.
 
     `leased` returns the hosts that are alive according to the store: the view may lack one that gossip has

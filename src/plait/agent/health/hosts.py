@@ -14,6 +14,7 @@ from math import ceil
 import structlog
 
 from plait.agent.health.echoes import REST_S, ROUND_S, Echoes
+from plait.agent.part import Part
 from plait.model.entities import LiveHost
 from plait.model.losses import Losses
 from plait.protocols.host_probes import Silences, next_on_ring
@@ -24,7 +25,7 @@ Testify = Callable[[tuple[str, ...], tuple[str, ...]], None]
 """Gets `misses` and `denies` for this host's record."""
 
 
-class HostProbes:
+class HostProbes(Part):
     """Probes other hosts and reports unreachable ones. `reaches` returns whether a host may get tunnels."""
 
     def __init__(

@@ -12,16 +12,19 @@ seem dead, and so have it bypassed.
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 from typing import NamedTuple
 
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Onward, Punted
+from plait.agent.part import Part
+from plait.agent.punts.punted import Onward, Punted, Service
 from plait.agent.report.own_records import OwnRecords
+from plait.agent.switch.link import SwitchLink
 from plait.flows.chain import PROBE_ADDRESSES, PROBE_PORT, Direction, macs_into
+from plait.flows.punt import Punt
 from plait.intent.lookup.reading import below, decoded
 from plait.intent.lookup.uses import function_healths
 from plait.model import codec
@@ -62,20 +65,12 @@ class _Probed(NamedTuple):
         return f"{self.step}/{self.member.ingress}"
 
 
-class MemberProbes:
-    """Probes the members on this host. `switch` returns the connection that `put_out` uses, if any."""
+class MemberProbes(Part):
+    """Probes the members on this host."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        store: Store,
-        put_out: Callable[[bytes, bytes], Awaitable[None]],
-        *,
-        switch: Callable[[], object | None],
-    ) -> None:
-        self.verdicts = _Verdicts(engine, store)
+    def __init__(self, engine: Engine, store: Store, switch: SwitchLink) -> None:
+        self._verdicts = _Verdicts(engine, store)
         self._engine = engine
-        self._put_out = put_out
         self._switch = switch
         self._probed: dict[str, _Probed] = {}
         """By ingress port."""
@@ -84,12 +79,18 @@ class MemberProbes:
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
+    def punts(self) -> Mapping[Punt, Service]:
+        return {Punt.PROBE: self.receive}
+
+    def allow_writes(self, is_allowed: bool) -> None:
+        self._verdicts.allow_writes(is_allowed)
+
     async def run(self) -> None:
         """Run for ever, with a task for each member."""
         await self._engine.gate.opened()
         tasks: dict[tuple[str, Member, int | None], asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
-            group.create_task(self.verdicts.run())
+            group.create_task(self._verdicts.run())
             while True:
                 self._wake.clear()
                 self._probed = {each.member.ingress: each for each in self._wanted()}
@@ -135,13 +136,13 @@ class MemberProbes:
             way = self._way(of)
             probe = None if way is None else self._send(self._probed[port], Direction.REQUEST)
             if probe is not None:
-                await self._put_out(probe.frame, probe.actions)
+                await self._switch.put_out(probe.frame, probe.actions)
             await asyncio.sleep(interval_ms / 1000)
             lost = self._awaited.pop(port, None)
             if probe is not None and way == self._way(of):
                 course.end(0.0, *((Finding.GOOD, "") if lost is None else (Finding.BAD, _LOST[lost])))
             if course.is_alive is not None:
-                self.verdicts.put(of, is_alive=course.is_alive, reason=course.reason)
+                self._verdicts.put(of, is_alive=course.is_alive, reason=course.reason)
 
     def _way(self, of: _Probed) -> object | None:
         """Return a value that changes when the probes' path changes; None while the switch has no path."""
@@ -149,7 +150,7 @@ class MemberProbes:
         ofports = [each.ofport for each in endpoints if each is not None and each.ofport is not None]
         if len(ofports) < len(endpoints) or not self._engine.is_in_force(Key("step", of.step)):
             return None
-        return None if (switch := self._switch()) is None else (switch, *ofports)
+        return None if (switch := self._switch.connection) is None else (switch, *ofports)
 
     def _send(self, probed: _Probed, direction: Direction) -> Onward | None:
         """Return the probe or its answer, and await it. It is IPv6 if the ingress port has only that."""

@@ -8,20 +8,25 @@ Rule 2: only rounds that this host's switch has confirmed count.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
+from plait.agent.punts.punted import Punted, Service
+from plait.agent.punts.tunnel_probes import echo_in
+from plait.agent.switch.link import SwitchLink
 from plait.apps.tunnel_probes import way_to
+from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Network, Port, Problem, Transport
 from plait.model.tunnels import RETURNS_ECHOES
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
-from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
+from plait.net.openflow import SwitchRefused, SwitchUnavailable
 from plait.protocols.host_probes import next_on_ring
 from plait.protocols.unanswered_probes import UnansweredProbes
-from plait.wire.tunnel_probe import MAX_BYTES, MIN_BYTES, TunnelProbe, encode_echo
+from plait.wire.tunnel_probe import MAX_BYTES, MIN_BYTES, encode_echo
 
 REST_S = 2.0
 ROUND_S = 0.4
@@ -37,10 +42,10 @@ class _Echo(NamedTuple):
     size_bytes: int
 
 
-class PathProbes:
-    """Probes the paths to other hosts. `switch` returns the connection for flows, if any."""
+class PathProbes(Part):
+    """Probes the paths to other hosts."""
 
-    def __init__(self, engine: Engine, switch: Callable[[], OpenFlowConnection | None]) -> None:
+    def __init__(self, engine: Engine, switch: SwitchLink) -> None:
         self._engine = engine
         self._switch = switch
         self._probes = UnansweredProbes[_Echo](ROUNDS)
@@ -48,9 +53,12 @@ class PathProbes:
         self._plan: tuple[list[str], list[str], dict[Transport, int]] | None = None
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    def receive(self, probe: TunnelProbe) -> None:
-        """Take an echo that has come back."""
-        self._probes.answered(_Echo(probe.host, probe.answer_by, probe.answer_bytes))
+    def punts(self) -> Mapping[Punt, Service]:
+        return {Punt.TUNNEL_PROBE: self._receive}
+
+    def _receive(self, punted: Punted) -> None:
+        if (echo := echo_in(punted.frame)) is not None and echo.answer_by:
+            self._probes.answered(_Echo(echo.host, echo.answer_by, echo.answer_bytes))
 
     async def run(self) -> None:
         """Run for ever."""
@@ -67,7 +75,7 @@ class PathProbes:
             self._plan = None
 
     async def _round(self) -> None:
-        switch, frames = self._switch(), dict(self._frames())
+        switch, frames = self._switch.connection, dict(self._frames())
         if switch is not None:
             self._probes.sent(frames)
             with suppress(SwitchUnavailable, SwitchRefused):

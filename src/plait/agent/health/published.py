@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.model.entities import Port, Problem
 from plait.model.external import Publication
 from plait.model.policy import Protocol
@@ -36,7 +37,7 @@ class _Container(NamedTuple):
     ofport: int
 
 
-class PublishedListeners:
+class PublishedListeners(Part):
     """Checks the published ports of this host's containers, and reports to `engine.faults`."""
 
     def __init__(self, engine: Engine) -> None:

@@ -26,6 +26,7 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.health.echoes import REST_S, ROUND_S, Echoes
+from plait.agent.part import Part
 from plait.intent.cluster.silent_hosts import has_ended_on_purpose
 from plait.model.entities import LiveHost
 from plait.model.losses import PROBES_HOSTS
@@ -41,7 +42,7 @@ RESTS_PER_READ = 10
 READ_TIMEOUT_S = 1.0
 
 
-class UnattendedHosts:
+class UnattendedHosts(Part):
     """Filters the lease events before their readers get them through `publish`.
 
     `is_candidate` returns whether a dead host may get tunnels, and its lease has expired.

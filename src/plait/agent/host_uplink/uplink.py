@@ -15,6 +15,7 @@ from functools import partial
 from time import monotonic
 
 import structlog
+from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.agent.host_uplink import kernel
@@ -22,9 +23,11 @@ from plait.agent.host_uplink.desired import Desired, desired
 from plait.agent.host_uplink.kernel import UNUSABLE, Kernel
 from plait.agent.host_uplink.ports import HeldPorts
 from plait.agent.options.config import Config
+from plait.agent.part import Part, Turn
 from plait.intent.errors import NotUp, Taken
+from plait.model.entities import LiveHost
 from plait.model.external import Publication
-from plait.model.host_uplink import PHYSICAL, Listener
+from plait.model.host_uplink import ABILITY, PHYSICAL, Listener
 from plait.model.mesh import Encryption
 from plait.model.view.records import Key, KeyKind, Uplinks
 from plait.net import nftables
@@ -65,24 +68,21 @@ def leave(config: Config) -> None:
     kernel.remove(owner_of(config))
 
 
-class HostUplink:
-    """The host uplink's reconciler. `on_state` gets "ok" or the problems, once there is a host uplink.
+class HostUplink(Part):
+    """The host uplink's reconciler. `on_addresses` is called when the host's addresses have changed."""
 
-    `on_addresses` is called when `addresses` has changed.
-    """
+    turn = Turn.DATAPATH
 
     def __init__(
         self,
         engine: Engine,
         config: Config,
         *,
-        on_state: Callable[[str], None],
         on_addresses: Callable[[], None],
     ) -> None:
-        self.addresses: tuple[str, ...] = ()
+        self._addresses: tuple[str, ...] = ()
         self._engine = engine
         self._owner = owner_of(config)
-        self._on_state = on_state
         self._on_addresses = on_addresses
         self._ports = held_ports(config)
         self._kernel = Kernel(self._owner, None if config.encryption is Encryption.OFF else str(config.mesh))
@@ -124,6 +124,9 @@ class HostUplink:
         )
 
     # -- calls from the agent
+
+    def describe(self, here: LiveHost) -> LiveHost:
+        return replace(here, abilities=(*here.abilities, ABILITY), addresses=self._addresses)
 
     def confirmed(self) -> None:
         """Wake the frontends that wait for flows."""
@@ -244,11 +247,11 @@ class HostUplink:
         state = "; ".join(dict.fromkeys(problems)) or "ok"
         if state != self._state:
             self._state = state
-            self._on_state(state)
+            self._engine.components.set("host uplink", state)
             if self._fault or self._ports.refused:
                 log.warning("host uplink is not as desired, trying again", reason=state)
-        if (addresses := () if wanted is None else self._kernel.addresses) != self.addresses:
-            self.addresses = addresses
+        if (addresses := () if wanted is None else self._kernel.addresses) != self._addresses:
+            self._addresses = addresses
             self._on_addresses()
 
     @contextmanager

@@ -12,6 +12,7 @@ boots.
 """
 
 import asyncio
+import dataclasses
 import secrets
 import socket
 from collections.abc import Callable, Collection, Iterator, Mapping, Set
@@ -24,29 +25,30 @@ from typing import TypeVar
 import structlog
 from msgspec.structs import replace
 
+from plait.agent.engine import Engine
 from plait.agent.mesh.contacts import Contacts
 from plait.agent.mesh.detours import Detours, Installed
-from plait.agent.mesh.entry import AGAIN_S, MeshSettings
+from plait.agent.mesh.entry import AGAIN_S, Entered
 from plait.agent.mesh.membership import Membership, public_key, remember, with_successor
 from plait.agent.mesh.peers import difference, endpoints, others, peers
 from plait.agent.mesh.questions import Questions
 from plait.agent.mesh.relays import Relays
 from plait.agent.mesh.rotation import Rotation
 from plait.agent.mesh.switch_route import keep_switch_route
+from plait.agent.part import Part
 from plait.agent.switch.database import SwitchTrouble
 from plait.intent.cluster.mesh import join_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
-from plait.model.entities import Contact
+from plait.model.entities import Contact, LiveHost
 from plait.model.mesh import KEY_COMPONENT, MeshHost, endpoint
 from plait.net import links, mesh_detour, mesh_guards, mesh_way, netlink, nftables, wireguard
 from plait.net.mesh_guards import Guards
 from plait.net.mesh_way import UNUSABLE, Way
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.threads import to_its_end
-from plait.net.vswitch import SwitchMisconfigured, Vswitch
+from plait.net.vswitch import SwitchMisconfigured, Underlay, Vswitch
 from plait.net.wireguard import DeviceState, Peer
-from plait.reach.refusals import Refusals
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Store, StoreError
@@ -64,31 +66,28 @@ FILTER_EVERY_S = 30.0
 ROUTES_EVERY_S = 60.0
 
 
-class Mesh:
+class Mesh(Part):
     """Keeps this host's WireGuard device, its peers, routes and guards, and its record in the store.
 
-    `living`: see `Rotation`. `on_state` gets the name of a part, and "ok" or its problem.
-    `on_mtu` is called when `mtu_bytes` has changed, the largest packet
-    that the mesh carries; `on_contacts` gets how this host speaks to others; `restart` is called when the
-    agent has to begin anew.
+    `on_mtu` is called when `mtu_bytes` has changed, the largest packet that the mesh carries. `on_contacts`
+    gets this host's contacts with others. `restart` is called when the agent has to start again.
     """
 
     def __init__(
         self,
-        membership: Membership,
-        settings: MeshSettings,
+        engine: Engine,
         store: Store,
+        entered: Entered,
         *,
-        living: Callable[[], Set[str] | None],
-        on_state: Callable[[str, str], None],
         on_mtu: Callable[[], None],
         on_contacts: Callable[[tuple[Contact, ...]], None],
-        refusals: Refusals,
         restart: Callable[[], None],
     ) -> None:
+        membership, settings, refusals = entered.membership, entered.settings, engine.faults.refusals("mesh")
+        self._engine = engine
         self._store = store
+        self._entered = entered
         self._settings = settings
-        self._on_state = on_state
         self._on_mtu = on_mtu
         self._restart = restart
         self._here = membership.here
@@ -116,7 +115,11 @@ class Mesh:
         )
         self._detours = Detours(self.questions, self._arranging)
         self._rotation = Rotation(
-            self, self._detours, living=living, on_state=partial(on_state, KEY_COMPONENT), refusals=refusals
+            self,
+            self._detours,
+            living=self._living,
+            on_state=partial(engine.components.set, KEY_COMPONENT),
+            refusals=refusals,
         )
         self.mtu_bytes = 0
         self.kind = ""
@@ -125,6 +128,18 @@ class Mesh:
     def address(self) -> str:
         """The address that tunnels leave from."""
         return self._here.address
+
+    def describe(self, here: LiveHost) -> LiveHost:
+        return self._entered.describe(here, self.kind)
+
+    def fit(self, underlay: Underlay) -> Underlay:
+        """Return the underlay with the mesh's MTU, which the switch's database follows a moment later."""
+        is_mesh = underlay.address == self.address
+        return dataclasses.replace(underlay, mtu_bytes=self.mtu_bytes) if is_mesh else underlay
+
+    def _living(self) -> Set[str] | None:
+        engine = self._engine
+        return {each.name for each in engine.view.all(LiveHost)} if engine.gate.is_open else None
 
     # -- devices and routes
 
@@ -266,7 +281,7 @@ class Mesh:
             self._is_unsaved = True
 
     def _report(self, problem: str) -> None:
-        self._on_state("mesh", problem or self._name_problem or "ok")
+        self._engine.components.set("mesh", problem or self._name_problem or "ok")
 
     # -- for as long as the agent runs
 
@@ -280,7 +295,7 @@ class Mesh:
         await self._has_way.wait()
         if self._way is not None and self._way.is_userspace:
             await keep_switch_route(
-                self._settings.ovs_rundir, self._way, partial(self._on_state, "mesh route")
+                self._settings.ovs_rundir, self._way, partial(self._engine.components.set, "mesh route")
             )
         await asyncio.Event().wait()
 

@@ -18,6 +18,8 @@ from plait.agent.engine import Engine
 from plait.agent.mesh.entry import Entered, Stage
 from plait.agent.mesh.mesh import Mesh
 from plait.agent.mesh.questions import TUNNELS
+from plait.agent.part import Part
+from plait.agent.switch.link import SwitchLink
 from plait.intent.errors import some
 from plait.model.entities import LiveHost
 from plait.model.mesh import MIGRATION_COMPONENT
@@ -31,12 +33,8 @@ LOOK_EVERY_S = 1.0
 _NOWHERE = "nowhere"
 
 
-class Migration:
-    """Moves this host through the stages of the migration.
-
-    `are_cached_behind` returns whether the switch may still forward by earlier flows. `on_state` gets the
-    name of this part, and what the host waits for.
-    """
+class Migration(Part):
+    """Moves this host through the stages of the migration, and reports what it waits for."""
 
     def __init__(
         self,
@@ -45,16 +43,14 @@ class Migration:
         *,
         engine: Engine,
         store: Store,
-        are_cached_behind: Callable[[], bool],
-        on_state: Callable[[str, str], None],
+        switch: SwitchLink,
         restart: Callable[[], None],
     ) -> None:
         self._entered = entered
         self._mesh = mesh
         self._engine = engine
         self._store = store
-        self._are_cached_behind = are_cached_behind
-        self._on_state = on_state
+        self._switch = switch
         self._restart = restart
         self._ready: set[LiveHost] = set()
         mesh.questions.answers[TUNNELS] = self._answer
@@ -78,7 +74,9 @@ class Migration:
             self._report(obstacle)
 
     def _report(self, obstacle: str) -> None:
-        self._on_state(MIGRATION_COMPONENT, f"unencrypted tunnels are still accepted: {obstacle}")
+        self._engine.components.set(
+            MIGRATION_COMPONENT, f"unencrypted tunnels are still accepted: {obstacle}"
+        )
 
     async def _obstacle(self) -> str:
         """Return what the next stage waits for; "" for nothing. Raises StoreError."""
@@ -112,7 +110,7 @@ class Migration:
         )
 
     def _is_in_force(self, host: str) -> bool:
-        return self._engine.is_in_force(Key("host", host)) and not self._are_cached_behind()
+        return self._engine.is_in_force(Key("host", host)) and not self._switch.is_cache_stale
 
     async def _ask(self, host: LiveHost) -> str | None:
         """Ask by the largest packet, because that travels in fragments, which some networks drop."""

@@ -17,6 +17,7 @@ import structlog
 from plait.agent.faults import Faults
 from plait.agent.metadata.guests import Guests
 from plait.agent.metadata.nova import Instance, Nova
+from plait.agent.part import Part
 from plait.apps.metadata import HTTP_PORT
 from plait.flows.alias import port_of
 from plait.net.http_server import TEXT, HttpLimits, HttpRequest, HttpResponse, HttpServer
@@ -43,7 +44,7 @@ class Place(Protocol):
     async def inside(self, work: Callable[[], T]) -> T: ...
 
 
-class MetadataServer:
+class MetadataServer(Part):
     """The metadata server. `nova` answers for guests that have an id there; if None, this host answers."""
 
     def __init__(

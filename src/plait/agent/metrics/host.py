@@ -7,16 +7,18 @@ from time import monotonic
 from typing import Any
 
 from plait import __version__
+from plait.agent.api.calls import Handler
 from plait.agent.engine import Engine
 from plait.agent.metrics import catalogue
 from plait.agent.metrics.exposition import Histogram, Sample, text
 from plait.agent.metrics.switch import SwitchCounters, conntrack_room
+from plait.agent.part import Part
 from plait.agent.report.presence import Presence
 from plait.agent.report.statuses import Statuses
 from plait.agent.shares.budgets import Budgets
+from plait.agent.switch.link import SwitchLink
 from plait.model.entities import LiveHost, Network, Port, PortState
 from plait.model.view.records import PeerPorts, PeerStates
-from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.vswitch.types import USERSPACE
 from plait.reach.opening import Inspect
@@ -35,7 +37,7 @@ _OF_STATUS = {
 }
 
 
-class HostMetrics:
+class HostMetrics(Part):
     """`status` answers the agent's call of that name. `gossip` is None on a host that does not gossip, and
     `rundir` for a switch on another machine. `budgets` is None there, too."""
 
@@ -47,7 +49,7 @@ class HostMetrics:
         statuses: Statuses,
         presence: Presence,
         durations: Mapping[str, Histogram],
-        switch: Callable[[], OpenFlowConnection | None],
+        switch: SwitchLink,
         gossip: Inspect | None,
         rundir: str | None,
         budgets: Budgets | None,
@@ -64,7 +66,10 @@ class HostMetrics:
         self._counters = SwitchCounters(engine)
         self._alone = asyncio.Lock()
 
-    async def answer(self, request: dict[str, Any]) -> str:
+    def handlers(self) -> Mapping[str, Handler]:
+        return {"metrics": self._answer}
+
+    async def _answer(self, request: dict[str, Any]) -> str:
         """Answer a call of the agent's socket with the samples as text."""
         return text(await self.samples())
 
@@ -90,7 +95,7 @@ class HostMetrics:
         with suppress(TimeoutError, SwitchUnavailable, SwitchRefused):
             # One scraper at a time: readings that arrive out of order would look like restarted counters.
             async with asyncio.timeout(SWITCH_TIMEOUT_S), self._alone:
-                if (connection := self._switch()) is not None:
+                if (connection := self._switch.connection) is not None:
                     samples += await self._counters.samples(connection)
                 samples += await self._conntrack()
         return samples

@@ -11,6 +11,7 @@ import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 from plait.agent.metrics.exposition import CONTENT_TYPE, Sample, text
+from plait.agent.part import Part
 from plait.net.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
 from plait.retry import Retry
 from plait.store.api import StoreError
@@ -21,7 +22,7 @@ _HEADERS = {401: (("WWW-Authenticate", "Bearer"),), 405: (("Allow", "GET, HEAD")
 Collect = Callable[[], Awaitable[Iterable[Sample]]]
 
 
-class MetricsServer:
+class MetricsServer(Part):
     """Serves `pages`, by path, at an IP address and port. `on_state` gets "ok" or the problem."""
 
     def __init__(

@@ -10,7 +10,7 @@ Rule 3: the first report is written when the switch counts, so no drop after tha
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import aclosing, suppress
 
 import structlog
@@ -19,6 +19,8 @@ from plait.agent.engine import Engine
 from plait.agent.observe.packets import Endpoints, Tapped
 from plait.agent.observe.probes import frame_of
 from plait.agent.observe.watch import Watch
+from plait.agent.part import Part
+from plait.agent.switch.link import SwitchLink
 from plait.apps.observing import counter
 from plait.flows.pipeline import Table
 from plait.model.checks import Invalid
@@ -40,21 +42,13 @@ TICK_S = 0.05
 _NO_SWITCH = "its switch is not connected"
 
 
-class Observations:
-    """`switch` returns the connection, if any; `are_cached_behind`: see `CachedFlows.are_behind`."""
+class Observations(Part):
+    """Follows the observations, and writes this host's reports."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        store: Store,
-        *,
-        switch: Callable[[], OpenFlowConnection | None],
-        are_cached_behind: Callable[[], bool],
-    ) -> None:
+    def __init__(self, engine: Engine, store: Store, switch: SwitchLink) -> None:
         self._engine = engine
         self._store = store
         self._switch = switch
-        self._are_cached_behind = are_cached_behind
         self._endpoints = Endpoints(engine.view)
         self._watches: dict[str, Watch] = {}
         self._due_at: dict[str, float] = {}
@@ -164,7 +158,7 @@ class Observations:
 
     async def _visit_switch(self, watch: Watch) -> str:
         """Read the counters, or send the probe. Return the problem, if there is one."""
-        engine, of, connection = self._engine, watch.observation, self._switch()
+        engine, of, connection = self._engine, watch.observation, self._switch.connection
         if connection is not self._connection:
             self._connection = connection
             for each in self._watches.values():
@@ -177,7 +171,7 @@ class Observations:
             return ""
         if connection is None:
             return _NO_SWITCH
-        if not watch.is_ready and (engine.behind or engine.switch.pending or self._are_cached_behind()):
+        if not watch.is_ready and (engine.behind or engine.switch.pending or self._switch.is_cache_stale):
             return ""
         if observed.counted:
             if (

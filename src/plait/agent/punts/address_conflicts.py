@@ -16,16 +16,18 @@ they pass from one MAC to another on purpose.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from time import monotonic
 
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Punted
-from plait.agent.punts.router_advertisements import Send
+from plait.agent.part import Part
+from plait.agent.punts.punted import Punted, Service
+from plait.agent.switch.link import SwitchLink
 from plait.apps.floating import floating_here
 from plait.apps.fronts import external_of
+from plait.flows.punt import Punt
 from plait.model import host_uplink
 from plait.model.addresses import mac_of
 from plait.model.entities import Network
@@ -47,13 +49,12 @@ _Addresses = Iterator[tuple[str, str, str]]
 """The id of a network, an address there, and its MAC."""
 
 
-class AddressConflicts:
-    """Probes and withholds addresses. `is_connected`: whether the agent is connected to the switch."""
+class AddressConflicts(Part):
+    """Probes and withholds addresses."""
 
-    def __init__(self, engine: Engine, send: Send, is_connected: Callable[[], bool]) -> None:
+    def __init__(self, engine: Engine, switch: SwitchLink) -> None:
         self._engine = engine
-        self._send = send
-        self._is_connected = is_connected
+        self._switch = switch
         self._probes = AddressProbes()
         self._owned: dict[Key, dict[Where, str]] = {}
         self._owners: dict[Where, Key] = {}
@@ -62,6 +63,9 @@ class AddressConflicts:
         self._is_checked = asyncio.Event()
         self._has_begun = False
         engine.on_dirty(self._on_dirty)
+
+    def punts(self) -> Mapping[Punt, Service]:
+        return {Punt.NEIGHBOUR: self.receive}
 
     async def checked(self) -> None:
         """Return when the addresses that the agent found at its start have been probed."""
@@ -111,13 +115,13 @@ class AddressConflicts:
         if freed:
             self._engine.change(freed)
         for frame, uplink in probes:
-            await self._send(frame, output(uplink))
+            await self._switch.put_out(frame, output(uplink))
 
     def _working_uplink(self, id: str) -> int | None:
         """Return the port to a network, if the switch has the flows that bring answers from there."""
         engine, lens = self._engine, Lens(self._engine.view)
         network, key = lens.network(id), Key("network", id)
-        if network is None or not self._is_connected() or engine.is_behind(key):
+        if network is None or self._switch.connection is None or engine.is_behind(key):
             return None
         return lens.uplink(network) if engine.switch.in_step(engine.compiler.made_by(key)) else None
 

@@ -44,8 +44,17 @@ class Punts:
         self.refused = 0
 
     def serve(self, reason: Punt, service: Service) -> None:
-        """Add the service for a reason."""
-        self._services[reason] = service
+        """Add a service. All services for a reason get each packet, and the first answer is sent."""
+        if reason not in self._services:
+            self._services[reason] = service
+            return
+        earlier = self._services[reason]
+
+        def both(punted: Punted) -> bytes | tuple[bytes, ...] | Onward | None:
+            first, second = earlier(punted), service(punted)
+            return first or second
+
+        self._services[reason] = both
 
     async def take(self, connection: OpenFlowConnection, packet: PacketIn) -> None:
         self._taken += 1

@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple, TypeVar
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.punts.router_advertisements import PORTS_AT_ONCE, Send
 from plait.model.routers import RouterInterface
 from plait.model.services import Service
@@ -40,7 +41,7 @@ class Holder(NamedTuple):
     macs: Mapping[str, str]
 
 
-class EndpointAnnouncements:
+class EndpointAnnouncements(Part):
     """Sends the announcements of addresses whose MAC has changed."""
 
     def __init__(self, engine: Engine, send: Send) -> None:

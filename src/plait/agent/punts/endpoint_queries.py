@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.punts.router_advertisements import Send
 from plait.model.entities import Port
 from plait.model.view.records import Attachment, Key
@@ -28,7 +29,7 @@ PAUSE_S = 1.0
 """Between rounds of so many, whose answers stay within the meter of reports."""
 
 
-class EndpointQueries:
+class EndpointQueries(Part):
     """Schedules and sends the queries to this host's endpoints."""
 
     def __init__(self, engine: Engine, send: Send) -> None:
@@ -38,7 +39,7 @@ class EndpointQueries:
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    def ask_again(self) -> None:
+    def switch_connected(self) -> None:
         """Ask all endpoints: the switch is connected, or again."""
         for attachment in self._engine.view.all(Attachment):
             self._ask_soon(attachment.port)

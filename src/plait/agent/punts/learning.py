@@ -23,6 +23,7 @@ from time import monotonic
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.punts.endpoint_announcements import holder_of
 from plait.agent.punts.punted import Punted
 from plait.apps.l2 import ways
@@ -55,7 +56,7 @@ AskFirst = Callable[[Iterable[Question], Callable[[], object]], bool]
 """See `Inquiries.ask_first`."""
 
 
-class Learning:
+class Learning(Part):
     """Learns the IPv6 addresses of this host's endpoints."""
 
     def __init__(self, engine: Engine, ask_first: AskFirst | None = None) -> None:
@@ -68,8 +69,9 @@ class Learning:
         self._index({Key("station", each.port) for each in engine.view.all(LearnedAddresses)})
         engine.on_dirty(self._on_dirty)
 
-    def recall(self) -> None:
+    async def run(self) -> None:
         """Restore learned addresses from this host's own records, because it may have lost its last view."""
+        await self._engine.gate.opened()
         recalled = [change for port in self._engine.view.all(Port) for change in self._brought(port.id)]
         if recalled:
             self._engine.change(recalled)

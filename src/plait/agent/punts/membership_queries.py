@@ -5,12 +5,13 @@ tunnel.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from time import monotonic
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.punts.punted import Punted
-from plait.agent.punts.router_advertisements import Send
+from plait.agent.switch.link import SwitchLink
 from plait.flows.address_numbers import packed
 from plait.flows.punt import Punt
 from plait.model.routers import Router
@@ -26,13 +27,12 @@ from plait.wire.openflow.actions import output
 _RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"router", "interface", "network", "plugged in"})
 
 
-class MembershipQueries:
-    """`can_send`: whether the switch is connected; no query counts while it is not."""
+class MembershipQueries(Part):
+    """Sends the queries; none counts while the switch is not connected."""
 
-    def __init__(self, engine: Engine, send: Send, can_send: Callable[[], bool], *, interval_s: int) -> None:
+    def __init__(self, engine: Engine, switch: SwitchLink, *, interval_s: int) -> None:
         self._engine = engine
-        self._send = send
-        self._can_send = can_send
+        self._switch = switch
         self._interval_s = interval_s
         self._querier = Querier(interval_s, self._judged_groups)
         self._is_stale = True
@@ -64,7 +64,7 @@ class MembershipQueries:
         if self._is_stale:
             self._is_stale = False
             self._querier.serve(set(self._served()), monotonic())
-        round = self._querier.tick(monotonic(), is_heard=self._can_send())
+        round = self._querier.tick(monotonic(), is_heard=self._switch.connection is not None)
         if round.ended:
             self._engine.change(self._without(port, groups) for port, groups in round.ended.items())
         for port in round.asked:
@@ -103,5 +103,5 @@ class MembershipQueries:
         first = min(interfaces, key=lambda each: each.version)
         mac = bytes.fromhex(first.mac.replace(":", ""))
         source = packed(first.address) if first.version == 4 else bytes(4)
-        await self._send(igmp_query(mac, source, self._interval_s), output(endpoint.ofport))
-        await self._send(mld_query(mac, link_local(mac), self._interval_s), output(endpoint.ofport))
+        await self._switch.put_out(igmp_query(mac, source, self._interval_s), output(endpoint.ofport))
+        await self._switch.put_out(mld_query(mac, link_local(mac), self._interval_s), output(endpoint.ofport))

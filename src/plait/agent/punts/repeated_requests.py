@@ -8,6 +8,7 @@ The repeated question passes all flows, port security included, as if the endpoi
 from time import monotonic
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.punts.punted import Onward, Punted
 from plait.apps.resolve import answers
 from plait.flows.pipeline import Table
@@ -17,7 +18,7 @@ from plait.wire.openflow.actions import resubmit
 from plait.wire.resolution import decode_question
 
 
-class RepeatedRequests:
+class RepeatedRequests(Part):
     """Holds unanswered requests, and repeats them when the switch has their answers."""
 
     def __init__(self, engine: Engine) -> None:
@@ -32,7 +33,7 @@ class RepeatedRequests:
         self._unanswered.hold(question, monotonic())
         return None
 
-    def answered(self) -> list[Onward]:
+    def answerable(self) -> list[Onward]:
         """Return the questions to repeat, now that the switch has confirmed flows."""
         if not self._unanswered:
             return []

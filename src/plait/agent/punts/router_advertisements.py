@@ -12,6 +12,7 @@ from time import monotonic
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.punts.punted import Punted
 from plait.agent.punts.view_cache import ViewCache
 from plait.model.entities import Network, Port
@@ -35,7 +36,7 @@ Send = Callable[[bytes, bytes], Awaitable[None]]
 """Puts a frame out by actions; does nothing while there is no switch."""
 
 
-class RouterAdvertisements:
+class RouterAdvertisements(Part):
     """Schedules and sends the router advertisements of this host's endpoints."""
 
     def __init__(self, engine: Engine, send: Send) -> None:
@@ -54,7 +55,7 @@ class RouterAdvertisements:
         decode_solicitation(punted.frame)
         self._answer_soon(punted.ofport)
 
-    def send_all_again(self) -> None:
+    def switch_connected(self) -> None:
         """Send all advertisements to all ports, because the switch has connected."""
         self._last.clear()
         self._touched.update(network.id for network in self._engine.view.all(Network))

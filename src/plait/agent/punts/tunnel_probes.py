@@ -3,8 +3,6 @@
 An answer goes to a living host, at its recorded address: a forged probe reaches no other machine.
 """
 
-from collections.abc import Callable
-
 from msgspec.structs import replace
 
 from plait.agent.punts.punted import Onward
@@ -15,24 +13,15 @@ from plait.model.view.view import View
 from plait.wire.tunnel_probe import ECHO_NUMBER, TunnelProbe, decode_probe, encode_probe
 
 
-def answer_probe(
-    frame: bytes,
-    view: View,
-    *,
-    now: float,
-    on_echo: Callable[[str], None] = lambda host: None,
-    on_path_echo: Callable[[TunnelProbe], None] = lambda probe: None,
-) -> Onward | None:
-    """Return the answer, by the transport and in the size that a probe asks for. Raises MalformedMessage.
-
-    `on_echo` gets the name of the host that has returned an echo; `on_path_echo` gets an echo that names
-    its transport.
-    """
+def echo_in(frame: bytes) -> TunnelProbe | None:
+    """Return the probe in a frame if it is this host's own echo. Raises MalformedMessage."""
     probe = decode_probe(frame)
-    if probe.is_answer and probe.number == ECHO_NUMBER:
-        on_echo(probe.host)
-        if probe.answer_by:
-            on_path_echo(probe)
+    return probe if probe.is_answer and probe.number == ECHO_NUMBER else None
+
+
+def answer_probe(frame: bytes, view: View, *, now: float) -> Onward | None:
+    """Return the answer, by the transport and in the size that a probe asks for. Raises MalformedMessage."""
+    probe = decode_probe(frame)
     asker = view.get(LiveHost, probe.host)
     if probe.is_answer or asker is None:
         return None

@@ -17,6 +17,7 @@ from time import monotonic
 from typing import NamedTuple
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.punts.router_advertisements import Send
 from plait.apps.entering import inside
 from plait.apps.floating import floating_here
@@ -48,7 +49,7 @@ class AddressBinding(NamedTuple):
     mac: str
 
 
-class UplinkAnnouncements:
+class UplinkAnnouncements(Part):
     """Sends the announcements. The first one waits for `ready`, by default for the view."""
 
     def __init__(

@@ -20,15 +20,20 @@ from time import monotonic
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Punted
+from plait.agent.part import Part
+from plait.agent.punts.punted import Punted, Service
 from plait.agent.punts.router_advertisements import Send
+from plait.agent.switch.link import SwitchLink
+from plait.apps.uplink import neighbour_of
 from plait.flows.address_numbers import link_local_number, mac_number
 from plait.flows.pipeline import Table
+from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
 from plait.model.addresses import mac_of
 from plait.model.entities import Network, Subnet
 from plait.model.external import Exit
 from plait.model.view.records import Change, Key, Neighbour, Uplinks, Withheld
+from plait.net.openflow import SwitchRefused, SwitchUnavailable
 from plait.protocols.neighbours import Ask, Forgotten, Learned, Neighbours, Pass, Unreachable, Where
 from plait.tasks import wait_at_most
 from plait.wire.errors import MalformedMessage
@@ -46,7 +51,7 @@ Counts = Callable[[], Awaitable[Mapping[tuple[int, str], int]]]
 """Packets that went to neighbours so far, by VNI and address."""
 
 
-class UplinkNeighbours:
+class UplinkNeighbours(Part):
     """Resolves and confirms this host's neighbours on external networks."""
 
     def __init__(self, engine: Engine, send: Send, counts: Counts) -> None:
@@ -58,6 +63,9 @@ class UplinkNeighbours:
         self._is_swept = True
         self._external: dict[int, Network] | None = None
         engine.on_dirty(self._on_dirty, endpoints=False)
+
+    def punts(self) -> Mapping[Punt, Service]:
+        return {Punt.UPLINK: self.missing, Punt.NEIGHBOUR: self.receive_answer}
 
     def missing(self, punted: Punted) -> None:
         """Resolve the neighbour that a packet has to go to, because the switch does not know its MAC."""
@@ -219,3 +227,12 @@ def _ends(punted: Punted) -> tuple[IPv4Address | IPv6Address, IPv4Address | IPv6
             raise MalformedMessage(
                 "packet", 12, f"{ethertype:04x} with {len(frame)} bytes is no whole packet"
             )
+
+
+async def packets_to_neighbours(switch: SwitchLink) -> dict[tuple[int, str], int]:
+    """Return how many packets went to each neighbour, by VNI and address; nothing without a switch."""
+    if switch.connection is not None:
+        with suppress(SwitchUnavailable, SwitchRefused):
+            flows = await switch.connection.dump_flows(table=Table.UPLINK)
+            return {to: each.n_packets for each in flows if (to := neighbour_of(each.match)) is not None}
+    return {}

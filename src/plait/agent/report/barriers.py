@@ -13,6 +13,8 @@ from collections.abc import Callable
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part, Turn
+from plait.agent.switch.link import SwitchLink
 from plait.model.entities import Barriers, LiveHost
 from plait.model.policy import Group
 from plait.model.view.records import Key
@@ -24,24 +26,25 @@ from plait.retry import Retry
 log = structlog.get_logger("plait.flows")
 
 
-class BarrierReport:
+class BarrierReport(Part):
     """Calls `on_confirmed` with the barriers of all groups here whenever packets obey new ones.
 
     `rundir`: the switch's run directory; None: it is out of reach, so its cache can't be awaited.
-    `is_switch_ready` returns whether the switch is connected, and no flush of its cache is due.
     """
+
+    turn = Turn.BARRIERS
 
     def __init__(
         self,
         engine: Engine,
+        switch: SwitchLink,
         rundir: str | None,
         *,
-        is_switch_ready: Callable[[], bool],
         on_confirmed: Callable[[Barriers], None],
     ) -> None:
         self._engine = engine
         self._rundir = rundir
-        self._is_switch_ready = is_switch_ready
+        self._switch = switch
         self._on_confirmed = on_confirmed
         self._early = {group.id: group for group in engine.view.all(Group) if group.barrier}
         """The security groups whose barriers rule 2 holds back."""
@@ -51,8 +54,13 @@ class BarrierReport:
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty)
 
-    def check(self) -> None:
-        """Check again, because the switch has confirmed flows or flushed its cache."""
+    def confirmed(self) -> None:
+        self._check()
+
+    def cache_flushed(self) -> None:
+        self._check()
+
+    def _check(self) -> None:
         if self._wanted != self._confirmed:
             self._wake.set()
 
@@ -85,7 +93,7 @@ class BarrierReport:
                 self._early.pop(id, None)
                 self._wanted.pop(id, None)
         self._admit()
-        self.check()
+        self._check()
 
     def _admit(self) -> None:
         for group in list(self._early.values()):
@@ -96,7 +104,8 @@ class BarrierReport:
     def _has_all_flows(self) -> bool:
         engine = self._engine
         is_missing_flows = engine.behind or engine.switch.pending or engine.switch.refusals
-        return engine.gate.is_open and not is_missing_flows and self._is_switch_ready()
+        is_switch_ready = self._switch.connection is not None and not self._switch.is_cache_stale
+        return engine.gate.is_open and not is_missing_flows and is_switch_ready
 
     async def _revalidated(self) -> None:
         """Wait until the switch has checked the kernel's cached flows, which the agent does not flush."""

@@ -10,6 +10,7 @@ import time
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.entities import LiveHost
 from plait.model.view.records import Key
@@ -18,7 +19,7 @@ from plait.store.api import Store, StoreError
 log = structlog.get_logger("plait.deaths")
 
 
-class Deaths:
+class Deaths(Part):
     """Follows which hosts leave the view of `engine`."""
 
     def __init__(self, engine: Engine, store: Store) -> None:

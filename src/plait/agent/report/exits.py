@@ -13,12 +13,13 @@ more. Every conflict that stays is reported, also those of floating IPs, routers
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from time import monotonic
 
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.intent.errors import IntentError
 from plait.intent.external.claiming import VERSIONS, claim_exit, exits_of_host, give_back_exit
 from plait.model.checks import Invalid
@@ -47,19 +48,19 @@ _RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"uplinks", "exit", "gateways to
 _OF_NETWORKS: frozenset[KeyKind] = frozenset({"network", "subnets"})
 
 
-class Exits:
-    """Claims and releases the SNAT addresses. `physicals` are the physical networks with an uplink.
-
-    `on_state` gets "ok" or the problem, if there are any uplinks.
-    """
+class Exits(Part):
+    """Claims and releases the SNAT addresses. `physicals` are the physical networks with an uplink."""
 
     def __init__(
-        self, engine: Engine, store: Store, *, physicals: Collection[str], on_state: Callable[[str], None]
+        self,
+        engine: Engine,
+        store: Store,
+        *,
+        physicals: Collection[str],
     ) -> None:
         self._engine = engine
         self._store = store
         self._physicals = frozenset(physicals)
-        self._on_state = on_state
         self._problems: list[str] = []
         self._conflicts: list[Withheld] = []
         self._foreign: dict[Withheld, float] = {}
@@ -83,7 +84,7 @@ class Exits:
                         retry.level, "addresses outside can't be claimed, trying again", reason=str(error)
                     )
             if self._physicals:
-                self._on_state("; ".join(problems) or "ok")
+                self._engine.components.set("addresses outside", "; ".join(problems) or "ok")
             await wait_at_most(self._wake, AGAIN_S if problems else None)
 
     def _on_dirty(self, dirty: set[Key]) -> None:

@@ -12,13 +12,16 @@ from collections.abc import Callable, Mapping
 from msgspec.structs import replace
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part, Turn
 from plait.model.entities import LiveHost, Transport
 from plait.model.tunnels import other_ports
 from plait.model.view.records import Key
 
 
-class HostRecord:
+class HostRecord(Part):
     """Builds and publishes the host's record. Nothing is published before `appear` and `arrive`."""
+
+    turn = Turn.REPORTS
 
     def __init__(self, engine: Engine, publish: Callable[[LiveHost], None]) -> None:
         self._engine = engine

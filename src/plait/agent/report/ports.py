@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part, Turn
 from plait.agent.report.port_state import Devices, Judge, Verdict
 from plait.agent.report.statuses import Statuses
 from plait.model.entities import Endpoint, Port, PortState, PortStatus
@@ -24,8 +25,10 @@ from plait.store.api import Store
 log = structlog.get_logger("plait.ports")
 
 
-class Reporting:
+class Reporting(Part):
     """The task that announces endpoints and writes the ports' statuses."""
+
+    turn = Turn.REPORTS
 
     def __init__(
         self,
@@ -50,18 +53,19 @@ class Reporting:
         self._may_report = asyncio.Event()
         engine.on_dirty(self._on_dirty)
 
-    def switch_ready(self, is_ready: bool) -> None:
-        """Set whether the switch's flows are known; while they are not, no port comes up."""
-        self._judge.is_switch_ready = is_ready
+    def switch_lost(self) -> None:
+        """Let no port come up until the switch confirms flows again."""
+        self._judge.is_switch_ready = False
 
     def confirmed(self) -> None:
         """The switch confirmed a portion: ports that waited may be up."""
+        self._judge.is_switch_ready = True
         if self._waiting:
             self._dirty |= self._waiting
             self._waiting.clear()
             self._wake.set()
 
-    def allow_reports(self, is_allowed: bool) -> None:
+    def allow_writes(self, is_allowed: bool) -> None:
         """Set whether ports are announced and written: only while this agent owns its host's name."""
         self.statuses.allow_writes(is_allowed)
         if is_allowed:

@@ -19,6 +19,8 @@ from typing import NamedTuple
 import structlog
 from msgspec.structs import replace
 
+from plait.agent.faults import Components
+from plait.agent.part import Part
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model import codec
 from plait.model.checks import Invalid
@@ -61,8 +63,8 @@ class _Displaced(Exception):
     """The records in the store are not those that were written here."""
 
 
-class Presence:
-    """Writes the records set by `appear` and `component`; `run` keeps them in the store.
+class Presence(Part):
+    """Keeps the record set by `appear`, and the states of `components`, in the store.
 
     `address`: the underlay address, which distinguishes two hosts of one name. `on_name` gets whether the
     name is ours. With a `tenure`, health is under the controller's lease, and the live record under none,
@@ -77,6 +79,7 @@ class Presence:
         address: str,
         ttl_s: float,
         stopped_ttl_s: float,
+        components: Components | None = None,
         on_name: Callable[[bool], None] = lambda is_ours: None,
         tenure: Tenure | None = None,
     ) -> None:
@@ -90,7 +93,7 @@ class Presence:
         self._live: LiveHost | None = None
         self._misses: tuple[str, ...] = ()
         self._denies: tuple[str, ...] = ()
-        self._components: dict[str, str] = {}
+        self.components = components or Components()
         self._contacts: tuple[Contact, ...] = ()
         self._barriers: Barriers = ()
         self._problems: tuple[Problem, ...] = ()
@@ -99,11 +102,7 @@ class Presence:
         self._written: dict[str, bytes] = {}
         self._revisions: dict[str, Revision] = {}
         self._is_check_due = False
-
-    @property
-    def components(self) -> dict[str, str]:
-        """Name of each part of the agent -> "ok" or what is wrong."""
-        return dict(self._components)
+        self.components.on_change(lambda name: self._wake.set())
 
     @property
     def contacts(self) -> tuple[Contact, ...]:
@@ -119,12 +118,6 @@ class Presence:
         """Set these fields of the host's record; one that outlives the agent has neither."""
         self._misses, self._denies = misses, denies
         self._wake.set()
-
-    def component(self, name: str, state: str) -> None:
-        """Set the state of a part of the agent: "ok", or its problem."""
-        if self._components.get(name) != state:
-            self._components[name] = state
-            self._wake.set()
 
     def report(self, problems: tuple[Problem, ...]) -> None:
         """Set the problems that are no state of a component."""
@@ -204,7 +197,7 @@ class Presence:
             await self._store.commit([KeyAt(keys.inventory(self._host), ABSENT)], [record])
         else:
             await note_silence(self._store, self._host, None)
-        self.component(NAME, "ok")
+        self.components.set(NAME, "ok")
         self._on_name(True)
         lease = await self._lease.grant() if self._tenure is None else self._tenure.lease
         self._written.clear()
@@ -226,9 +219,9 @@ class Presence:
             )
 
     def _report_taken(self, reason: str) -> None:
-        if self._components.get(NAME) != reason:
+        if self.components.states.get(NAME) != reason:
             log.error("the name of this host is taken, waiting", reason=reason)
-        self.component(NAME, reason)
+        self.components.set(NAME, reason)
         self._on_name(False)
 
     async def _stay(self, lease: LeaseId) -> None:
@@ -251,7 +244,7 @@ class Presence:
                 raise _Displaced
 
     async def _write(self, lease: LeaseId) -> None:
-        components = tuple(sorted(self._components.items()))
+        components = tuple(sorted(self.components.states.items()))
         health = Health(
             host=self._host,
             components=components,

@@ -5,12 +5,13 @@ machines bring their own links, and the underlay may shrink later, as when a VPN
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from math import inf
 from time import monotonic
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
 from plait.model.view.records import Key
@@ -23,12 +24,11 @@ ROUTES_EVERY_S = 10.0
 _QUIET_S = 0.2
 
 
-class SmallMtus:
-    """`on_state` gets the first problem, and "ok" after one. `checks_routes`: plain tunnels take them."""
+class SmallMtus(Part):
+    """Reports the first problem, and "ok" after one. `checks_routes`: plain tunnels take them."""
 
-    def __init__(self, engine: Engine, on_state: Callable[[str], None], *, checks_routes: bool) -> None:
+    def __init__(self, engine: Engine, *, checks_routes: bool) -> None:
         self._engine = engine
-        self._on_state = on_state
         self._checks_routes = checks_routes
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
@@ -49,7 +49,7 @@ class SmallMtus:
                 least = min((each.underlay_mtu_bytes for each in view.all(LiveHost)), default=0)
                 of_routes, read_at = await asyncio.to_thread(narrow_route, others, least), monotonic()
             if (state := next(without_ipv6(view), of_routes or "ok")) != reported:
-                self._on_state(reported := state)
+                self._engine.components.set(COMPONENT, reported := state)
             await asyncio.sleep(_QUIET_S)
             await wait_at_most(self._wake, ROUTES_EVERY_S)
 

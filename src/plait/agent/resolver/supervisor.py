@@ -18,6 +18,7 @@ import structlog
 
 from plait import __version__
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.resolver.entries import EntryFeed
 from plait.agent.resolver.launcher import NoResolver, ResolverLauncher, end_process
 from plait.dns.asking import Answer, Ask
@@ -30,6 +31,7 @@ from plait.wire.errors import MalformedMessage
 
 log = structlog.get_logger("plait.names")
 
+COMPONENT = "names"
 STARTING = "starting"
 """The state until a resolver answers, or can't be started."""
 ANSWERS_WITHIN_S = 5.0
@@ -38,8 +40,8 @@ _CHECK_EVERY_S = 5.0
 """Whether the namespace is still the one in which the resolver listens."""
 
 
-class ResolverSupervisor:
-    """Starts and feeds the resolver. `on_state` gets "ok" or the problem; `report` is the last one.
+class ResolverSupervisor(Part):
+    """Starts and feeds the resolver. `report` is the resolver's last one.
 
     `ask` returns when the view has the endpoints that the resolver asks for, or False. `on_queries` gets the
     rates of its busy clients.
@@ -53,7 +55,6 @@ class ResolverSupervisor:
         socket: Path,
         settings: Callable[[], Settings],
         log_options: tuple[str, ...],
-        on_state: Callable[[str], None],
         ask: Callable[[Ask], Awaitable[bool]] | None = None,
     ) -> None:
         self._engine = engine
@@ -62,14 +63,13 @@ class ResolverSupervisor:
         self._settings = settings
         command = [sys.executable, "-m", "plait.cli.main", "resolver", "--namespace", namespace]
         self._launcher = ResolverLauncher(socket, [*command, "--socket", str(socket), *log_options])
-        self._on_state = on_state
         self._ask = ask
         self._asked: asyncio.Queue[Ask] = asyncio.Queue()
         self._wake = asyncio.Event()
         self._entries = EntryFeed(engine, self._wake.set)
         self.report = Report()
         self.on_queries: Callable[[Mapping[int, int]], None] = lambda queries_per_s: None
-        on_state(STARTING)
+        self._engine.components.set(COMPONENT, STARTING)
 
     async def run(self) -> None:
         """Run for ever."""
@@ -79,13 +79,13 @@ class ResolverSupervisor:
             try:
                 reader, writer = await self._connect()
             except (NoResolver, OSError) as error:
-                self._on_state(f"no resolver: {error}")
+                self._engine.components.set(COMPONENT, f"no resolver: {error}")
             else:
                 try:
                     await self._feed(reader, writer, retry)
                 except (NoResolver, OSError, MalformedMessage) as error:
                     log.warning("resolver is lost, looking for another", reason=str(error))
-                    self._on_state(f"no resolver: {error}")
+                    self._engine.components.set(COMPONENT, f"no resolver: {error}")
                 finally:
                     writer.transport.abort()
             self._launcher.reap()
@@ -122,7 +122,7 @@ class ResolverSupervisor:
             writer.write(encode(portion))
             await writer.drain()
         retry.succeeded()
-        self._on_state("ok")
+        self._engine.components.set(COMPONENT, "ok")
         await until_one_ends(
             self._send_changes(writer, hello), self._receive(reader, decoder), self._answer_all(writer)
         )
@@ -189,7 +189,7 @@ class ResolverSupervisor:
         if isinstance(message, Report):
             self.report = message
             self.on_queries(dict(message.busy))
-            self._on_state(message.problem or "ok")
+            self._engine.components.set(COMPONENT, message.problem or "ok")
         elif isinstance(message, Ask):
             self._asked.put_nowait(message)
 

@@ -19,6 +19,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.metrics.switch import conntrack_room
+from plait.agent.part import Part
 from plait.agent.shares.restraints import Restraints, tenant_at
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost
@@ -42,7 +43,7 @@ _NEVER_REACHED = 0xFFFFFFFF
 _ZONE = re.compile(r"zone=(\d+),limit=\d+,count=(\d+)")
 
 
-class ConnectionShares:
+class ConnectionShares(Part):
     """`rundir` is the switch's run directory. For the limits, see `plait.protocols.shares.crowded`."""
 
     def __init__(

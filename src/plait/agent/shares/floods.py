@@ -17,6 +17,7 @@ from time import monotonic
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.shares.restraints import Restraints, tenant_at
 from plait.dns.limits import RATE_PER_S
 from plait.flows.punt import POOL_OF, RESOLVER, Pool
@@ -33,7 +34,7 @@ _Part = tuple[Pool, int]
 """One meter of a pool."""
 
 
-class Floods:
+class Floods(Part):
     """`share` (0 to 1) is the fraction of a meter's rate for all flooding ports; 1 disables throttling."""
 
     def __init__(

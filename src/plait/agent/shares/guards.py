@@ -16,14 +16,20 @@ from functools import partial
 from typing import NamedTuple
 
 import structlog
+from msgspec.structs import replace
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part, Turn
 from plait.agent.shares.budgets import Budgets
+from plait.agent.switch.junctions import Junctions
+from plait.agent.switch.packet_sockets import SwitchSockets
+from plait.model.entities import LiveHost
 from plait.net import links
 from plait.net.fastpath import guard, junction
 from plait.net.fastpath.guard import LEASE_S, Guard
 from plait.net.fastpath.shares import Rates
 from plait.net.threads import to_its_end
+from plait.net.vswitch import Underlay
 from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.shares")
@@ -34,8 +40,10 @@ class _Guarded(NamedTuple):
     ifindex: int
 
 
-class Guards:
-    """The guards of this host. `on_state` is called when `state` has changed, `on_filters` when `filters`."""
+class Guards(Part):
+    """The guards of this host. `on_state` is called when their state in the host's record has changed."""
+
+    turn = Turn.DATAPATH
 
     def __init__(
         self,
@@ -43,14 +51,17 @@ class Guards:
         budgets: Budgets,
         rates: Rates,
         *,
+        fast_path: Junctions,
+        sockets: SwitchSockets,
         on_state: Callable[[], None],
-        on_filters: Callable[[], None],
     ) -> None:
         self._engine = engine
         self._budgets = budgets
         self._rates = rates
         self._on_state = on_state
-        self._on_filters = on_filters
+        self._fast_path = fast_path
+        self._sockets = sockets
+        sockets.filters.append(self._filters)
         self._guard: Guard | None = None
         self._is_kernel = False
         self._state = ""
@@ -60,15 +71,16 @@ class Guards:
         self._notices: socket.socket | None = None
         self._woken = asyncio.Event()
 
-    def use(self, loaded: Guard | None, *, is_kernel: bool) -> None:
-        """Start once the datapath is known. `loaded` is the fast path's guard, which has the same limits."""
+    def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
+        """Start with the fast path's guard, which has the same limits, or else with a guard alone."""
         if self._state:
             return
+        programs, is_kernel = self._fast_path.programs, not is_userspace
         self._state, self._is_kernel = "off", is_kernel
         if not self._rates.port_per_s:
             return
         try:
-            loaded = loaded or Guard.alone(is_kernel=is_kernel)
+            loaded = Guard.alone(is_kernel=is_kernel) if programs is None else programs.guard
             loaded.shares.set_rates(self._rates, is_kernel=is_kernel)
         except OSError as error:
             self._state = f"off: eBPF can't be loaded ({error.strerror or error})"
@@ -76,8 +88,7 @@ class Guards:
             return
         self._state, self._guard, self._budgets.shares = "on", loaded, loaded.shares
 
-    def follow(self, devices: Mapping[str, str | None]) -> None:
-        """Note the devices by which the switch has these ports (ids) now; None: it has the port no more."""
+    def use_ports(self, devices: Mapping[str, str | None]) -> None:
         for port in () if self._engine.gate.is_open else devices:
             self._budgets.expect_running(port)
         self._changed |= devices
@@ -88,9 +99,14 @@ class Guards:
         """Whether frames are rate-limited, and the reason if they are not, or not everywhere."""
         return f"on, but not at {min(self._problems.values())}" if self._problems else self._state
 
-    @property
-    def filters(self) -> dict[str, int]:
-        """The program that the userspace datapath's socket of each device needs."""
+    def describe(self, here: LiveHost) -> LiveHost:
+        if self._sockets.problem and self._filters():
+            problem = f"on, but not at ports without the fast path: {self._sockets.problem}"
+            return replace(here, budgets=problem)
+        return replace(here, budgets=self.state)
+
+    def _filters(self) -> dict[str, int]:
+        """Return the program that the userspace datapath's socket of each device needs."""
         if self._guard is None or self._is_kernel:
             return {}
         return dict.fromkeys((each.device for each in self._guarded.values()), self._guard.for_socket)
@@ -140,7 +156,7 @@ class Guards:
             if device is not None and not junction.is_end(device):
                 await self._attach(port, device)
         if changed:
-            self._on_filters()
+            self._sockets.check()
         if self.state != before:
             self._on_state()
 

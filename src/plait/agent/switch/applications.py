@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Iterator
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.model.chains import Step
 from plait.model.entities import Port
 from plait.model.view.records import Key
@@ -14,7 +15,7 @@ from plait.net.vswitch import Vswitch
 from plait.net.vswitch.applications import Application
 
 
-class Applications:
+class Applications(Part):
     """The reconciler of the applications' bridges."""
 
     def __init__(self, engine: Engine) -> None:
@@ -22,7 +23,7 @@ class Applications:
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    async def carry_out(self, vswitch: Vswitch) -> None:
+    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep exactly the needed bridges, as long as the database is connected."""
         await self._engine.gate.opened()
         while True:

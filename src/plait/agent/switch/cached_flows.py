@@ -9,12 +9,15 @@ packets use it: see docs/design/open-vswitch.md.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Iterable
 
 import structlog
 
+from plait.agent.part import Part, Turn
+from plait.agent.switch.link import SwitchLink
 from plait.net.appctl import AppctlError, appctl
 from plait.net.stream import Unreachable
+from plait.net.vswitch import Underlay
 from plait.retry import Reconnect
 
 log = structlog.get_logger("plait.flows")
@@ -31,36 +34,24 @@ TIMED = 8
 a flush of 1 ms seems to take 100."""
 
 
-class CachedFlows:
-    """`target`: the switch's run directory. `sent`: how many changes it was sent so far.
+class CachedFlows(Part):
+    """`target`: the switch's run directory. `parts` are notified when the cache is not stale any more."""
 
-    `on_flushed` is called when the cache has none older than the last change.
-    """
+    turn = Turn.DATAPATH
 
-    def __init__(
-        self, target: str, sent: Callable[[], int], on_flushed: Callable[[], None] = lambda: None
-    ) -> None:
+    def __init__(self, target: str, switch: SwitchLink, parts: Iterable[Part] = ()) -> None:
         self._target = target
-        self._sent = sent
-        self._on_flushed = on_flushed
-        # Flush once at the start: an earlier agent may have been killed before it did.
-        self._flushed = -1
-        self._is_needed = False
+        self._switch = switch
+        self._parts = parts
         self._wake = asyncio.Event()
 
-    @property
-    def are_behind(self) -> bool:
-        """Whether some cached flows may be older than the last change."""
-        return self._is_needed and self._sent() != self._flushed
-
-    def use(self, *, is_userspace: bool) -> None:
-        """Note which datapath the switch has."""
-        self._is_needed = is_userspace
+    def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
+        self._switch.needs_flushes = is_userspace
         self.confirmed()
 
     def confirmed(self) -> None:
         """Flush soon if flows have changed, now that the switch has confirmed them."""
-        if self.are_behind:
+        if self._switch.is_cache_stale:
             self._wake.set()
 
     async def run(self) -> None:
@@ -73,7 +64,7 @@ class CachedFlows:
             await self._wake.wait()
             await asyncio.sleep(AFTER_S)
             self._wake.clear()
-            sent, began = self._sent(), clock()
+            sent, began = self._switch.sent, clock()
             try:
                 await appctl(self._target, "revalidator/purge")
             except (AppctlError, Unreachable) as error:
@@ -84,8 +75,9 @@ class CachedFlows:
                 await reconnect.pause()
                 continue
             took_s.append(clock() - began)
-            self._flushed, is_logged = sent, False
-            if not self.are_behind:
-                self._on_flushed()
+            self._switch.flushed, is_logged = sent, False
+            if not self._switch.is_cache_stale:
+                for part in self._parts:
+                    part.cache_flushed()
             reconnect.connected()
             await asyncio.sleep(PAUSE * min(took_s))

@@ -9,11 +9,12 @@ expire in half a minute.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence, Set
+from collections.abc import Callable, Iterable, Sequence, Set
 
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.switch.access import SwitchAccess
 from plait.model.entities import LiveHost
 from plait.net import conntrack
@@ -41,14 +42,12 @@ takes long: connections that are wanted again meanwhile are left alone."""
 
 
 class Conntrack:
-    """The connection tracker of this host's switch. `on_deleted` is called after connections were deleted."""
+    """The connection tracker of this host's switch. `parts` are notified after connections were deleted."""
 
-    def __init__(
-        self, engine: Engine, access: SwitchAccess, on_deleted: Callable[[], None] = lambda: None
-    ) -> None:
+    def __init__(self, engine: Engine, access: SwitchAccess, parts: Iterable[Part] = ()) -> None:
         self._engine = engine
         self._access = access
-        self._on_deleted = on_deleted
+        self._parts = parts
 
     async def delete(self, gone: Gone) -> Sequence[ModError]:
         """Delete connections; return the switch's refusals. Raises SwitchUnavailable."""
@@ -63,7 +62,8 @@ class Conntrack:
             try:
                 return await _delete_in_switch(connection, gone)
             finally:
-                self._on_deleted()
+                for part in self._parts:
+                    part.connections_deleted()
 
 
 async def _delete_in_kernel(gone: Gone) -> None:

@@ -10,15 +10,17 @@ is the port's id or its name: hypervisors write the id that their own system gav
 import asyncio
 import dataclasses
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Protocol
 
 import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.faults import Faults
+from plait.agent.machine import Machine
+from plait.agent.options.config import Config
+from plait.agent.options.switch import Datapath
+from plait.agent.part import Part, Parts
 from plait.agent.switch.access import SwitchAccess
-from plait.agent.switch.applications import Applications
-from plait.agent.switch.junctions import Junctions
+from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.peers import Peers
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.vlans import Vlans
@@ -28,7 +30,6 @@ from plait.flows.zones import SPARE
 from plait.model.entities import Network, Port
 from plait.model.view.records import Attachment, Change, HostServices, Key, Uplinks
 from plait.net.links import LinkUnusable
-from plait.net.openflow import OpenFlowConnection
 from plait.net.ovsdb import ConnectionLost
 from plait.net.sealing import seal
 from plait.net.stream import Unreachable
@@ -54,97 +55,49 @@ from plait.wire.ovsdb.operations import OvsdbError
 
 log = structlog.get_logger("plait.switch")
 
+COMPONENT = "switch database"
 SOURCE = "ports of the switch"
 
 SwitchTrouble = (Unreachable, ConnectionLost, OvsdbError, SwitchMisconfigured, SwitchNotResponding)
 
 
-class Services(Protocol):
-    """The namespace of the host's own services."""
+class SwitchDatabase(Part):
+    """Keeps the database as desired, through its restarts, and lets `parts` keep their own ports in it.
 
-    async def ensure(self) -> str | None:
-        """Return the device that connects to the namespace; None if there is none yet."""
-        ...
-
-    async def device(self) -> str:
-        """Return that device as soon as it exists."""
-        ...
-
-
-class Mesh(Protocol):
-    """The path of encrypted tunnels to other hosts."""
-
-    async def lead(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
-        """Set up the path. Raises SwitchMisconfigured, and the errors of `vswitch`."""
-        ...
-
-
-class HostUplink(Protocol):
-    """The link to the host's own routes and addresses."""
-
-    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
-        """Keep its port on the bridge, as long as the database is connected."""
-        ...
-
-
-class SwitchDatabase:
-    """Keeps the database as desired, through its restarts. `on_state` gets "ok" or the problem.
-
-    `on_stuck` gets a problem that only a change of the host solves; `on_uplinks` a problem of `uplinks`, if
-    there are any. `services` creates and names the device that connects to the host's own services; None:
-    there are none. `has_names`: these services answer DNS queries; `metadata`: where they serve metadata.
-    `tunnels`: the ports to other hosts. `peers`: the hosts watched by BFD. `switch`: the open connection that
-    flows are sent by, if any. `mesh` sets up the path for encrypted tunnels, if they are. `host_uplink` None:
-    this host can't have one.
+    `tunnels`: the ports to other hosts, which leave from `address`. `on_bridge` gets the underlay and the
+    bridge after each connection.
     """
 
     def __init__(
         self,
         engine: Engine,
+        parts: Parts,
+        switch: SwitchLink,
         access: SwitchAccess,
         *,
-        bridge: str,
-        datapath: str | None,
-        underlay_address: str,
+        config: Config,
+        machine: Machine,
+        address: str,
         tunnels: TunnelPorts,
-        port_io: PortIo,
-        on_state: Callable[[str], None],
-        on_underlay: Callable[[Underlay, BridgeInfo], None],
-        on_stuck: Callable[[str], None] = lambda reason: None,
-        uplinks: tuple[UplinkPort, ...] = (),
-        on_uplinks: Callable[[str], None] = lambda state: None,
-        on_uplink_devices: Callable[[Mapping[str, int]], None] = lambda devices: None,
-        on_port_devices: Callable[[Mapping[str, str | None]], None] = lambda devices: None,
-        services: Services | None = None,
-        has_names: bool = True,
-        metadata: tuple[str, ...] = (),
-        peers: Peers | None = None,
-        switch: Callable[[], OpenFlowConnection | None] = lambda: None,
-        junctions: Junctions | None = None,
-        mesh: Mesh | None = None,
-        host_uplink: HostUplink | None = None,
+        on_bridge: Callable[[Underlay, BridgeInfo], None],
     ) -> None:
+        uplinks = tuple(UplinkPort(each.physical, each.bridge) for each in config.bridge_mappings)
+        datapath = None if config.datapath is Datapath.AUTO else config.datapath
         self._engine = engine
+        self._parts = parts
         self._access = access
-        self._underlay_address = underlay_address
-        self._config = SwitchConfig(bridge, datapath, uplinks, calls_pool=not access.is_local)
+        self._underlay_address = address
+        self._config = SwitchConfig(config.bridge, datapath, uplinks, calls_pool=not access.is_local)
         self._tunnels = tunnels
-        self._vlans = Vlans(engine, {each.physical: each.bridge for each in uplinks})
-        self._applications = Applications(engine)
-        self._on_uplinks = on_uplinks
-        self._on_uplink_devices = on_uplink_devices
-        self._on_port_devices = on_port_devices
-        self._services = services
-        self._offered = has_names, metadata
-        self._peers = peers
-        self._junctions = junctions
-        self._mesh = mesh
-        self._host_uplink = host_uplink
-        self._configured_io = port_io
+        self._peers = Peers(engine, interval_ms=config.bfd_interval_ms)
+        self.subparts = tunnels, self._peers, Vlans(engine, {each.physical: each.bridge for each in uplinks})
+        self._services = machine.services
+        self._offered = config.dns, config.metadata_addresses
+        self._junctions = None if machine.fast_path is None else machine.fast_path.junctions
+        self._mesh = machine.mesh
+        self._configured_io = config.port_io
         self._io = PortIo.PACKET
-        self._on_state = on_state
-        self._on_underlay = on_underlay
-        self._on_stuck = on_stuck
+        self._on_bridge = on_bridge
         self._vswitch: Vswitch | None = None
         self._wake = asyncio.Event()
         self._dirty: set[str] = set()
@@ -214,8 +167,9 @@ class SwitchDatabase:
             except SwitchTrouble as error:
                 reason = str(error)
                 if isinstance(error, SwitchMisconfigured):
-                    self._on_stuck(reason)
-            self._on_state(reason)
+                    for part in self._parts:
+                        part.stuck(reason)
+            self._engine.components.set(COMPONENT, reason)
             if reconnect.is_new(reason):
                 log.warning("switch unavailable, traffic goes on, trying again", reason=reason)
 
@@ -226,26 +180,22 @@ class SwitchDatabase:
         self._is_userspace = bridge.datapath_type == USERSPACE
         if self._mesh is not None:
             await self._mesh.lead(vswitch, is_userspace=self._is_userspace)
-        self._on_underlay(self._access.underlay(vswitch, self._underlay_address), bridge)
+        self._on_bridge(self._access.underlay(vswitch, self._underlay_address), bridge)
         _warn_of_shared_zones(vswitch, self._engine.faults)
-        self._on_state(self._choose_io(vswitch))
+        self._engine.components.set(COMPONENT, self._choose_io(vswitch))
         reconnect.connected()
         self._drop_stale(vswitch)
         # Request everything again: devices that are plugged in already cost nothing.
         self._all_dirty = True
         self._wake.set()
         self._unflushed.clear()
-        uplink = self._host_uplink
+        keepers = (part for part in self._parts if type(part).carry_out is not Part.carry_out)
         await until_one_ends(
             self._receive(vswitch),
             self._carry_out(vswitch),
             self._retry_flushes(),
             self._connect_services(vswitch),
-            self._tunnels.carry_out(vswitch, is_userspace=self._is_userspace),
-            self._vlans.carry_out(vswitch),
-            self._applications.carry_out(vswitch),
-            *(() if self._peers is None else (self._peers.carry_out(vswitch),)),
-            *(() if uplink is None else (uplink.carry_out(vswitch, is_userspace=self._is_userspace),)),
+            *(part.carry_out(vswitch, is_userspace=self._is_userspace) for part in keepers),
         )
 
     async def _connect_services(self, vswitch: Vswitch) -> None:
@@ -291,7 +241,7 @@ class SwitchDatabase:
         self._broken = {problem.device: problem for problem in vswitch.problems()}
         here = vswitch.attachments().keys()
         gone = [a.port for a in self._engine.view.all(Attachment) if a.port not in here]
-        self._on_port_devices(dict.fromkeys(gone))
+        self._use_ports(dict.fromkeys(gone))
         changes = [Change(Attachment, port, None) for port in gone]
         if self._config.uplinks or self._engine.view.get(Uplinks, "") is not None:
             changes.append(self._uplinks(vswitch.uplink_ofports()))
@@ -301,8 +251,12 @@ class SwitchDatabase:
         changes += self._watched(vswitch)
         self._engine.change(changes)
 
+    def _use_ports(self, devices: Mapping[str, str | None]) -> None:
+        for part in self._parts:
+            part.use_ports(devices)
+
     def _watched(self, vswitch: Vswitch) -> list[Change]:
-        return [] if self._peers is None else self._peers.update(*vswitch.watched())
+        return self._peers.update(*vswitch.watched())
 
     def _host_services(self, ofport: int | None) -> Change:
         if not self._access.is_local:
@@ -318,11 +272,11 @@ class SwitchDatabase:
         wrong = [f"no uplink to {physical!r}: {problems[physical]}" for physical in sorted(problems)]
         for each in wrong:
             log.warning("physical network can't be reached from here", reason=each)
-        self._on_uplinks("; ".join(wrong) or "ok")
+        self._engine.components.set("uplinks", "; ".join(wrong) or "ok")
 
     async def _report(self, change: SwitchChange) -> None:
         """Report changes to the engine. A port whose number was another's waits until its zone is flushed."""
-        self._on_port_devices(dict.fromkeys(change.detached) | {a.port_id: a.device for a in change.attached})
+        self._use_ports(dict.fromkeys(change.detached) | {a.port_id: a.device for a in change.attached})
         changes = [Change(Attachment, id, None) for id in change.detached]
         for id in change.detached:
             self._unflushed.pop(id, None)
@@ -345,7 +299,8 @@ class SwitchDatabase:
         if change.uplink_ofports is not None:
             changes.append(self._uplinks(change.uplink_ofports))
         if change.uplink_devices is not None:
-            self._on_uplink_devices(change.uplink_devices)
+            for part in self._parts:
+                part.use_uplinks(change.uplink_devices)
         if change.services_ofport is not None:
             changes.append(self._host_services(change.services_ofport or None))
         if change.uplink_problems is not None:

@@ -11,24 +11,31 @@ Rule 2: where the kernel has no such programs, all packets pass the switch, and 
 import asyncio
 import socket
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
+from plait.agent.api.calls import Handler
 from plait.agent.engine import Engine
+from plait.agent.part import Part, Turn
 from plait.agent.shares.budgets import Budgets
 from plait.agent.switch.junctions import Junctions
+from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.openings import Openings
 from plait.agent.switch.packet_sizes import PacketSizes
+from plait.agent.switch.packet_sockets import SwitchSockets
 from plait.agent.switch.past_counters import decided_past
 from plait.agent.switch.wires import BEHIND_CUTTER, Wires, leave
+from plait.model.entities import LiveHost
 from plait.net.appctl import AppctlError, appctl
 from plait.net.fastpath import junction
 from plait.net.fastpath.programs import Programs, stop_left
+from plait.net.openflow import OpenFlowConnection
 from plait.net.stream import Unreachable
 from plait.net.vswitch import Underlay
 
@@ -38,35 +45,35 @@ GRACE_MS = 10.0
 """How long flows keep forwarding while they are revalidated, after changes that removed nothing."""
 
 
-class FastPath:
-    """The fast path of this host.
+class FastPath(Part):
+    """The fast path of this host. `place`: see `Junctions`. `rundir`: the switch's run directory."""
 
-    `place`: see `Junctions`. `rundir`: the switch's run directory; `sent` returns how many changes it was
-    sent so far. `on_filter`: see `Wires`.
-    """
+    turn = Turn.DATAPATH
 
     def __init__(
         self,
         engine: Engine,
+        switch: SwitchLink,
+        sockets: SwitchSockets,
         budgets: Budgets,
         *,
         is_wanted: bool,
         place: str,
         rundir: str,
-        sent: Callable[[], int],
-        on_filter: Callable[[], None],
     ) -> None:
-        self.wires = Wires(engine, on_filter=on_filter, on_changed=self._forget)
+        self.wires = Wires(engine, on_filter=sockets.check, on_changed=self._forget)
+        sockets.filters.append(self.wires.filters)
         self.junctions = Junctions(
             engine, budgets, place, on_gone=self._forget, on_links=self.wires.links_changed
         )
         self.openings = Openings(engine, BEHIND_CUTTER)
         self.sizes = PacketSizes()
+        self.subparts = self.junctions, self.openings, self.sizes
         self._engine = engine
         self._place = place
         self._is_wanted = is_wanted
         self._rundir = rundir
-        self._sent = sent
+        self._switch = switch
         self._state = "off"
         self._confirmed = (0, 0)
         self._is_behind = True
@@ -79,7 +86,7 @@ class FastPath:
 
     # -- the switch
 
-    def use(self, underlay: Underlay, *, is_userspace: bool) -> None:
+    def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
         """Load the programs if the switch is the userspace datapath, and repeat tunnels of this underlay."""
         if self.junctions.programs is None:
             self._stop_left()
@@ -102,6 +109,9 @@ class FastPath:
             self.openings.use(self.junctions.programs)
             self.sizes.use(self.junctions.programs)
 
+    def use_uplinks(self, devices: Mapping[str, int]) -> None:
+        self.wires.use_uplinks(devices)
+
     def _stop_left(self) -> None:
         """Stop an earlier agent's programs: they know nothing of flows that change from now on."""
         for device in junction.existing(self._place):
@@ -109,11 +119,8 @@ class FastPath:
                 stop_left(socket.if_nametoindex(device))
                 return
 
-    async def prepare(self) -> None:
-        """Have a switch that was just started accept connections of which it does not see all packets.
-
-        Call it before the switch has flows.
-        """
+    async def prepare(self, connection: OpenFlowConnection) -> None:
+        """Have a switch that was just started accept connections of which it does not see all packets."""
         self._ignores_sequences = False
         self._forget()
         if not self._is_wanted:
@@ -141,14 +148,14 @@ class FastPath:
 
         If flows were only added, connections continue for `GRACE_MS` while they are revalidated.
         """
-        sent, replacements = self._sent(), self._engine.replacements
+        sent, replacements = self._switch.sent, self._engine.replacements
         if sent == self._confirmed[0]:
             return  # The switch got nothing, and will flush nothing.
         self._is_behind |= replacements != self._confirmed[1]
         self._forget()
         self._confirmed = sent, self._confirmed[1] if self._engine.switch.pending else replacements
 
-    def flushed(self) -> None:
+    def cache_flushed(self) -> None:
         """Learn again: the switch decides by its present flows now."""
         self._is_behind = False
         self._forget()
@@ -167,6 +174,12 @@ class FastPath:
                 self.openings.flows_changed()
 
     # -- reporting
+
+    def describe(self, here: LiveHost) -> LiveHost:
+        return replace(here, fast_path=self.state)
+
+    def handlers(self) -> Mapping[str, Handler]:
+        return {"fast_path": self.ways}
 
     @property
     def report(self) -> dict[str, Any]:

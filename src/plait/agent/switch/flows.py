@@ -9,15 +9,16 @@ Rule 2: a portion is confirmed by the switch before it counts.
 Rule 3: an empty switch gets the flows first that packets wait for, and no portion counts until it has all.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.punts.wiring import PacketServices
+from plait.agent.part import Part, Parts
 from plait.agent.switch.access import SwitchAccess
 from plait.agent.switch.flow_mods import carry_out
+from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.version import why_not
 from plait.compile import COOKIE_MARK, Touched
 from plait.flows.flow import Flow, Group, Meter, flow_key
@@ -44,6 +45,7 @@ from plait.wire.openflow.packets import PacketIn
 
 log = structlog.get_logger("plait.flows")
 
+COMPONENT = "switch flows"
 RESTART_S = 60.0
 """How long a restart of the switch may take, and still get its flows at once."""
 SHOWN = 3
@@ -53,50 +55,25 @@ TEXT_MAX = 500
 """How many characters of a flow or group are logged."""
 
 
-class FlowProgramming:
-    """`on_state` gets "ok" or the problem; `on_confirmed` is called for every confirmed portion.
-
-    `on_stuck` gets a problem that only a change of the host solves. `prepare` is awaited before a switch gets
-    its first flows, and so is `recall`, which may read them.
-    """
+class FlowProgramming(Part):
+    """Programs the switch in portions of `portion` changes, and notifies `parts` of each step."""
 
     def __init__(
-        self,
-        engine: Engine,
-        packets: PacketServices,
-        access: SwitchAccess,
-        *,
-        portion: int,
-        on_state: Callable[[str], None],
-        on_confirmed: Callable[[], None],
-        on_stuck: Callable[[str], None] = lambda reason: None,
-        prepare: Callable[[], Awaitable[None]] | None = None,
-        recall: Callable[[OpenFlowConnection], Awaitable[None]] | None = None,
+        self, engine: Engine, parts: Parts, switch: SwitchLink, access: SwitchAccess, *, portion: int
     ) -> None:
         self._engine = engine
-        self.packets = packets
+        self._parts = parts
+        self._switch = switch
         self._access = access
         self._portion = portion
-        self._on_state = on_state
-        self._on_confirmed = on_confirmed
-        self._on_stuck = on_stuck
-        self._prepare = prepare
-        self._recall = recall
         self._dump_wanted = False
         self._foreign: list[tuple[str, Flow]] = []
         self._since_dump: list[ForeignFlowChange] | None = None
-        self.sent = 0
         self.repaired = 0
-
-    @property
-    def connection(self) -> OpenFlowConnection | None:
-        """The switch, once it was compared with what is desired."""
-        return self.packets.outlet.connection
 
     async def run(self) -> None:
         """Run for ever, through restarts of the switch."""
         await self._engine.gate.opened()
-        self.packets.recall()
         async for reconnect in Reconnect(eager_s=RESTART_S if self._access.is_local else 0):
             try:
                 connection = await self._access.bridge()
@@ -107,29 +84,30 @@ class FlowProgramming:
                         reconnect.connected()
                         await self._serve(connection)
                 finally:
-                    self.packets.outlet.connection = None
+                    self._switch.connection = None
                     self._engine.switch.failed()
                     await connection.close()
                 reason = "the switch closed the connection"
             except (SwitchUnavailable, SwitchRefused) as error:
                 reason = str(error)
-            self._on_state(reason)
+            self._engine.components.set(COMPONENT, reason)
+            for part in self._parts:
+                part.switch_lost()
             if reconnect.is_new(reason):
                 log.warning("switch lost, connecting again", reason=reason)
 
     async def _leave_alone(self, connection: OpenFlowConnection, reason: str) -> None:
         """Change nothing on this switch until it exits, because another version may replace it."""
         log.error("switch can't be used", reason=reason)
-        self._on_state(reason)
-        self._on_stuck(reason)
+        self._engine.components.set(COMPONENT, reason)
+        for part in self._parts:
+            part.stuck(reason)
         async for _ in connection.events():
             pass
 
     async def _serve(self, connection: OpenFlowConnection) -> None:
-        if self._prepare is not None:
-            await self._prepare()
-        if self._recall is not None:
-            await self._recall(connection)
+        for part in self._parts:
+            await part.prepare(connection)
         await connection.monitor()
         self._dump_wanted = True
         await until_one_ends(self._listen(connection), self._program(connection))
@@ -149,8 +127,10 @@ class FlowProgramming:
                     await self._commit(connection, mods)
                 finally:
                     self._engine.switch_rests.set()
-            self._on_state(self._refusals() or "ok")
-            self._on_confirmed()
+            self._engine.components.set(COMPONENT, state := self._refusals() or "ok")
+            for part in self._parts:
+                part.serving(state)
+            self._confirm()
             await self._engine.work.wait()
             self._engine.work.clear()
 
@@ -174,9 +154,10 @@ class FlowProgramming:
             foreign, self._since_dump = self._since_dump, None
         for event in foreign:
             self._repair_flow(event)
-        if self.connection is None:
-            self.packets.outlet.connection = connection
-            self.packets.switch_connected()
+        if self._switch.connection is None:
+            self._switch.connection = connection
+            for part in self._parts:
+                part.switch_connected()
         log.info(
             "switch connected",
             flows=len(flows),
@@ -198,17 +179,21 @@ class FlowProgramming:
     async def _commit(self, connection: OpenFlowConnection, mods: Sequence[Mod]) -> None:
         reasons = await carry_out(connection, mods)
         if not reasons:
-            self.sent += len(mods)
+            self._switch.sent += len(mods)
             self._engine.switch.committed()
             log.debug("flows applied", mods=len(mods))
-            for question in self.packets.answerable():
+            for question in [each for part in self._parts for each in part.answerable()]:
                 await connection.packet_out(question.frame, question.actions, question.in_port)
             if self._engine.switch.in_step(each.key for each in SCAFFOLD):
-                self._on_confirmed()
+                self._confirm()
             return
         for index, reason in list(reasons.items())[:SHOWN]:
             log.error("switch refuses a flow", flow=_text(mods[index])[:TEXT_MAX], reason=reason)
         self._engine.switch.refused(reasons)
+
+    def _confirm(self) -> None:
+        for part in self._parts:
+            part.confirmed()
 
     async def _listen(self, connection: OpenFlowConnection) -> None:
         """Log and undo changes that other programs make to our flows."""
@@ -223,7 +208,7 @@ class FlowProgramming:
                     self.repaired += 1
                     self._compare_again()
                 case PacketIn():
-                    await self.packets.punts.take(connection, event)
+                    await self._parts.punts.take(connection, event)
                 case MonitorResumed() | EventsLost():
                     log.warning("changes by others came faster than they were heard, comparing everything")
                     self._compare_again()

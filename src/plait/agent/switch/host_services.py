@@ -16,6 +16,8 @@ from typing import TypeVar
 
 import structlog
 
+from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.net import namespaces, netlink
 from plait.net.host_services import Place, ensure
 from plait.net.namespaces import NamespaceUnusable
@@ -30,16 +32,16 @@ RETRY_S = 3.0
 """The delay between attempts to create the missing parts."""
 
 
-class HostServicesPlace:
-    """The services' namespace. `on_state` gets "ok", or the problem and its remedy.
+class HostServicesPlace(Part):
+    """The services' namespace.
 
     `repairs` counts repairs of missing parts: packets under way may have been lost in each. `next_repair` is
     set at the next one: sockets that were opened before may be in a namespace that is gone.
     """
 
-    def __init__(self, place: Place, on_state: Callable[[str], None]) -> None:
+    def __init__(self, engine: Engine, place: Place) -> None:
+        self._engine = engine
         self._place = place
-        self._on_state = on_state
         self.repairs = 0
         self.next_repair = asyncio.Event()
         self._is_there = asyncio.Event()
@@ -52,7 +54,7 @@ class HostServicesPlace:
             try:
                 is_made = await to_its_end(partial(ensure, self._place))
             except NamespaceUnusable as error:
-                self._on_state(str(error))
+                self._engine.components.set("host services", str(error))
                 if self._is_there.is_set():
                     log.warning("host services can't be repaired, trying again", reason=str(error))
                 return None
@@ -64,7 +66,7 @@ class HostServicesPlace:
                     self.next_repair.set()
                     self.next_repair = asyncio.Event()
             self._is_there.set()
-            self._on_state("ok")
+            self._engine.components.set("host services", "ok")
             return self._place.device
 
     async def device(self) -> str:

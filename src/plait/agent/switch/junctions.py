@@ -20,6 +20,7 @@ from functools import partial
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.shares.budgets import Budgets
 from plait.apps.qos import dscp, is_limited
 from plait.model import qos
@@ -42,7 +43,7 @@ from plait.retry import Retry
 log = structlog.get_logger("plait.fastpath")
 
 
-class Junctions:
+class Junctions(Part):
     """The junctions of this host's ports: none until there are programs.
 
     `place` names this agent among those of the machine; `on_gone` is called after a junction was removed.

@@ -8,11 +8,13 @@ look well, but nothing is forwarded until it is started again.
 """
 
 import asyncio
-from collections.abc import Callable
 
 import structlog
 
+from plait.agent.engine import Engine
+from plait.agent.part import Part, Turn
 from plait.net.netlink import takes_missed_packets
+from plait.net.vswitch import Underlay
 
 log = structlog.get_logger("plait.switch")
 
@@ -24,20 +26,21 @@ NOT_TAKEN = (
 )
 
 
-class KernelPackets:
-    """`on_state` gets "ok" or the problem; nothing if the datapath is not the kernel's."""
+class KernelPackets(Part):
+    """Reports its state only if the datapath is the kernel's."""
 
-    def __init__(self, on_state: Callable[[str], None]) -> None:
-        self._on_state = on_state
+    turn = Turn.DATAPATH
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
         self._is_needed = False
         self._wake = asyncio.Event()
 
-    def use(self, *, is_kernel: bool) -> None:
-        """Note which datapath the switch has."""
-        self._is_needed = is_kernel
-        self.check()
+    def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
+        self._is_needed = not is_userspace
+        self.confirmed()
 
-    def check(self) -> None:
+    def confirmed(self) -> None:
         """Ask the kernel soon, because Open vSwitch may have started again."""
         if self._is_needed:
             self._wake.set()
@@ -58,4 +61,4 @@ class KernelPackets:
                 if was_taken:
                     log.error("the switch forwards nothing", reason=NOT_TAKEN)
             was_taken = is_taken
-            self._on_state("ok" if is_taken else NOT_TAKEN)
+            self._engine.components.set("kernel datapath", "ok" if is_taken else NOT_TAKEN)

@@ -14,6 +14,7 @@ import msgspec
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.switch.conntrack import Conntrack
 from plait.apps.mappings import Mapping, Translations, mapping_of, owners, text_of
 from plait.flows.zones import FIRST_SHARED, LAST_PORT, nat_zone
@@ -26,7 +27,7 @@ from plait.wire.openflow.mods import FlushConnections
 log = structlog.get_logger("plait.mappings")
 
 
-class Mappings:
+class Mappings(Part):
     """`confirmed`: the switch took what was sent."""
 
     def __init__(self, engine: Engine, conntrack: Conntrack) -> None:

@@ -14,6 +14,7 @@ import sys
 from contextlib import suppress
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.model.policy import Action, Group, Rule
 from plait.model.view.records import Key, Observed
 from plait.net.fastpath.programs import Programs
@@ -26,7 +27,7 @@ _HOLDS_S = 8 * TICK_S
 """If this task stalls this long, no more connections open on the fast path. A busy agent may be late."""
 
 
-class Openings:
+class Openings(Part):
     """Packets that are sent to `device` reach the programs; see `Programs.opened`."""
 
     def __init__(self, engine: Engine, device: str) -> None:

@@ -10,6 +10,7 @@ from contextlib import suppress
 
 import structlog
 
+from plait.agent.part import Part
 from plait.agent.switch.underlay import source_towards_store, underlay_address
 from plait.net import source_address
 from plait.net.netlink import device_with_address
@@ -20,7 +21,7 @@ SETTLES_S = 2.0
 """Routes follow an address within this time."""
 
 
-class OwnAddress:
+class OwnAddress(Part):
     """Calls `restart` once a newly started agent would choose another address than `address`."""
 
     def __init__(self, address: str, store: str, restart: Callable[[], None]) -> None:

@@ -14,6 +14,7 @@ import asyncio
 from contextlib import suppress
 from functools import partial
 
+from plait.agent.part import Part
 from plait.net.fastpath.programs import Programs
 from plait.net.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
 from plait.net.threads import to_its_end
@@ -23,7 +24,7 @@ CALM_S = 2.0
 """The time without bulk to elsewhere after which packets may be larger."""
 
 
-class PacketSizes:
+class PacketSizes(Part):
     """The bytes that endpoints may put into one packet."""
 
     def __init__(self) -> None:

@@ -11,9 +11,11 @@ from pathlib import Path
 
 import structlog
 
+from plait.agent.part import Part, Turn
 from plait.net.appctl import control_socket
 from plait.net.packet_sockets import Filters, tune
 from plait.net.stream import Unreachable
+from plait.net.vswitch import Underlay
 
 log = structlog.get_logger("plait.switch")
 
@@ -24,28 +26,27 @@ _SWITCH_ENDED = (Unreachable, ConnectionError, FileNotFoundError, ProcessLookupE
 """Errors that a switch causes while it ends, or after it has ended."""
 
 
-class SwitchSockets:
-    """`rundir`: the switch's run directory. `filters` returns those that some of its sockets get.
+class SwitchSockets(Part):
+    """`rundir`: the switch's run directory. Each of `filters` returns those of some sockets.
 
     `on_problem` is called when `problem` has changed: the reason why the sockets can't be set.
     """
 
-    def __init__(
-        self,
-        rundir: Path,
-        filters: Callable[[], Filters] = dict,
-        on_problem: Callable[[], None] = lambda: None,
-    ) -> None:
+    turn = Turn.DATAPATH
+
+    def __init__(self, rundir: Path, on_problem: Callable[[], None] = lambda: None) -> None:
         self.problem = ""
+        self.filters: list[Callable[[], Filters]] = []
         self._rundir = rundir
         self._is_needed = False
-        self._filters = filters
         self._on_problem = on_problem
         self._wake = asyncio.Event()
 
-    def use(self, *, is_userspace: bool) -> None:
-        """Note which datapath the switch has."""
+    def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
         self._is_needed = is_userspace
+        self.check()
+
+    def confirmed(self) -> None:
         self.check()
 
     def check(self) -> None:
@@ -61,9 +62,10 @@ class SwitchSockets:
             await self._wake.wait()
             await asyncio.sleep(DELAY_S)
             self._wake.clear()
+            wanted = {device: program for each in self.filters for device, program in each().items()}
+            if wanted != filters:
+                known, filters = frozenset(), wanted
             try:
-                if filters != (filters := self._filters()):
-                    known = frozenset()
                 known = await asyncio.to_thread(tune, control_socket(self._rundir), known, filters)
                 problem = ""
             except _SWITCH_ENDED:

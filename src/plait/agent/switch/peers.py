@@ -14,6 +14,7 @@ from collections.abc import Collection, Mapping
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.model.entities import LiveHost
 from plait.model.routers import Router
 from plait.model.view.records import Change, Key, KeyKind, PeerPorts, PeerStates
@@ -27,7 +28,7 @@ _RELEVANT_KINDS: frozenset[KeyKind] = frozenset(
 )
 
 
-class Peers:
+class Peers(Part):
     """The reconciler of the ports with BFD sessions."""
 
     def __init__(self, engine: Engine, *, interval_ms: int) -> None:
@@ -48,7 +49,7 @@ class Peers:
         ports = PeerPorts(tuple((host, *numbers) for host, numbers in sorted(ofports.items())))
         return [Change(PeerPorts, "", ports), Change(PeerStates, "", self._states)]
 
-    async def carry_out(self, vswitch: Vswitch) -> None:
+    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep exactly the needed ports, as long as the database is connected."""
         await self._engine.gate.opened()
         self._wake.set()

@@ -12,6 +12,7 @@ import asyncio
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.agent.switch.conntrack import Conntrack
 from plait.apps.removed_backends import Served, connections, ended, served
 from plait.model.services import Backend, Service
@@ -24,7 +25,7 @@ from plait.wire.openflow.mods import FlushConnections
 log = structlog.get_logger("plait.abandoned")
 
 
-class RemovedBackends:
+class RemovedBackends(Part):
     """`confirmed`: the switch took what was sent."""
 
     def __init__(self, engine: Engine, conntrack: Conntrack) -> None:

@@ -16,6 +16,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import HOSTS
+from plait.agent.part import Part
 from plait.agent.switch.collectors import Collectors, existing_collectors
 from plait.model.entities import LiveHost, Transport
 from plait.model.tunnels import Tunnel, needed, own_ports
@@ -39,11 +40,11 @@ _TAKEN = "another program on this host uses the port"
 _RECEIVES_NOTHING = "another program on this host also uses the port, and receives nothing on it"
 
 
-class TunnelPorts:
+class TunnelPorts(Part):
     """The reconciler of the switch's tunnel ports.
 
-    `configured`: UDP ports by transport; the others are chosen here. `on_state` gets "ok" or the problem;
-    `on_arrival` the UDP ports at which this host receives tunnels from now on. `at_any_address`: tunnels may
+    `configured`: UDP ports by transport; the others are chosen here. `on_arrival` gets
+    the UDP ports at which this host receives tunnels from now on. `at_any_address`: tunnels may
     use the host's other addresses, too. `is_local`: the host's UDP ports are this process's.
     """
 
@@ -56,7 +57,6 @@ class TunnelPorts:
         is_local: bool = True,
         transports: tuple[Transport, ...],
         configured: Mapping[Transport, int] | None = None,
-        on_state: Callable[[str], None] = lambda state: None,
         on_arrival: Callable[[Mapping[Transport, int]], None] = lambda ports: None,
     ) -> None:
         self._engine = engine
@@ -64,7 +64,6 @@ class TunnelPorts:
         self._local_ip = "" if at_any_address else address
         self._transports = transports
         self._configured = configured or {}
-        self._on_state = on_state
         self._on_arrival = on_arrival
         self._udp = UdpPorts(address) if is_local else None
         self._own: dict[Transport, int] = {}
@@ -206,7 +205,7 @@ class TunnelPorts:
             self._state = state
             if state != "ok":
                 log.warning("tunnels can't be as they should", reason=state)
-        self._on_state(state)
+        self._engine.components.set("tunnels", state)
 
 
 def problem(refused: Mapping[Tunnel, str], own: Mapping[Transport, int], others: Collection[LiveHost]) -> str:

@@ -17,11 +17,14 @@ import msgspec
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.model.entities import LiveHost
 from plait.model.view.mirrored import collectors
 from plait.model.view.records import Key, RemotePrefix
+from plait.net.netlink import device_with_address
 from plait.net.source_address import ANY_HOST, source_towards
 from plait.net.threads import to_its_end
+from plait.net.vswitch import Underlay
 from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.underlay")
@@ -44,7 +47,7 @@ class _Neighbour(msgspec.Struct):
         return self.lladdr is not None and not {"PERMANENT", "NOARP"} & set(self.state)
 
 
-class UnderlayNeighbours:
+class UnderlayNeighbours(Part):
     """Keeps neighbours resolved; an unanswered request costs only a tenant's first packet.
 
     `next_hop`: the one by which all other hosts are reached, if it is the same for all.
@@ -59,6 +62,9 @@ class UnderlayNeighbours:
         self._wake = asyncio.Event()
         self._device: str | None = None
         engine.on_dirty(self._on_dirty, endpoints=False)
+
+    def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
+        self.use(device_with_address(self._address) if is_userspace else None)
 
     def use(self, device: str | None) -> None:
         """Keep the neighbours at a device of the userspace datapath resolved, by which tunnels leave."""

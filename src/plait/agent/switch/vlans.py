@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Iterator, Mapping
 
 from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.model.entities import Network
 from plait.model.segments import place_of
 from plait.model.view.records import Key, KeyKind
@@ -18,7 +19,7 @@ _USES: tuple[KeyKind, ...] = ("ports of network", "gateways to", "publications")
 _RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"network", *_USES})
 
 
-class Vlans:
+class Vlans(Part):
     """The reconciler of VLAN uplinks. `bridges` has the operator's bridge for each physical network."""
 
     def __init__(self, engine: Engine, bridges: Mapping[str, str]) -> None:
@@ -27,7 +28,7 @@ class Vlans:
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    async def carry_out(self, vswitch: Vswitch) -> None:
+    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep exactly the needed uplinks, as long as the database is connected."""
         await self._engine.gate.opened()
         while True:

@@ -13,16 +13,17 @@ datapath beside a zone. An agent without its state directory flushes all zones; 
 comes from the server then counts as the server's.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.switch.access import SwitchAccess
+from plait.agent.switch.link import SwitchLink
 from plait.flows.zones import nat_zone
 from plait.model.view.records import Attachment, Change, Number
 from plait.model.view.view import ZONE
-from plait.net.openflow import OpenFlowConnection, SwitchUnavailable
+from plait.net.openflow import SwitchUnavailable
 from plait.wire.openflow.batch import ModError
 from plait.wire.openflow.mods import FlushZone
 
@@ -30,17 +31,15 @@ log = structlog.get_logger("plait.zones")
 
 
 class Zones:
-    """`opened`: the connection that flows are sent by.
+    """The zones of this host's ports.
 
-    `opened` has no connection yet when the first ports are plugged in, so these use a short one of their own.
+    `switch` has no connection yet when the first ports are plugged in, so these use a short one of their own.
     """
 
-    def __init__(
-        self, engine: Engine, access: SwitchAccess, opened: Callable[[], OpenFlowConnection | None]
-    ) -> None:
+    def __init__(self, engine: Engine, access: SwitchAccess, switch: SwitchLink) -> None:
         self._engine = engine
         self._access = access
-        self._opened = opened
+        self._switch = switch
 
     def are_held(self, attachments: Iterable[Attachment]) -> dict[Attachment, bool]:
         """Whether the ports held these numbers before, so that all connections there are their own."""
@@ -95,7 +94,7 @@ class Zones:
 
     async def _send(self, flushes: Sequence[FlushZone]) -> Sequence[ModError]:
         """Raises SwitchUnavailable."""
-        if (opened := self._opened()) is not None:
+        if (opened := self._switch.connection) is not None:
             return await opened.send(flushes)
         async with self._access.briefly() as connection:
             return await connection.send(flushes)

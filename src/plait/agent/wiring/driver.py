@@ -7,31 +7,30 @@ forwarding.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Set
-from functools import partial
+from collections.abc import Callable, Iterable, Set
 
 import structlog
 
 from plait import __version__
-from plait.agent.api.bgp import bgp_calls
-from plait.agent.api.calls import Handler
-from plait.agent.api.gossip import gossip_calls
 from plait.agent.api.inspection import Inspection
 from plait.agent.ask.wiring import Ask
+from plait.agent.direct.connections import NumberedConnections
+from plait.agent.direct.link import LinkPresence
 from plait.agent.feeds.intent import IntentFeed
 from plait.agent.feeds.late_writes import LateWrites
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.feeds.store_acceptance import StoreAcceptance
-from plait.agent.frontend import MakeFrontends, Runs, Site, no_frontends
+from plait.agent.frontend import Site
 from plait.agent.health.gateways import GatewayProbes
 from plait.agent.health.gossip import UnheardHosts
 from plait.agent.health.members import MemberProbes
 from plait.agent.health.paths import PathProbes
+from plait.agent.machine import Machine
 from plait.agent.mesh.entry import Entered
 from plait.agent.metrics.host import HostMetrics
 from plait.agent.observe.observations import Observations
 from plait.agent.options.config import Config
-from plait.agent.options.switch import Datapath
+from plait.agent.part import Part, Parts, Task
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.report.barriers import BarrierReport
 from plait.agent.report.deaths import Deaths
@@ -42,20 +41,19 @@ from plait.agent.report.presence import NAME, Presence, Tenure
 from plait.agent.shares.floods import Floods
 from plait.agent.shares.restraints import Restraints
 from plait.agent.switch.access import SwitchAccess
+from plait.agent.switch.applications import Applications
 from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SOURCE as PORTS
 from plait.agent.switch.database import SwitchDatabase
 from plait.agent.switch.flows import FlowProgramming
+from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.mappings import Mappings
-from plait.agent.switch.peers import Peers
 from plait.agent.switch.removed_backends import RemovedBackends
 from plait.agent.switch.tunnel_ports import SOURCE as TUNNELS
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.wiring.hosts import FollowedHosts
-from plait.agent.wiring.machine import Machine
-from plait.agent.wiring.planes import open_planes
+from plait.agent.wiring.planes import ReachPlanes, open_planes
 from plait.agent.wiring.recall import LastView, RecalledView
-from plait.flows.punt import Punt
 from plait.intent.errors import some
 from plait.model.chains import CHAINS
 from plait.model.entities import CONFIRMS, DISABLES, LiveHost, Port
@@ -64,7 +62,7 @@ from plait.model.observation import OBSERVES
 from plait.model.routers import ROUTES_MULTICAST
 from plait.model.tunnels import ANSWERS_PROBES, RETURNS_ECHOES
 from plait.model.view.records import Key
-from plait.net.vswitch import BridgeInfo, Underlay, UplinkPort
+from plait.net.vswitch import BridgeInfo, Underlay
 from plait.net.vswitch.types import USERSPACE
 from plait.reach.api import Interest
 from plait.reach.opening import Plane
@@ -75,9 +73,12 @@ log = structlog.get_logger("plait.agent")
 
 _ABILITIES = DISABLES, CONFIRMS, OBSERVES, CHAINS, ROUTES_MULTICAST, MIRRORS, ANSWERS_PROBES, RETURNS_ECHOES
 
+Extension = Callable[["Driver"], Iterable[Part]]
+"""Returns further parts for a driver whose own parts exist: those of frontends, say."""
+
 
 class Driver:
-    """Drives the switch of the host at the underlay `address`; with the `frontends` that are built on it.
+    """Drives the switch of the host at the underlay `address`, by its `parts`.
 
     store --> KnownStore --> IntentFeed --+              +--> FlowProgramming --> flows, groups, meters
     reach planes ----------> ReachFeed ---+--> engine ---+          |
@@ -90,7 +91,7 @@ class Driver:
     Presence        keeps the host alive in the store, and shows the state of each part in `plait status`
     Machine         does all that takes more than OVSDB and OpenFlow
 
-    `machine` is called once `engine`, `store`, `presence`, `packets` and `floods` exist. `boot`: see
+    `machine` is called once `engine`, `store`, `presence`, `ask` and `floods` exist. `boot`: see
     `RecalledView`. `tenure`: that of the controller that runs this driver.
     """
 
@@ -104,12 +105,14 @@ class Driver:
         last_view: LastView,
         boot: str,
         machine: Callable[["Driver"], Machine],
-        frontends: MakeFrontends = no_frontends,
+        extensions: Iterable[Extension] = (),
         mesh: Entered | None = None,
         tenure: Tenure | None = None,
     ) -> None:
         self.config = config
         self.address = address
+        self.parts = Parts()
+        self.switch = SwitchLink()
         self.restarts = False
         """Whether it has stopped because another driver has to begin."""
         self._entered = mesh
@@ -119,56 +122,33 @@ class Driver:
         self._leaves_by: tuple[Underlay, BridgeInfo] | None = None
         self._wire_view(store, last_view, boot=boot, tenure=tenure)
         self._wire_feeds(tenure)
-        self.packets = PacketServices(
-            self.engine,
-            config.direct_link,
-            partial(self.presence.component, "direct"),
-            config.multicast_query_s,
-            self.ask.inquiries.ask_first,
-        )
-        self.packets.on_echo = self._hosts.echoes.receive
-        self.packets.punts.on_paused = self.ask.packets.hold
-        self.packets.punts.serve(Punt.HINT, self.ask.hints.receive)
-        self.restraints = Restraints(self.engine)
-        self.floods = Floods(self.engine, self.restraints, config.flood_percent / 100)
-        self.packets.punts.on_punt = self.floods.count
-        self._machine = machine(self)
-        self._wire_database(access)
-        self._wire_flows(access)
+        self._wire_packets()
+        self.machine = machine(self)
+        self._wire_switch(access)
         self._wire_reports()
-        self._self_checks = self._wire_self_checks() if config.self_checks and tenure is None else ()
-        self._wire_questions(frontends)
+        if config.self_checks and tenure is None:
+            self._wire_self_checks()
+        self._wire_questions()
+        self.parts.add(*self.machine.parts)
+        for extension in extensions:
+            self.parts.add(*extension(self))
         self.engine.gate.on_ready(self.engine.open_gate)
         self.engine.gate.on_open(self._opened)
         self.engine.on_dirty(self._on_dirty, endpoints=False)
-        self.presence.component("view", "waiting for " + ", ".join(sorted(self.engine.gate.awaited)))
+        self.engine.components.set("view", "waiting for " + ", ".join(sorted(self.engine.gate.awaited)))
 
     def _wire_view(self, store: Store, last_view: LastView, *, boot: str, tenure: Tenure | None) -> None:
         """The view, the store that it comes from, and the host's presence there."""
-        config = self.config
-        view = self._view = RecalledView(
-            config,
-            store,
-            last_view,
-            boot=boot,
-            claim=None if tenure is None else tenure.claim,
-            on_saved=lambda state: self.presence.component("disk", state),
-            on_closed=self._store_state,
-        )
+        config, claim = self.config, None if tenure is None else tenure.claim
+        view = RecalledView(config, store, last_view, boot=boot, claim=claim, on_closed=self._store_state)
         self.engine, self.store = view.engine, view.store
-        self._store_acceptance = StoreAcceptance(
-            self.store,
-            config.host,
-            open_store=lambda: open_store(config.store),
-            ports=lambda: list(self.engine.view.all(Port)),
-            restart=self.restart,
-        )
         self.presence = Presence(
             self.store,
             config.host,
             address=self.address,
             ttl_s=config.lease_ttl_s,
             stopped_ttl_s=config.stopped_ttl_s,
+            components=self.engine.components,
             on_name=self._name,
             tenure=tenure,
         )
@@ -176,6 +156,7 @@ class Driver:
         self.engine.gate.wait_for(NAME)
         self._record_of_host = HostRecord(self.engine, self._publish_host)
         self._has_last_view = view.recall()
+        self.parts.add(Task(self.engine.run), view)
 
     def _wire_feeds(self, tenure: Tenure | None) -> None:
         """The sources of the view: hosts, reach planes, then intent, which decides what planes follow."""
@@ -184,13 +165,13 @@ class Driver:
             self.store,
             self.engine.view,
             may_probe=tenure is None,
-            switch=lambda: self.programming.connection,
+            switch=self.switch,
             reaches=lambda host: self._intent.reaches(host),
             testify=self.presence.testify,
             refusals=self.engine.faults.refusals("hosts"),
         )
         interest = Interest()
-        reach = self._opened_reach = open_planes(
+        self.planes = open_planes(
             self.config,
             self.store,
             self.engine,
@@ -200,188 +181,138 @@ class Driver:
             on_state=self._reach_state,
             on_gone=self._record_of_host.lose,
         )
-        self._reach = ReachFeed(reach.plane, self.engine, interest, has_last_view=self._has_last_view)
-        self.ask = Ask(
-            self.engine,
-            self.store,
-            self._reach,
-            self.config,
-            switch=lambda: self.programming.connection,
-            put_out=lambda frame, actions: self.packets.outlet.put_out(frame, actions),
-        )
+        self._reach = ReachFeed(self.planes.plane, self.engine, interest, has_last_view=self._has_last_view)
+        self.ask = Ask(self.engine, self.store, self._reach, self.config, self.switch)
         self._intent = IntentFeed(
             self.store,
             self.engine,
             interest,
             self._store_state,
-            living=reach.living,
+            living=self.planes.living,
             reaches=None if self._entered is None else self._entered.reaches,
             on_strangers=self._report_strangers,
             asked=self.ask.networks.wanted,
             can_have_host_uplink=tenure is None,
         )
+        self.parts.add(
+            self._hosts, self._intent, ReachPlanes(self.engine, self.planes), self._reach, self.ask
+        )
 
-    def _wire_database(self, access: SwitchAccess) -> None:
-        """The switch's database: bridge, tunnels, ports."""
-        config, machine = self.config, self._machine
-        peers = Peers(self.engine, interval_ms=config.bfd_interval_ms)
+    def _wire_packets(self) -> None:
+        """The packets that flows can't answer, and the throttling of ports that send too many."""
+        engine, switch, config = self.engine, self.switch, self.config
+        ask_first = self.ask.inquiries.ask_first
+        self.restraints = Restraints(engine)
+        self.floods = Floods(engine, self.restraints, config.flood_percent / 100)
+        self.parts.add(
+            PacketServices(engine, switch, query_interval_s=config.multicast_query_s, ask_first=ask_first),
+            LinkPresence(engine, config.direct_link, switch.put_out),
+            NumberedConnections(
+                engine, switch.put_out, switch.flows_with, is_wanted=bool(config.direct_link)
+            ),
+            self.floods,
+        )
+        self.parts.punts.on_paused = self.ask.packets.hold
+        self.parts.punts.on_punt = self.floods.count
+
+    def _wire_switch(self, access: SwitchAccess) -> None:
+        """The switch's database and flows, and the connections that have to be flushed."""
+        engine, parts, config = self.engine, self.parts, self.config
         tunnels = TunnelPorts(
-            self.engine,
+            engine,
             address=self.address,
             at_any_address=self._has_two_underlays,
             is_local=access.is_local,
             transports=config.transports,
             configured=config.tunnel_ports,
-            on_state=partial(self.presence.component, "tunnels"),
             on_arrival=self._record_of_host.arrive,
         )
-        self._switch_database = SwitchDatabase(
-            self.engine,
+        self._database = SwitchDatabase(
+            engine,
+            parts,
+            self.switch,
             access,
-            bridge=config.bridge,
-            datapath=None if config.datapath is Datapath.AUTO else config.datapath,
-            underlay_address=self.address,
+            config=config,
+            machine=self.machine,
+            address=self.address,
             tunnels=tunnels,
-            port_io=config.port_io,
-            on_state=partial(self.presence.component, "switch database"),
-            on_underlay=self._appear,
-            on_stuck=machine.stuck,
-            uplinks=tuple(UplinkPort(each.physical, each.bridge) for each in config.bridge_mappings),
-            on_uplinks=partial(self.presence.component, "uplinks"),
-            on_uplink_devices=machine.use_uplinks,
-            on_port_devices=machine.use_ports,
-            services=machine.services,
-            has_names=config.dns,
-            metadata=config.metadata_addresses,
-            peers=peers,
-            switch=lambda: self.programming.connection,
-            junctions=machine.junctions,
-            mesh=machine.mesh,
-            host_uplink=machine.host_uplink,
+            on_bridge=self._appear,
         )
-
-    def _wire_flows(self, access: SwitchAccess) -> None:
-        """The switch's flows, packets that they can't answer, and connections that have to be forgotten."""
-        self.programming = FlowProgramming(
-            self.engine,
-            self.packets,
-            access,
-            portion=self.config.bundle_flows,
-            on_state=self._switch_state,
-            on_confirmed=self._confirmed,
-            on_stuck=self._machine.stuck,
-            prepare=self._machine.prepare,
-            recall=self.ask.recall,
-        )
-        conntrack = Conntrack(self.engine, access, self._machine.connections_deleted)
-        self._mappings = Mappings(self.engine, conntrack)
-        self._removed_backends = RemovedBackends(self.engine, conntrack)
+        self._programming = FlowProgramming(engine, parts, self.switch, access, portion=config.bundle_flows)
+        conntrack = Conntrack(engine, access, parts)
+        parts.add(self._database, Applications(engine), self._programming)
+        parts.add(Mappings(engine, conntrack), RemovedBackends(engine, conntrack))
 
     def _wire_reports(self) -> None:
         """The records that are written under this host's name."""
-        self._exits = Exits(
-            self.engine,
-            self.store,
-            physicals={each.physical for each in self.config.bridge_mappings},
-            on_state=partial(self.presence.component, "addresses outside"),
+        engine, store, config = self.engine, self.store, self.config
+        self.reporting = Reporting(
+            engine, store, self.planes.plane, self._database, self._intent.is_group_complete
         )
-        self._reporting = Reporting(
-            self.engine,
-            self.store,
-            self._opened_reach.plane,
-            self._switch_database,
-            self._intent.is_group_complete,
-        )
-        self._late_writes = LateWrites(self.store, self.config.host, self._read_own_records)
-        self.barriers = BarrierReport(
-            self.engine,
-            self._machine.rundir,
-            is_switch_ready=lambda: (
-                self.programming.connection is not None and not self._machine.are_cached_behind
-            ),
-            on_confirmed=self.presence.confirm,
-        )
-        self._deaths = Deaths(self.engine, self.store)
-        self._probes = MemberProbes(
-            self.engine, self.store, self.packets.outlet.put_out, switch=lambda: self.programming.connection
-        )
-        self.packets.punts.serve(Punt.PROBE, self._probes.receive)
-
-    def _wire_self_checks(self) -> tuple[Runs, ...]:
-        """Probes of paths, gateways and gossip. A controller has none, because it would pay for each host."""
-        engine, packets = self.engine, self.packets
-        gateways = GatewayProbes(
-            engine, packets.outlet.put_out, lambda: packets.outlet.connection is not None
-        )
-        paths = PathProbes(engine, lambda: self.programming.connection)
-        packets.on_neighbour, packets.on_path_echo = gateways.receive, paths.receive
-        if (gossip := self._opened_reach.inspect.get("gossip")) is None:
-            return gateways, paths
-        return (
-            gateways,
-            paths,
-            UnheardHosts(engine, gossip, leased=self._hosts.leased, port=self.config.gossip_port),
-        )
-
-    def _wire_questions(self, frontends: MakeFrontends) -> None:
-        """Wire the requests of observers (through the store), of commands (by socket) and of frontends."""
-        machine = self._machine
-        self._observations = Observations(
-            self.engine,
-            self.store,
-            switch=lambda: self.programming.connection,
-            are_cached_behind=lambda: machine.are_cached_behind,
-        )
-        self.packets.punts.on_sample = self._observations.receive
-        self._inspection = Inspection(
-            self.engine,
-            self.programming,
-            self._reporting,
+        self.parts.add(
+            BarrierReport(engine, self.switch, self.machine.rundir, on_confirmed=self.presence.confirm),
+            Deaths(engine, store),
+            MemberProbes(engine, store, self.switch),
+            Exits(engine, store, physicals={each.physical for each in config.bridge_mappings}),
+            self.reporting,
+            self._record_of_host,
             self.presence,
+            LateWrites(store, config.host, self._read_own_records),
+            StoreAcceptance(
+                store,
+                config.host,
+                open_store=lambda: open_store(config.store),
+                ports=lambda: list(engine.view.all(Port)),
+                restart=self.restart,
+            ),
+        )
+
+    def _wire_self_checks(self) -> None:
+        """Probes of paths, gateways and gossip. A controller has none, because it would pay for each host."""
+        self.parts.add(GatewayProbes(self.engine, self.switch), PathProbes(self.engine, self.switch))
+        if (gossip := self.planes.inspect.get("gossip")) is not None:
+            port = self.config.gossip_port
+            self.parts.add(UnheardHosts(self.engine, gossip, leased=self._hosts.leased, port=port))
+
+    def _wire_questions(self) -> None:
+        """The requests of observers (through the store), of commands (by socket) and of frontends."""
+        observations = Observations(self.engine, self.store, self.switch)
+        self.parts.punts.on_sample = observations.receive
+        self.inspection = Inspection(
+            self.engine,
+            self.switch,
+            programming=self._programming,
+            punts=self.parts.punts,
+            reporting=self.reporting,
             bridge=self.config.bridge,
-            machine=machine,
+            machine=self.machine,
         )
         self.metrics = HostMetrics(
             self.engine,
-            status=self._inspection.status,
-            statuses=self._reporting.statuses,
+            status=self.inspection.status,
+            statuses=self.reporting.statuses,
             presence=self.presence,
             durations=self.store.durations,
-            switch=lambda: self.programming.connection,
-            gossip=self._opened_reach.inspect.get("gossip"),
-            rundir=machine.rundir,
-            budgets=machine.budgets,
+            switch=self.switch,
+            gossip=self.planes.inspect.get("gossip"),
+            rundir=self.machine.rundir,
+            budgets=self.machine.budgets,
         )
-        self._frontends = frontends(
-            Site(
-                self.config,
-                self.store,
-                self.engine,
-                self._reporting,
-                self.presence.component,
-                self._reach,
-                self._takes_offloads,
-                host_uplink=machine.host_uplink,
-            )
+        self.parts.add(observations, self.inspection, self.metrics)
+        self.site = Site(
+            self.config,
+            self.store,
+            self.engine,
+            self.reporting,
+            self._reach,
+            self._takes_offloads,
+            host_uplink=self.machine.host_uplink,
         )
-
-    def handlers(self) -> Mapping[str, Handler]:
-        """Return the calls that the host's socket answers."""
-        inspect = self._opened_reach.inspect
-        return {
-            **self._inspection.handlers(),
-            "metrics": self.metrics.answer,
-            **self._frontends.handlers,
-            **gossip_calls(inspect),
-            **bgp_calls(self.engine, inspect),
-            **self._machine.handlers(),
-            "asked": self.ask.report,
-        }
 
     async def run(self) -> None:
         """Run until `stop` or `restart`. All parts have ended then, and write no records any more."""
         async with asyncio.TaskGroup() as root:
-            tasks = [root.create_task(part.run()) for part in self._parts()]
+            tasks = [root.create_task(part.run()) for part in self.parts.as_added]
             await self._stop.wait()
             log.info("stopping, traffic goes on", host=self.config.host)
             for task in tasks:
@@ -395,39 +326,10 @@ class Driver:
         self.restarts = True
         self._stop.set()
 
-    def _parts(self) -> tuple[Runs, ...]:
-        return (
-            self.engine,
-            self._view,
-            *self._hosts.parts,
-            self._intent,
-            self._opened_reach.plane,
-            self._reach,
-            *self.ask.parts,
-            self._switch_database,
-            self.programming,
-            self.barriers,
-            self._mappings,
-            self._removed_backends,
-            self._deaths,
-            self._probes,
-            *self._self_checks,
-            self._observations,
-            *self.packets.parts,
-            self.floods,
-            self._exits,
-            self._reporting,
-            self.presence,
-            self._late_writes,
-            self._store_acceptance,
-            *self._machine.parts(),
-            *self._frontends.parts,
-        )
-
     # -- events of the parts
 
     def _opened(self) -> None:
-        self.presence.component("view", "ok")
+        self.engine.components.set("view", "ok")
         log.info("view complete", ports=self.engine.view.count(Port), flows=len(self.engine.compiler.flows))
 
     def _report_strangers(self, names: Set[str]) -> None:
@@ -437,13 +339,12 @@ class Driver:
             f"host's {str(self.config.encryption)!r}: set the same value on all hosts"
             + (", and the same mesh_network" if self._entered else "")
         )
-        self.presence.component("encryption", problem if names else "ok")
+        self.engine.components.set("encryption", problem if names else "ok")
 
     def _name(self, is_ours: bool) -> None:
         """Without its name, the driver changes nothing at the start, and later writes no records."""
-        self._reporting.allow_reports(is_ours)
-        self._probes.verdicts.allow_writes(is_ours)
-        self._machine.allow_writes(is_ours)
+        for part in self.parts:
+            part.allow_writes(is_ours)
         if is_ours:
             self.engine.gate.mark_complete(NAME)
 
@@ -454,7 +355,7 @@ class Driver:
     def _store_state(self, reason: str) -> None:
         # An unknown store stays refused, even if a part of the driver still succeeds in reading from it.
         reason = self.store.refusal or reason
-        self.presence.component("store", reason or "ok")
+        self.engine.components.set("store", reason or "ok")
         was_away, self._is_store_away = self._is_store_away, bool(reason)
         if not reason:
             if was_away:
@@ -462,42 +363,21 @@ class Driver:
             return
         if not self.engine.gate.is_open and self._has_last_view:
             log.warning("store can't be reached, going on with the last view", reason=reason)
-            if NAME not in self.presence.components:
+            if NAME not in self.engine.components.states:
                 # The name was this host's at the last run, and gossip carries endpoints without the store.
-                self._reporting.allow_announcements()
+                self.reporting.allow_announcements()
             self.engine.gate.mark_complete(*self.engine.gate.awaited - {PORTS, TUNNELS})
         elif not was_away:
             log.warning("store can't be reached, traffic goes on", reason=reason)
 
     def _read_own_records(self) -> None:
-        self._reporting.assert_again()
+        self.reporting.assert_again()
         self.presence.check_again()
 
     def _reach_state(self, plane: Plane, state: str) -> None:
-        self.presence.component(f"reach by {plane}", state)
+        self.engine.components.set(f"reach by {plane}", state)
         if state == "ok":
-            self._reporting.assert_again()
-
-    def _switch_state(self, state: str) -> None:
-        self.presence.component("switch flows", state)
-        is_served = self.programming.connection is not None
-        self._reporting.switch_ready(is_served)
-        if is_served:
-            # A refused flow is only reported: all others are in force.
-            counts = f"{len(self.engine.compiler.flows)} flows, {self.engine.view.count(Port)} ports"
-            self._machine.serving(counts if state == "ok" else f"{counts}; {state}")
-
-    def _confirmed(self) -> None:
-        self.ask.packets.confirmed()  # It only wakes tasks, which then run before those of other parts.
-        # First, so that other parts learn only of changes that apply to all packets.
-        self._machine.confirmed()
-        self._reporting.switch_ready(True)
-        self._reporting.confirmed()
-        self._record_of_host.confirmed()
-        self.packets.confirmed()
-        self._mappings.confirmed()
-        self._removed_backends.confirmed()
-        self.barriers.check()
+            self.reporting.assert_again()
 
     # -- the host's record
 
@@ -508,6 +388,10 @@ class Driver:
 
     def _appear(self, underlay: Underlay, bridge: BridgeInfo) -> None:
         self._leaves_by = underlay, bridge
+        if self.machine.mesh is not None:
+            underlay = self.machine.mesh.fit(underlay)
+        for part in self.parts:
+            part.use_datapath(underlay, is_userspace=bridge.datapath_type == USERSPACE)
         here = LiveHost(
             name=self.config.host,
             vtep=underlay.address,
@@ -515,18 +399,21 @@ class Driver:
             transports=self.config.transports,
             datapath=bridge.datapath_type,
             version=__version__,
-            public_key=self._opened_reach.public_key,
-            abilities=(*_ABILITIES, *self._hosts.abilities, *self.ask.abilities, *self._frontends.abilities),
+            fast_path="off",
+            abilities=(*_ABILITIES, *(each for part in self.parts for each in part.abilities)),
             direct=self.config.direct_link,
             uplinks=tuple(sorted({each.physical for each in self.config.bridge_mappings})),
         )
-        self._record_of_host.appear(self._machine.appear(here, underlay))
+        for part in self.parts:
+            here = part.describe(here)
+        self._record_of_host.appear(here)
 
     def _publish_host(self, here: LiveHost) -> None:
         self.presence.appear(here)
-        self._opened_reach.appear(here)
+        self.planes.appear(here)
 
     def _takes_offloads(self) -> bool:
         """Return whether the switch takes packets as endpoints on the same kernel leave them."""
         here = self.engine.view.get(LiveHost, self.config.host)
-        return here is not None and (here.datapath != USERSPACE or self._machine.has_fast_path)
+        has_fast_path = self.machine.fast_path is not None and self.machine.fast_path.leads
+        return here is not None and (here.datapath != USERSPACE or has_fast_path)

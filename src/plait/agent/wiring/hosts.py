@@ -8,23 +8,23 @@ the store --> living_hosts --> UnattendedHosts --> SharedHosts --> reach planes,
 from collections.abc import Callable, Set
 from functools import partial
 
-from plait.agent.frontend import Runs
 from plait.agent.health.echoes import Echoes
 from plait.agent.health.hosts import HostProbes, Testify
 from plait.agent.health.unattended import UnattendedHosts
 from plait.agent.options.config import Config
+from plait.agent.part import Part, Task
+from plait.agent.switch.link import SwitchLink
 from plait.model.entities import LiveHost
 from plait.model.losses import PROBES_HOSTS, Losses
 from plait.model.view.view import View
-from plait.net.openflow import OpenFlowConnection
 from plait.reach.hosts import living_hosts
 from plait.reach.refusals import Refusals
 from plait.reach.shared_hosts import SharedHosts
 from plait.store.api import Store
 
 
-class FollowedHosts:
-    """`living` yields them, at first those of the last `view`; `parts` run. See `HostProbes` for the rest.
+class FollowedHosts(Part):
+    """`living` yields them, at first those of the last `view`. See `HostProbes` for the rest.
 
     A controller may not probe, because it would pay for each of its hosts.
     """
@@ -36,12 +36,12 @@ class FollowedHosts:
         view: View,
         *,
         may_probe: bool,
-        switch: Callable[[], OpenFlowConnection | None],
+        switch: SwitchLink,
         reaches: Callable[[LiveHost], bool],
         testify: Testify,
         refusals: Refusals,
     ) -> None:
-        self.echoes = Echoes(view, switch)
+        echoes = Echoes(view, switch)
         self.living = SharedHosts(
             partial(
                 living_hosts,
@@ -52,25 +52,22 @@ class FollowedHosts:
                 on_losses=self._note_losses,
             )
         )
-        self.parts: tuple[Runs, ...] = (self.living,)
-        self.abilities: tuple[str, ...] = ()
+        self.subparts = Task(self.living.run), echoes
         self._losses = Losses()
         self._probes: HostProbes | None = None
         if not may_probe or not config.host_silence_s:
             return
-        self._probes = HostProbes(
-            self.echoes, silence_s=config.host_silence_s, reaches=reaches, testify=testify
-        )
+        self._probes = HostProbes(echoes, silence_s=config.host_silence_s, reaches=reaches, testify=testify)
         unattended = UnattendedHosts(
             store,
-            self.echoes,
+            echoes,
             silence_s=config.host_silence_s,
             ttl_s=config.unattended_ttl_s,
             is_candidate=lambda host: host.name not in self._losses.records and reaches(host),
             publish=self.living.publish,
         )
         self.living.on_event = unattended.take
-        self.parts += self._probes, unattended
+        self.subparts += self._probes, unattended
         self.abilities = (PROBES_HOSTS,)
 
     def leased(self) -> list[LiveHost]:

@@ -1,16 +1,40 @@
 """The reach planes of one host, opened as its options demand."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
+from msgspec.structs import replace
+
+from plait.agent.api.bgp import bgp_calls
+from plait.agent.api.calls import Handler
+from plait.agent.api.gossip import gossip_calls
 from plait.agent.engine import Engine
 from plait.agent.feeds.evpn import segments_of
 from plait.agent.options.config import Config
+from plait.agent.part import Part
 from plait.agent.shutdown import host_is_shutting_down
+from plait.model.entities import LiveHost
 from plait.reach.evpn.segments import Segments
 from plait.reach.gossip.options import GossipOptions
 from plait.reach.hosts import Living
 from plait.reach.opening import Opened, Plane, PlaneOptions, open_reach
 from plait.store.api import Store
+
+
+class ReachPlanes(Part):
+    """Runs the `opened` planes, and answers the calls that inspect them."""
+
+    def __init__(self, engine: Engine, opened: Opened) -> None:
+        self._engine = engine
+        self._opened = opened
+
+    async def run(self) -> None:
+        await self._opened.plane.run()
+
+    def handlers(self) -> Mapping[str, Handler]:
+        return {**gossip_calls(self._opened.inspect), **bgp_calls(self._engine, self._opened.inspect)}
+
+    def describe(self, here: LiveHost) -> LiveHost:
+        return replace(here, public_key=self._opened.public_key)
 
 
 def open_planes(

@@ -10,6 +10,7 @@ from plait.agent.engine import Engine
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.last_view import from_disk, known_from_disk, known_to_disk, records_of, to_disk
 from plait.agent.options.config import Config
+from plait.agent.part import Part
 from plait.model.entities import Entity, Port
 from plait.model.view.records import Change, RemotePrefix
 from plait.model.view.view import ZONE
@@ -34,11 +35,11 @@ class LastView(Protocol):
     def save(self, changes: Iterable[tuple[str, bytes | None]]) -> None: ...
 
 
-class RecalledView:
+class RecalledView(Part):
     """An `engine` whose changes are saved, and its `store`, which refuses to be another one.
 
-    `boot` names the host's present boot; `claim`: see `KnownStore`. `on_saved` gets "ok" or the problem of
-    saving, `on_closed` the reason for an unknown store.
+    `boot` names the host's present boot; `claim`: see `KnownStore`. `on_closed` gets the reason
+    for an unknown store.
     """
 
     def __init__(
@@ -49,12 +50,10 @@ class RecalledView:
         *,
         boot: str,
         claim: KeyAt | None,
-        on_saved: Callable[[str], None],
         on_closed: Callable[[str], None],
     ) -> None:
         self._config = config
         self._last_view = last_view
-        self._on_saved = on_saved
         self._is_recalled = False
         self._is_whole = False
         self._is_unsaved = asyncio.Event()
@@ -102,6 +101,6 @@ class RecalledView:
     def _remember(self, changes: Iterable[Change]) -> None:
         if self._is_recalled:
             self._last_view.save([*to_disk(changes), *known_to_disk(self.store.known)])
-            self._on_saved(self._last_view.problem or "ok")
+            self.engine.components.set("disk", self._last_view.problem or "ok")
             if self._last_view.problem:
                 self._is_unsaved.set()

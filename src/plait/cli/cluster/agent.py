@@ -1,7 +1,6 @@
 """`plait agent`: reads the configuration, runs the agent, and reports a failure in one line."""
 
 import asyncio
-import dataclasses
 import gc
 import os
 import sys
@@ -22,7 +21,7 @@ from plait.cli.rendering.table import printable
 from plait.cli.session import Session, output_options
 
 if TYPE_CHECKING:
-    from plait.agent.frontend import Frontends, MakeFrontends, Site
+    from plait.agent.wiring.driver import Extension
 
 OPTIONS = declared(Config)
 ADDRESS_WITHIN_S = 60.0
@@ -53,13 +52,13 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     from plait.net.unix_socket import SocketUnusable
     from plait.store.api import StoreError
 
-    frontends = _frontends(config, partial(load, flags, file=config_file))
+    extensions = _extensions(config, partial(load, flags, file=config_file))
     log.configure(level=config.log_level, format=config.log_format)
     gc.freeze()  # Modules stay for ever: full collections need not visit them.
     gc.set_threshold(5000)  # The view has few cycles, and bulk work would have it searched again and again.
     try:
         address = _own_address(config)
-        begins_anew = asyncio.run(run(config, address, frontends))
+        begins_anew = asyncio.run(run(config, address, extensions))
     except* (StoreError, OSError, SocketUnusable) as group:
         _refuse("; ".join(str(error) for error in group.exceptions), code=1)
     if begins_anew:
@@ -67,19 +66,16 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 
 
-def _frontends(config: Config, load_again: Callable[[], Config]) -> "MakeFrontends":
-    """Return the factory of the parts that are built on the agent: its frontends, and the doctor's checks."""
+def _extensions(config: Config, load_again: Callable[[], Config]) -> "list[Extension]":
+    """Return what is built on the agent: its frontends, and the doctor's checks."""
     from plait.frontends.all import frontends
 
-    if not config.self_checks:
-        return frontends
-    from plait.doctor.self_checks import SelfChecks
+    extensions: list[Extension] = [lambda driver: frontends(driver.site)]
+    if config.self_checks:
+        from plait.doctor.self_checks import SelfChecks
 
-    def with_self_checks(site: "Site") -> "Frontends":
-        made = frontends(site)
-        return dataclasses.replace(made, parts=(*made.parts, SelfChecks(site.engine, load_again)))
-
-    return with_self_checks
+        extensions.append(lambda driver: [SelfChecks(driver.engine, load_again)])
+    return extensions
 
 
 def _own_address(config: Config) -> str:

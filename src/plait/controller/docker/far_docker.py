@@ -9,6 +9,7 @@ from typing import TypeVar
 import structlog
 
 from plait.agent.frontend import Site
+from plait.agent.part import Part
 from plait.controller.docker.channel import Channel
 from plait.controller.switchboard import Line
 from plait.frontends.attachments import Attachments
@@ -59,7 +60,7 @@ class _RelayedLinks(HostLinks):
         yield
 
 
-class FarDocker:
+class FarDocker(Part):
     """Serves the relay of the host on `line`, each time that it connects."""
 
     def __init__(self, site: Site, line: Line) -> None:
@@ -72,7 +73,9 @@ class FarDocker:
     async def run(self) -> None:
         """Run for ever."""
         while True:
-            self._site.component(COMPONENT, "its relay is not connected: start 'plait docker relay' there")
+            self._site.engine.components.set(
+                COMPONENT, "its relay is not connected: start 'plait docker relay' there"
+            )
             await self._site.engine.gate.opened()
             relay = await self._line.next_relay()
             try:
@@ -87,7 +90,7 @@ class FarDocker:
         await self._docker.remember()
         relay.handlers = {"docker": self._answer}
         await relay.call("ask_here")
-        self._site.component(COMPONENT, "ok")
+        self._site.engine.components.set(COMPONENT, "ok")
         async with asyncio.TaskGroup() as tasks:
             works = self._attachments.run(), self._docker.follow(), self._settling.run()
             parts = [tasks.create_task(work) for work in works]

@@ -8,6 +8,7 @@ import msgspec
 
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.frontend import Site
+from plait.agent.part import Part
 from plait.frontends.attachments import REFUSALS, Attachments, AttachmentSpec
 from plait.frontends.cni import result
 from plait.frontends.cni.errors import CniError, Code
@@ -29,7 +30,7 @@ class Call(msgspec.Struct, frozen=True):
     config: str
 
 
-class Cni:
+class Cni(Part):
     """Answers a call with the exit code and the output of the executable; no output if that is None."""
 
     def __init__(self, attachments: Attachments, site: Site) -> None:

@@ -17,6 +17,7 @@ from contextlib import AsyncExitStack, aclosing, asynccontextmanager, closing
 import structlog
 
 from plait.agent.frontend import Site
+from plait.agent.part import Part
 from plait.frontends.attachments import REFUSALS, TROUBLE, Attached, Attachments, AttachmentSpec, Veth
 from plait.frontends.connectivity import listeners
 from plait.frontends.connectivity.checks import Checks
@@ -32,6 +33,7 @@ from plait.model.connectivity import (
     LEASE_S,
     PUBLIC_PORT,
     SERVER,
+    TESTS_CONNECTIVITY,
     VERSIONS,
     Report,
     Request,
@@ -62,8 +64,10 @@ _LISTENERS = (
 )
 
 
-class Participant:
+class Participant(Part):
     """Runs this host's part of each requested connectivity test."""
+
+    abilities = (TESTS_CONNECTIVITY,)
 
     def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site

@@ -295,7 +295,7 @@ class Containers:
             log.warning("container has a problem", reason=problem)
             self._problems[container] = problem
             self._has_problems.set()
-        self._site.component(_COMPONENT, "; ".join(self._problems.values()) or "ok")
+        self._site.engine.components.set(_COMPONENT, "; ".join(self._problems.values()) or "ok")
 
     async def _open(self) -> None:
         """For ever: inspect containers with problems again, because no event reports a group made later."""

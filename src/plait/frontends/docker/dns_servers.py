@@ -81,7 +81,7 @@ class DnsServers:
         state = "; ".join(dict.fromkeys(found)) or "ok"
         if state != self._state:
             self._state = state
-            self._site.component(COMPONENT, state)
+            self._site.engine.components.set(COMPONENT, state)
 
     def _has_other_hosts(self, id: str) -> bool:
         """Whether the network of a port has endpoints on other hosts."""

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
+from plait.agent.part import Part
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.containers import Containers
 from plait.frontends.docker.plugin import Plugin
@@ -12,7 +13,7 @@ from plait.frontends.docker.replies import SOCKET
 from plait.frontends.http import serving
 
 
-class Docker:
+class Docker(Part):
     """The Docker frontend of an agent."""
 
     def __init__(self, site: Site, attachments: Attachments) -> None:

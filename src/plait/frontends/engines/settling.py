@@ -10,6 +10,7 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
+from plait.agent.part import Part
 from plait.intent import IntentError
 from plait.intent.errors import Stale
 from plait.model.codec import decode
@@ -23,7 +24,7 @@ from plait.store.api import StoreError
 log = structlog.get_logger("plait.services")
 
 
-class Settling:
+class Settling(Part):
     """Settles the services whose containers are gone."""
 
     def __init__(self, site: Site) -> None:

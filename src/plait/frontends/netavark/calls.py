@@ -9,6 +9,7 @@ import msgspec
 import plait
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.frontend import Site
+from plait.agent.part import Part
 from plait.frontends.attachments import REFUSALS, Attachments, AttachmentSpec
 from plait.frontends.endpoint_config import refuse_small_mtu
 from plait.frontends.engines import prefixes
@@ -43,7 +44,7 @@ class Call(msgspec.Struct, frozen=True):
     config: str
 
 
-class Netavark:
+class Netavark(Part):
     """Answers with the executable's exit code and what it prints; nothing, if that is None."""
 
     def __init__(self, attachments: Attachments, site: Site) -> None:

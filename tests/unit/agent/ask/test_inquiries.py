@@ -21,6 +21,7 @@ from plait.agent.last_view import from_disk, to_disk
 from plait.agent.options.cluster import ClusterOptions
 from plait.agent.punts.learning import Learning
 from plait.agent.punts.punted import Punted
+from plait.agent.switch.link import SwitchLink
 from plait.apps.ask import HINT_HEADER, hint_to
 from plait.dns.asking import Ask as AskOfResolver
 from plait.intent import Intent, PortSpec
@@ -87,12 +88,14 @@ class Agent:
         reach = ReachFeed(WatchReach(self.store, host), self.engine, interest)
         known = KnownStore(self.store, host, boot="", needed_keys=lambda: ())
         self.sent: list[tuple[bytes, bytes]] = []
-        self.ask = Ask(self.engine, known, reach, options, switch=lambda: None, put_out=self._put_out)
+        switch = SwitchLink()
+        switch.put_out = self._put_out
+        self.ask = Ask(self.engine, known, reach, options, switch)
         self.answer = self.ask.inquiries.answer
         asked = self.ask.networks.wanted
         intent = IntentFeed(self.store, self.engine, interest, lambda reason: None, asked=asked)
         self.engine.gate.on_ready(self.engine.open_gate)
-        self.parts = (self.engine, intent, reach, *self.ask.parts)
+        self.parts = (self.engine, intent, reach, *self.ask.subparts)
 
     async def _put_out(self, frame: bytes, actions: bytes) -> None:
         self.sent.append((frame, actions))

@@ -222,7 +222,7 @@ async def advertised(engine: Engine) -> Iterable[tuple[Switch, RouterAdvertiseme
     advertisements = RouterAdvertisements(engine, switch.packet_out)
     engine.open_gate()
     task = asyncio.create_task(advertisements.run())
-    advertisements.send_all_again()
+    advertisements.switch_connected()
     yield switch, advertisements
     task.cancel()
     await asyncio.wait([task])

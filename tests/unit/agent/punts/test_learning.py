@@ -191,7 +191,7 @@ async def test_a_host_without_its_last_view_knows_addresses_by_its_own_records(e
     own = Endpoint(network="n1", port="p1", mac=mac(1), host="h1", ips=(of_mac(1), MADE), learned=(MADE,))
     engine.change([Change(Endpoint, "p1", own), Change(Port, "p1", port(1))])
     assert made(engine) == {}
-    learning.recall()
+    await learning.run()
     assert made(engine) == {"p1": (MADE,)}
 
 

@@ -63,13 +63,13 @@ def late() -> Change:
 async def test_a_question_is_asked_again_once_the_switch_has_the_answer(engine: Engine, version: int) -> None:
     requests, asked = RepeatedRequests(engine), question(version)
     assert requests.answer(asked) is None
-    assert requests.answered() == []
+    assert requests.answerable() == []
     engine.change([late()])
     engine.switch.take(1000)
-    assert requests.answered() == [], "the answer is on its way"
+    assert requests.answerable() == [], "the answer is on its way"
     engine.switch.committed()
-    assert requests.answered() == [again(asked)]
-    assert requests.answered() == []
+    assert requests.answerable() == [again(asked)]
+    assert requests.answerable() == []
 
 
 @both
@@ -89,8 +89,8 @@ async def test_question_for_a_service_waits_for_its_first_backend(engine: Engine
     )
     engine.change([Change(Service, "shop", shop)])
     confirm(engine)
-    assert requests.answered() == []
+    assert requests.answerable() == []
     backend = Backend(service="shop", port="p1", network="n1", ips=(ASKER[0].address,), slots=(0,))
     engine.change([Change(Backend, backend.id, backend)])
     confirm(engine)
-    assert requests.answered() == [again(asked)]
+    assert requests.answerable() == [again(asked)]

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from tests.support.stores import FaultyStore
-from tests.unit.agent.scene import running, until
+from tests.unit.agent.scene import on_each_state, running, until
 
 from plait.agent.engine import Engine
 from plait.agent.report.exits import MAX_CONFLICTS, Exits
@@ -32,7 +32,8 @@ class Host:
         self.engine = Engine("h1")
         self.engine.gate.on_ready(self.engine.open_gate)
         self.states: list[str] = []
-        self.exits = Exits(self.engine, store, physicals=physicals, on_state=self.states.append)
+        on_each_state(self.engine, self.states.append)
+        self.exits = Exits(self.engine, store, physicals=physicals)
         self.store = store
 
     def open(self) -> None:

@@ -58,8 +58,8 @@ class World:
         self.engine = Engine("h1")
         reach = WatchReach(self.carrier, "h1")
         self.reporting = Reporting(self.engine, self.store, reach, self.plugs, self.known_groups.__contains__)
-        self.reporting.allow_reports(True)
-        self.reporting.switch_ready(True)
+        self.reporting.allow_writes(True)
+        self.reporting.confirmed()
         self.engine.change(
             [
                 Change(Network, "red", RED),
@@ -430,14 +430,14 @@ async def test_a_plane_that_does_without_the_store_hears_of_endpoints_while_that
 
 async def test_an_agent_that_does_not_speak_for_its_host_tells_nothing_until_it_does() -> None:
     world = World()
-    world.reporting.allow_reports(False)
+    world.reporting.allow_writes(False)
     async with world.running():
         await world.bind("p")
         world.confirm()
         for _ in range(50):
             await asyncio.sleep(0)
         assert not world.store.asked
-        world.reporting.allow_reports(True)
+        world.reporting.allow_writes(True)
         await world.until("p", PortState.UP, is_announced=True)
 
 

@@ -79,10 +79,10 @@ async def test_component_health_is_written_when_it_fails_and_when_it_recovers() 
         return {} if value is None else dict(codec.decode(Health, value).components)
 
     async with running(present.run()), asyncio.timeout(10):
-        present.component("disk", "full")
+        present.components.set("disk", "full")
         while (await components()).get("disk") != "full":  # noqa: ASYNC110 - a store has no event
             await asyncio.sleep(0)
-        present.component("disk", "ok")
+        present.components.set("disk", "ok")
         while (await components()).get("disk") != "ok":  # noqa: ASYNC110 - a store has no event
             await asyncio.sleep(0)
 
@@ -172,14 +172,14 @@ async def test_the_second_agent_of_a_name_says_so_and_is_silent_until_the_first_
         health = await found(store, keys.health("h1"))
         async with running(second.run()):
             await until(lambda: names == [False])
-            assert HERE in second.components[NAME]
-            assert "of its own" in second.components[NAME]
+            assert HERE in second.components.states[NAME]
+            assert "of its own" in second.components.states[NAME]
             assert await found(store, keys.host("h1")) == LIVE
             assert await found(store, keys.health("h1")) == health
             await store.revoke(store.granted[0][0])
             await until_stands(store, keys.host("h1"), codec.encode(LiveHost(name="h1", vtep=THERE)))
             assert names[-1] is True
-            assert second.components[NAME] == "ok"
+            assert second.components.states[NAME] == "ok"
 
 
 async def test_an_agent_that_slept_while_another_took_its_name_does_not_take_it_back() -> None:

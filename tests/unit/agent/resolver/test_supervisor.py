@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from tests.unit.agent.scene import until
+from tests.unit.agent.scene import on_each_state, until
 
 from plait import __version__
 from plait.agent.engine import Engine
@@ -44,13 +44,13 @@ class Fake:
 @asynccontextmanager
 async def supervised(path: Path, fake: Fake) -> AsyncIterator[tuple[Engine, list[str], ResolverSupervisor]]:
     engine, states = Engine("h1"), list[str]()
+    on_each_state(engine, states.append)
     supervising = ResolverSupervisor(
         engine,
         namespace=NO_NAMESPACE,
         socket=path,
         settings=lambda: SETTINGS,
         log_options=(),
-        on_state=states.append,
     )
     engine.change([Change(Network, "n", Network(id="n", name="blue", vni=5))])
     engine.open_gate()
@@ -111,13 +111,13 @@ async def test_where_the_namespace_is_missing_none_is_started(tmp_path: Path) ->
     states: list[str] = []
     engine = Engine("h1")
     engine.open_gate()
+    on_each_state(engine, states.append)
     supervising = ResolverSupervisor(
         engine,
         namespace=NO_NAMESPACE,
         socket=tmp_path / "sock",
         settings=lambda: SETTINGS,
         log_options=(),
-        on_state=states.append,
     )
     task = asyncio.create_task(supervising.run())
     await until(lambda: f"no resolver: network namespace {NO_NAMESPACE} is missing" in states)

@@ -9,6 +9,7 @@ from tests.unit.agent.scene import running, until
 
 from plait.agent.switch import cached_flows
 from plait.agent.switch.cached_flows import CachedFlows
+from plait.agent.switch.link import SwitchLink
 from plait.wire.ovsdb.jsonrpc import Reply, Request, Splitter, encode
 
 
@@ -34,27 +35,29 @@ async def test_changes_soon_after_each_other_are_followed_by_one_purge(
     tmp_path: Path, asked: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cached_flows, "AFTER_S", 0.1)
-    sent = 1
-    cached = CachedFlows(str(tmp_path), lambda: sent)
+    switch = SwitchLink()
+    switch.sent = 1
+    cached = CachedFlows(str(tmp_path), switch)
     async with running(cached.run()):
-        cached.use(is_userspace=True)
+        cached.use_datapath(None, is_userspace=True)
         for _ in range(5):
             await asyncio.sleep(0)
-        sent = 2
+        switch.sent = 2
         cached.confirmed()
-        await until(lambda: not cached.are_behind)
+        await until(lambda: not switch.is_cache_stale)
         assert asked == ["revalidator/purge"]
-        sent = 3
+        switch.sent = 3
         cached.confirmed()
-        await until(lambda: not cached.are_behind)
+        await until(lambda: not switch.is_cache_stale)
         assert asked == 2 * ["revalidator/purge"]
 
 
 async def test_cached_flows_are_purged_at_the_start(tmp_path: Path, asked: list[str]) -> None:
-    cached = CachedFlows(str(tmp_path), lambda: 0)
+    switch = SwitchLink()
+    cached = CachedFlows(str(tmp_path), switch)
     async with running(cached.run()):
-        cached.use(is_userspace=True)
-        await until(lambda: not cached.are_behind)
+        cached.use_datapath(None, is_userspace=True)
+        await until(lambda: not switch.is_cache_stale)
         assert asked == ["revalidator/purge"]
 
 
@@ -63,11 +66,11 @@ async def test_one_slow_answer_does_not_delay_the_next_purge(
 ) -> None:
     """The event loop's clock jumps while the second purge is under way."""
     loop = asyncio.get_running_loop()
-    clock, sent = loop.time, 0
+    clock, switch = loop.time, SwitchLink()
     monkeypatch.setattr(loop, "time", lambda: clock() + (1 if len(asked) > 1 else 0))
-    cached = CachedFlows(str(tmp_path), lambda: sent)
+    cached = CachedFlows(str(tmp_path), switch)
     async with running(cached.run()):
         for _ in range(3):
-            sent += 1
-            cached.use(is_userspace=True)
-            await until(lambda: not cached.are_behind)
+            switch.sent += 1
+            cached.use_datapath(None, is_userspace=True)
+            await until(lambda: not switch.is_cache_stale)

@@ -30,7 +30,7 @@ def test_socket_failure_is_logged_once_and_a_missing_switch_is_none(
         sockets = SwitchSockets(tmp_path)
         running = asyncio.create_task(sockets.run())
         for _ in range(3):
-            sockets.use(is_userspace=True)
+            sockets.use_datapath(None, is_userspace=True)
             await asyncio.to_thread(tried.acquire)
         running.cancel()
 

@@ -1,0 +1,41 @@
+"""What a driver has beyond OVSDB and OpenFlow, if it runs on its host's machine."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from plait.agent.host_uplink.uplink import HostUplink
+from plait.agent.part import Part
+from plait.agent.shares.budgets import Budgets
+from plait.agent.switch.fast_path import FastPath
+from plait.agent.switch.host_services import HostServicesPlace
+from plait.dns.protocol import Report
+from plait.net.vswitch import Underlay, Vswitch
+
+
+class Mesh(Protocol):
+    """The path of encrypted tunnels to other hosts."""
+
+    async def lead(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+        """Set up the path. Raises SwitchMisconfigured, and the errors of `vswitch`."""
+        ...
+
+    def fit(self, underlay: Underlay) -> Underlay:
+        """Return the underlay with the path's present MTU."""
+        ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Machine:
+    """The machine's `parts`, and those of them that other parts call directly; None: it has no such part."""
+
+    parts: Sequence[Part] = ()
+    rundir: str | None = None
+    """The folder of the switch's control socket."""
+    services: HostServicesPlace | None = None
+    mesh: Mesh | None = None
+    fast_path: FastPath | None = None
+    budgets: Budgets | None = None
+    host_uplink: HostUplink | None = None
+    names_report: Callable[[], Report] = Report
+    """Returns the counters of DNS queries."""

@@ -1,0 +1,143 @@
+"""The one interface of a driver's parts, and the list by which the driver reaches them.
+
+Rule 1: a part overrides the methods that concern it, and the driver calls them on all parts. So neither the
+driver nor the switch's code knows which parts exist.
+Rule 2: parts start in the order in which they were added, and are notified in the order of their `Turn`.
+"""
+
+from bisect import insort
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from enum import IntEnum, auto
+
+from plait.agent.api.calls import Handler
+from plait.agent.punts.dispatch import Punts
+from plait.agent.punts.punted import Onward, Service
+from plait.flows.punt import Punt
+from plait.model.entities import LiveHost
+from plait.net.openflow import OpenFlowConnection
+from plait.net.vswitch import Underlay, Vswitch
+
+
+class Turn(IntEnum):
+    """The order in which parts are notified, above all of confirmed flows."""
+
+    PAUSED_PACKETS = auto()
+    """These parts only wake their tasks, which then run before those of other parts."""
+    DATAPATH = auto()
+    """The fast path and the switch's cache, so that later parts see changes that apply to all packets."""
+    REPORTS = auto()
+    """The announcements that other hosts wait for."""
+    OTHERS = auto()
+    BARRIERS = auto()
+    """Last, because a barrier confirms the work of all other parts."""
+
+
+class Part:
+    """A piece of a driver. All methods do nothing by default.
+
+    A part reads the view and reports its health through the `Engine` that it is given.
+    """
+
+    turn = Turn.OTHERS
+    subparts: Sequence["Part"] = ()
+    """Parts that are added with this one."""
+    abilities: tuple[str, ...] = ()
+    """Its entries in `LiveHost.abilities`."""
+
+    async def run(self) -> None:
+        """Work until cancelled. An exception ends the driver."""
+
+    def handlers(self) -> Mapping[str, Handler]:
+        """Return the calls that it answers on the host's socket."""
+        return {}
+
+    def punts(self) -> Mapping[Punt, Service]:
+        """Return its services for packets that the switch hands over, by reason."""
+        return {}
+
+    # -- the host's records
+
+    def describe(self, here: LiveHost) -> LiveHost:
+        """Return the host's record with this part's fields."""
+        return here
+
+    def allow_writes(self, is_allowed: bool) -> None:
+        """Write records under the host's name, or stop because another agent has that name."""
+
+    # -- the switch's database
+
+    def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
+        """Use the bridge, which runs now. This is repeated before each `describe`."""
+
+    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+        """Keep its ports or bridges until cancelled, which happens when the database is lost."""
+
+    def use_uplinks(self, devices: Mapping[str, int]) -> None:
+        """Use these devices of uplinks, which have these MTUs."""
+
+    def use_ports(self, devices: Mapping[str, str | None]) -> None:
+        """Note the devices by which the switch has these ports (ids) now; None: it has the port no more."""
+
+    # -- the switch's flows, in the order of a connection's life
+
+    async def prepare(self, connection: OpenFlowConnection) -> None:
+        """Prepare a switch before it is sent any flows. Raises SwitchUnavailable, SwitchRefused."""
+
+    def switch_connected(self) -> None:
+        """Note that the switch's flows are known, and that packets can be sent."""
+
+    def answerable(self) -> Iterable[Onward]:
+        """Return held packets that the flows just sent can answer, to be sent to the switch again."""
+        return ()
+
+    def confirmed(self) -> None:
+        """Follow a portion of flows that the switch has confirmed."""
+
+    def serving(self, state: str) -> None:
+        """Note that the switch has all flows that it accepts; `state` is "ok", or names the refused ones."""
+
+    def cache_flushed(self) -> None:
+        """Note that the switch has no cached flow that is older than the last change."""
+
+    def connections_deleted(self) -> None:
+        """Forget the connections that were deleted from the switch's connection tracker."""
+
+    def switch_lost(self) -> None:
+        """Note that the switch's flows are not known any more."""
+
+    def stuck(self, reason: str) -> None:
+        """Note a problem of the switch that only a change of the host solves."""
+
+
+class Task(Part):
+    """A part that only runs, made of a lower layer's coroutine function."""
+
+    def __init__(self, run: Callable[[], Awaitable[None]]) -> None:
+        self._run = run
+
+    async def run(self) -> None:
+        await self._run()
+
+
+class Parts:
+    """The parts of one driver, with all their `handlers` and `punts`. Iteration is in their turns."""
+
+    def __init__(self, *parts: Part) -> None:
+        self.as_added: list[Part] = []
+        self.handlers: dict[str, Handler] = {}
+        self.punts = Punts({})
+        self._in_turn: list[Part] = []
+        self.add(*parts)
+
+    def add(self, *parts: Part) -> None:
+        """Add parts with their subparts, before the driver runs."""
+        for part in parts:
+            self.as_added.append(part)
+            insort(self._in_turn, part, key=lambda each: each.turn)
+            self.handlers |= part.handlers()
+            for reason, service in part.punts().items():
+                self.punts.serve(reason, service)
+            self.add(*part.subparts)
+
+    def __iter__(self) -> Iterator[Part]:
+        return iter(self._in_turn)

@@ -1,0 +1,86 @@
+"""A driver reaches all its parts by one interface, in a fixed order."""
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import closing
+from pathlib import Path
+
+from tests.unit.agent.scene import running
+
+from plait.agent.agent import Agent
+from plait.agent.api.calls import Handler
+from plait.agent.last_view_journal import DiskView
+from plait.agent.machine import Machine
+from plait.agent.options.config import Config
+from plait.agent.part import Part, Parts
+from plait.agent.punts.punted import Service
+from plait.agent.switch.access import LocalSwitch
+from plait.agent.wiring.driver import Driver
+from plait.flows.punt import Punt
+from plait.store.memory import MemoryStore
+
+
+class Added(Part):
+    def __init__(self) -> None:
+        self.has_started = asyncio.Event()
+        self.may_write = asyncio.Event()
+
+    async def run(self) -> None:
+        self.has_started.set()
+
+    def handlers(self) -> Mapping[str, Handler]:
+        return {"added": self.answer}
+
+    async def answer(self, request: dict) -> str:
+        return "here"
+
+    def allow_writes(self, is_allowed: bool) -> None:
+        if is_allowed:
+            self.may_write.set()
+
+
+async def test_confirmations_reach_the_datapath_before_reports_and_barriers_last(tmp_path: Path) -> None:
+    config = Config(host="h1", underlay_address="192.0.2.1", state_dir=tmp_path, ovs_rundir=tmp_path)
+    with closing(DiskView(tmp_path / "view")) as disk:
+        kinds = [type(part) for part in Agent(config, MemoryStore(), disk, "192.0.2.1").driver.parts]
+    assert [each.__name__ for each in kinds if each.confirmed is not Part.confirmed] == [
+        "WaitingPackets",
+        *("FastPath", "CachedFlows", "SwitchSockets", "KernelPackets", "HostUplink"),
+        *("Reporting", "HostRecord"),
+        *("NumberedConnections", "Mappings", "RemovedBackends"),
+        "BarrierReport",
+    ]
+
+
+async def test_the_part_of_an_extension_runs_answers_and_is_notified(tmp_path: Path) -> None:
+    added = Added()
+    with closing(DiskView(tmp_path / "view")) as disk:
+        driver = Driver(
+            Config(host="h1", state_dir=tmp_path),
+            MemoryStore(),
+            address="192.0.2.1",
+            access=LocalSwitch(f"unix:{tmp_path}/db.sock", f"unix:{tmp_path}/bridge.sock"),
+            last_view=disk,
+            boot="",
+            machine=lambda driver: Machine(),
+            extensions=[lambda driver: [added]],
+        )
+        async with asyncio.timeout(30), running(driver.run()):
+            await added.has_started.wait()
+            await added.may_write.wait()
+    assert await driver.parts.handlers["added"]({}) == "here"
+
+
+def test_all_services_for_a_reason_get_the_packet_and_the_first_answer_counts() -> None:
+    received: list[bytes | None] = []
+
+    class Answering(Part):
+        def __init__(self, answer: bytes | None) -> None:
+            self._answer = answer
+
+        def punts(self) -> Mapping[Punt, Service]:
+            return {Punt.NEIGHBOUR: lambda punted: received.append(self._answer) or self._answer}
+
+    parts = Parts(Answering(None), Answering(b"first"), Answering(b"second"))
+    assert parts.punts._services[Punt.NEIGHBOUR](None) == b"first"
+    assert received == [None, b"first", b"second"]
