@@ -13,7 +13,6 @@ ask/      on-demand lookup: endpoints are read only when a packet needs them
 health/   checks of this host's backends
 metadata/ documents that guests read about themselves
 observe/  samples and counts of packets, while `plait observe` or `plait trace --live` asks for them
-metrics/  counters and states for Prometheus
 api/      the agent's socket: what `plait status`, `plait flows` and others ask for
 options/  every option, with its default; preflight.py checks what they name
 """

@@ -1,4 +1,4 @@
-"""The HTTP/1.1 server for Docker's plugin socket, metrics and metadata. Its user opens the sockets.
+"""The agent's HTTP/1.1 server, on h11. Its user opens the sockets.
 
 Rule 1: `HttpLimits` bound all that a client can cost. A client that sends or reads slowly uses up only its
 own connections.

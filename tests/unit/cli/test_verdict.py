@@ -8,10 +8,10 @@ import pytest
 from tests.support import scenery
 
 from plait.agent.faults import MAX_REPORTED, Faults
-from plait.agent.metrics.cluster import cluster_samples
-from plait.agent.metrics.exposition import text
 from plait.api.live.verdict import SharedVerdict
 from plait.diagnose import status
+from plait.features.metrics.cluster import cluster_samples
+from plait.features.metrics.exposition import text
 from plait.intent import Intent, PortSpec
 from plait.intent.commit.transactions import born
 from plait.model.codec import encode

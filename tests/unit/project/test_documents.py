@@ -9,8 +9,8 @@ from pathlib import Path
 import click
 import pytest
 
-from plait.agent.metrics import document as metrics
 from plait.cli.main import cli
+from plait.features.metrics import document as metrics
 from plait.flows import document as flows
 from plait.flows.pipeline import Table
 

@@ -28,7 +28,7 @@ from uuid import uuid4
 import structlog
 from msgspec.structs import replace
 
-from plait.agent.metrics.exposition import Histogram
+from plait.agent.feeds.histogram import Histogram
 from plait.model.codec import encode
 from plait.store import keys
 from plait.store.api import (

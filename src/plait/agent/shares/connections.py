@@ -18,9 +18,9 @@ from time import monotonic
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.metrics.switch import conntrack_room
 from plait.agent.part import Part
 from plait.agent.shares.restraints import Restraints, tenant_at
+from plait.agent.switch.conntrack import conntrack_room
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost
 from plait.model.view.records import Attachment

@@ -10,6 +10,8 @@ expire in half a minute.
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence, Set
+from contextlib import suppress
+from pathlib import Path
 
 import structlog
 
@@ -18,13 +20,16 @@ from plait.agent.part import Part
 from plait.agent.switch.access import SwitchAccess
 from plait.model.entities import LiveHost
 from plait.net import conntrack
+from plait.net.appctl import AppctlError, appctl
 from plait.net.openflow import OpenFlowConnection
+from plait.net.stream import Unreachable
 from plait.net.vswitch.types import KERNEL
 from plait.wire.openflow.batch import ModError
 from plait.wire.openflow.mods import FlushConnections
 
 log = structlog.get_logger("plait.connections")
 
+_KERNEL = Path("/proc/sys/net/netfilter")
 KERNEL_PASSES_MAX = 20
 KERNEL_PAUSE_S = 0.05
 PASSES = 8
@@ -64,6 +69,17 @@ class Conntrack:
             finally:
                 for part in self._parts:
                     part.connections_deleted()
+
+
+async def conntrack_room(rundir: str, *, is_userspace: bool) -> tuple[int, int] | None:
+    """Return the connections in this machine's tracker, and its limit; None if they can't be read."""
+    with suppress(AppctlError, Unreachable, OSError, ValueError):
+        if is_userspace:
+            texts = [await appctl(rundir, f"dpctl/ct-get-{what}") for what in ("nconns", "maxconns")]
+        else:
+            texts = [(_KERNEL / f"nf_conntrack_{what}").read_text() for what in ("count", "max")]
+        return int(texts[0]), int(texts[1])
+    return None
 
 
 async def _delete_in_kernel(gone: Gone) -> None:

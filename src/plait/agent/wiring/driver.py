@@ -27,7 +27,6 @@ from plait.agent.health.members import MemberProbes
 from plait.agent.health.paths import PathProbes
 from plait.agent.machine import Machine
 from plait.agent.mesh.entry import Entered
-from plait.agent.metrics.host import HostMetrics
 from plait.agent.observe.observations import Observations
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts, Task
@@ -74,7 +73,7 @@ log = structlog.get_logger("plait.agent")
 _ABILITIES = DISABLES, CONFIRMS, OBSERVES, CHAINS, ROUTES_MULTICAST, MIRRORS, ANSWERS_PROBES, RETURNS_ECHOES
 
 Extension = Callable[["Driver"], Iterable[Part]]
-"""Returns further parts for a driver whose own parts exist: those of frontends, say."""
+"""Returns further parts for a driver whose own parts exist: those of features and frontends."""
 
 
 class Driver:
@@ -287,18 +286,7 @@ class Driver:
             bridge=self.config.bridge,
             machine=self.machine,
         )
-        self.metrics = HostMetrics(
-            self.engine,
-            status=self.inspection.status,
-            statuses=self.reporting.statuses,
-            presence=self.presence,
-            durations=self.store.durations,
-            switch=self.switch,
-            gossip=self.planes.inspect.get("gossip"),
-            rundir=self.machine.rundir,
-            budgets=self.machine.budgets,
-        )
-        self.parts.add(observations, self.inspection, self.metrics)
+        self.parts.add(observations, self.inspection)
         self.site = Site(
             self.config,
             self.store,

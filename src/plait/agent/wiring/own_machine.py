@@ -14,8 +14,6 @@ from plait.agent.mesh.migration import Migration
 from plait.agent.metadata.guests import Guests
 from plait.agent.metadata.nova import Nova
 from plait.agent.metadata.server import MetadataServer
-from plait.agent.metrics.cluster import cluster_samples
-from plait.agent.metrics.server import Collect, MetricsServer
 from plait.agent.options.switch import FastPathMode
 from plait.agent.part import Part
 from plait.agent.report.small_mtus import SmallMtus
@@ -101,8 +99,6 @@ def own_machine(driver: Driver, *, entered: Entered | None, notifier: Notifier) 
         parts.append(MetadataServer(Guests(engine), services, _nova(driver), faults=engine.faults))
         if config.dns:
             parts.append(names := _resolver(driver, place.namespace))
-    if config.metrics_address is not None:
-        parts.append(_metrics_server(driver, config.metrics_address))
     return Machine(
         parts=parts,
         rundir=rundir,
@@ -150,15 +146,6 @@ def _resolver(driver: Driver, namespace: str) -> supervisor.ResolverSupervisor:
 def _nova(driver: Driver) -> Nova | None:
     url, secret = driver.config.metadata_proxy, driver.config.metadata_proxy_secret
     return None if url is None else Nova(url, secret or "", partial(driver.engine.components.set, "metadata"))
-
-
-def _metrics_server(driver: Driver, address: tuple[str, int]) -> MetricsServer:
-    pages: dict[str, Collect] = {
-        "/metrics": lambda: driver.metrics.samples(),
-        "/metrics/cluster": lambda: cluster_samples(driver.store),
-    }
-    on_state = partial(driver.engine.components.set, "metrics")
-    return MetricsServer(address, pages, token=driver.config.metrics_token, on_state=on_state)
 
 
 class Readiness(Part):

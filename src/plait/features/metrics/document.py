@@ -1,11 +1,11 @@
-"""`python -m plait.agent.metrics.document` prints docs/reference/metrics.md: every metric, as declared."""
+"""`python -m plait.features.metrics.document` prints docs/reference/metrics.md: every metric, as declared."""
 
-from plait.agent.metrics.catalogue import METRICS
+from plait.features.metrics.catalogue import METRICS
 
 HEAD = """\
 # Metrics
 
-Generated from `src/plait/agent/metrics/catalogue.py` by `make docs`: change that file, not this page.
+Generated from `src/plait/features/metrics/catalogue.py` by `make docs`: change that file, not this page.
 [Monitoring](../how-to/monitoring.md) explains how to scrape these metrics with Prometheus.
 
 | metric | type | labels | meaning |

@@ -2,9 +2,9 @@
 
 from collections import Counter
 
-from plait.agent.metrics import catalogue
-from plait.agent.metrics.exposition import Sample
 from plait.diagnose.status import HostOverview, settled_overview
+from plait.features.metrics import catalogue
+from plait.features.metrics.exposition import Sample
 from plait.intent.lookup.room import address_usage
 from plait.store import keys
 from plait.store.api import Store

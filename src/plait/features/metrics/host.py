@@ -1,27 +1,23 @@
 """The samples of this host. A part that can't be read leaves its samples out; the others are served."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from time import monotonic
 from typing import Any
 
 from plait import __version__
 from plait.agent.api.calls import Handler
-from plait.agent.engine import Engine
-from plait.agent.metrics import catalogue
-from plait.agent.metrics.exposition import Histogram, Sample, text
-from plait.agent.metrics.switch import SwitchCounters, conntrack_room
 from plait.agent.part import Part
-from plait.agent.report.presence import Presence
-from plait.agent.report.statuses import Statuses
-from plait.agent.shares.budgets import Budgets
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.conntrack import conntrack_room
+from plait.agent.wiring.driver import Driver
+from plait.features.metrics import catalogue
+from plait.features.metrics.exposition import Sample, histogram_samples, text
+from plait.features.metrics.switch import SwitchCounters
 from plait.model.entities import LiveHost, Network, Port, PortState
 from plait.model.view.records import PeerPorts, PeerStates
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.vswitch.types import USERSPACE
-from plait.reach.opening import Inspect
 
 SWITCH_TIMEOUT_S = 5.0
 """Half of the time that Prometheus waits by default."""
@@ -38,32 +34,19 @@ _OF_STATUS = {
 
 
 class HostMetrics(Part):
-    """`status` answers the agent's call of that name. `gossip` is None on a host that does not gossip, and
-    `rundir` for a switch on another machine. `budgets` is None there, too."""
+    """Collects the samples from a driver's parts."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        *,
-        status: Callable[[dict[str, Any]], Awaitable[dict[str, Any]]],
-        statuses: Statuses,
-        presence: Presence,
-        durations: Mapping[str, Histogram],
-        switch: SwitchLink,
-        gossip: Inspect | None,
-        rundir: str | None,
-        budgets: Budgets | None,
-    ) -> None:
-        self._engine = engine
-        self._status = status
-        self._statuses = statuses
-        self._presence = presence
-        self._durations = durations
-        self._switch = switch
-        self._gossip = gossip
-        self._rundir = rundir
-        self._budgets = budgets
-        self._counters = SwitchCounters(engine)
+    def __init__(self, driver: Driver) -> None:
+        self._engine = driver.engine
+        self._status = driver.inspection.status
+        self._statuses = driver.reporting.statuses
+        self._presence = driver.presence
+        self._durations = driver.store.durations
+        self._switch = driver.switch
+        self._gossip = driver.planes.inspect.get("gossip")
+        self._rundir = driver.machine.rundir
+        self._budgets = driver.machine.budgets
+        self._counters = SwitchCounters(driver.engine)
         self._alone = asyncio.Lock()
 
     def handlers(self) -> Mapping[str, Handler]:
@@ -91,7 +74,7 @@ class HostMetrics(Part):
         floods = {} if self._budgets is None else self._budgets.dropped_of_all()
         samples += (catalogue.DROPPED(count, reason) for reason, count in floods.items())
         for request, histogram in self._durations.items():
-            samples += histogram.samples(catalogue.STORE_REQUESTS, request)
+            samples += histogram_samples(histogram, catalogue.STORE_REQUESTS, request)
         with suppress(TimeoutError, SwitchUnavailable, SwitchRefused):
             # One scraper at a time: readings that arrive out of order would look like restarted counters.
             async with asyncio.timeout(SWITCH_TIMEOUT_S), self._alone:

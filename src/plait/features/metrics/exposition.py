@@ -4,11 +4,12 @@ Source: prometheus.io/docs/instrumenting/exposition_formats, "Text-based format"
 """
 
 import math
-from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import accumulate
 from typing import Literal, NamedTuple
+
+from plait.agent.feeds.histogram import Histogram
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -37,26 +38,13 @@ class Sample(NamedTuple):
     suffix: str = ""
 
 
-class Histogram:
-    """Counts durations by the upper bounds of their buckets, in seconds."""
-
-    BOUNDS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, math.inf)
-
-    def __init__(self) -> None:
-        self._counts = [0] * len(self.BOUNDS_S)
-        self._sum_s = 0.0
-
-    def observe(self, took_s: float) -> None:
-        self._counts[bisect_left(self.BOUNDS_S, took_s)] += 1
-        self._sum_s += took_s
-
-    def samples(self, metric: Metric, *labels: str) -> Iterator[Sample]:
-        """Yield the buckets, each with those below it, then the sum and the count."""
-        named = metric(0, *labels).labels
-        for bound_s, count in zip(self.BOUNDS_S, accumulate(self._counts), strict=True):
-            yield Sample(metric, count, (*named, ("le", _number(bound_s))), "_bucket")
-        yield Sample(metric, self._sum_s, named, "_sum")
-        yield Sample(metric, sum(self._counts), named, "_count")
+def histogram_samples(histogram: Histogram, metric: Metric, *labels: str) -> Iterator[Sample]:
+    """Yield the buckets, each with those below it, then the sum and the count."""
+    named = metric(0, *labels).labels
+    for bound_s, count in zip(histogram.BOUNDS_S, accumulate(histogram.counts), strict=True):
+        yield Sample(metric, count, (*named, ("le", _number(bound_s))), "_bucket")
+    yield Sample(metric, histogram.sum_s, named, "_sum")
+    yield Sample(metric, sum(histogram.counts), named, "_count")
 
 
 def text(samples: Iterable[Sample]) -> str:

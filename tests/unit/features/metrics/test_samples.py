@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from plait.agent.metrics import catalogue
-from plait.agent.metrics.cluster import cluster_samples
-from plait.agent.metrics.exposition import Histogram, Metric, text
-from plait.agent.metrics.switch import Totals
+from plait.agent.feeds.histogram import Histogram
+from plait.features.metrics import catalogue
+from plait.features.metrics.cluster import cluster_samples
+from plait.features.metrics.exposition import Metric, histogram_samples, text
+from plait.features.metrics.switch import Totals
 from plait.intent import Intent
 from plait.intent.ports.port_spec import PortSpec
 from plait.store.open import open_store
@@ -40,7 +41,7 @@ def test_a_bucket_counts_all_durations_up_to_its_bound() -> None:
         'plait_store_request_seconds_bucket{request="read",le="+Inf"} 3',
         'plait_store_request_seconds_sum{request="read"} 60.003',
         'plait_store_request_seconds_count{request="read"} 3',
-    } <= set(text(histogram.samples(catalogue.STORE_REQUESTS, "read")).splitlines())
+    } <= set(text(histogram_samples(histogram, catalogue.STORE_REQUESTS, "read")).splitlines())
 
 
 def test_a_sum_only_grows_when_counters_come_go_and_restart() -> None:

@@ -1,5 +1,6 @@
 """Metrics for Prometheus. They are collected when a scraper asks, so an agent without one pays nothing.
 
+agent.py       the parts that a driver gets
 catalogue.py   every metric, with its unit and meaning; document.py prints them as a page
 exposition.py  samples as Prometheus's text
 host.py        the samples of this host; switch.py: those that the switch counts

@@ -10,8 +10,8 @@ import hmac
 import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 
-from plait.agent.metrics.exposition import CONTENT_TYPE, Sample, text
 from plait.agent.part import Part
+from plait.features.metrics.exposition import CONTENT_TYPE, Sample, text
 from plait.net.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
 from plait.retry import Retry
 from plait.store.api import StoreError

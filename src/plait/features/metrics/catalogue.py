@@ -1,6 +1,6 @@
 """All metrics. Labels have only fixed values, so a name that a user chooses never adds a series."""
 
-from plait.agent.metrics.exposition import Metric
+from plait.features.metrics.exposition import Metric
 
 # -- of one host
 

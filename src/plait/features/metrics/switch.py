@@ -1,20 +1,15 @@
-"""The samples that the switch counts: drops, packets for the agent, and tracked connections."""
+"""The samples that the switch counts: drops, and packets for the agent."""
 
 from collections import Counter
 from collections.abc import Hashable, Mapping
-from contextlib import suppress
-from pathlib import Path
 
 from plait.agent.api.drops import REASONS, dropped_on_host
 from plait.agent.engine import Engine
-from plait.agent.metrics import catalogue
-from plait.agent.metrics.exposition import Sample
+from plait.features.metrics import catalogue
+from plait.features.metrics.exposition import Sample
 from plait.flows import punt
-from plait.net.appctl import AppctlError, appctl
 from plait.net.openflow import OpenFlowConnection
-from plait.net.stream import Unreachable
 
-_KERNEL = Path("/proc/sys/net/netfilter")
 _PUNTS = {
     **{meter.id: reason.name.lower() for reason, meter in punt.METER_OF.items()},
     **{meter.id: "unknown_address" for meter in punt.METERS_OF_ASKERS},
@@ -75,14 +70,3 @@ class SwitchCounters:
             *(catalogue.PUNTED(punted[reason], reason) for reason in labels),
             *(catalogue.PUNTS_DROPPED(lost[reason], reason) for reason in labels),
         ]
-
-
-async def conntrack_room(rundir: str, *, is_userspace: bool) -> tuple[int, int] | None:
-    """Return the connections in this machine's tracker, and its limit; None if they can't be read."""
-    with suppress(AppctlError, Unreachable, OSError, ValueError):
-        if is_userspace:
-            texts = [await appctl(rundir, f"dpctl/ct-get-{what}") for what in ("nconns", "maxconns")]
-        else:
-            texts = [(_KERNEL / f"nf_conntrack_{what}").read_text() for what in ("count", "max")]
-        return int(texts[0]), int(texts[1])
-    return None

@@ -7,11 +7,11 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from plait.agent.metrics import catalogue
-from plait.agent.metrics.exposition import Sample
-from plait.agent.metrics.server import MetricsServer
 from plait.agent.options.config import load
 from plait.agent.options.option import ConfigError
+from plait.features.metrics import catalogue
+from plait.features.metrics.exposition import Sample
+from plait.features.metrics.server import MetricsServer
 from plait.store.api import StoreUnavailable
 
 TOKEN = "0123456789abcdef"
