@@ -17,11 +17,11 @@ from plait.model.entities import LiveHost
 from plait.model.mesh import NEW_NETWORK
 from plait.net import links, mesh_way
 from plait.net.mesh_guards import Guards
-from plait.net.mesh_way import Way
+from plait.net.mesh_way import MeshPath
 from plait.net.namespaces import NamespaceUnusable, inside
 
 HOST = f"guards-{os.getpid()}"
-WAY = Way("0a1b2c3d", "198.19.0.1", IPv4Network(NEW_NETWORK), is_userspace=False)
+WAY = MeshPath("0a1b2c3d", "198.19.0.1", IPv4Network(NEW_NETWORK), is_userspace=False)
 PEER = "198.19.0.2"
 NETWORKD = Path("/usr/lib/systemd/systemd-networkd")
 

@@ -16,7 +16,7 @@ from plait.agent.punts.punted import Punted, Service
 from plait.agent.resolver.entries import EntryFeed
 from plait.agent.resolver.outputs import Outputs
 from plait.agent.switch.link import SwitchLink
-from plait.dns.asking import Answer, Ask
+from plait.dns.asking import Ask, LookupResult
 from plait.dns.protocol import Report
 from plait.dns.resolver import Resolver, Settings
 from plait.flows.punt import Punt
@@ -96,7 +96,7 @@ class Names(Part):
     async def _look_up(self, ask: Ask) -> None:
         is_whole = await self._ask(ask)
         self._catch_up()
-        self._resolver.answered(Answer(ask.number, is_whole), monotonic())
+        self._resolver.answered(LookupResult(ask.number, is_whole), monotonic())
         self._outputs.turn()
 
     def _catch_up(self) -> None:

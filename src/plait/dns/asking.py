@@ -1,6 +1,6 @@
 """Queries that wait while the agent asks for endpoints, in networks whose hosts do not know them all.
 
-    a query --> `Ask` --> the agent sends the entries that it found, then `Answer` --> the query is answered
+    a query --> `Ask` --> the agent sends the entries, then `LookupResult` --> the query is answered
 
 Rule 1: a query waits even if its name is known, because an unknown endpoint may share the name.
 Rule 2: after an answer that came too late, no query waits until the agent has answered one again. So a store
@@ -30,7 +30,7 @@ class Ask(msgspec.Struct, frozen=True, tag="ask"):
     questions: tuple[Question, ...]
 
 
-class Answer(msgspec.Struct, frozen=True, tag="answer"):
+class LookupResult(msgspec.Struct, frozen=True, tag="answer"):
     """The end of an `Ask`. `is_whole`: the resolver has all entries that answer it."""
 
     number: int
@@ -72,7 +72,7 @@ class Asking:
             self._waiting[ask.number] = now + PATIENCE_S, ask, query
         return not self._is_late
 
-    def answered(self, answer: Answer, now: float) -> Waiting | None:
+    def answered(self, answer: LookupResult, now: float) -> Waiting | None:
         """Return the query that has waited for an answer."""
         self._is_late &= not answer.is_whole
         if answer.number not in self._waiting:

@@ -10,7 +10,7 @@
     Changes -->                 from then on the differences
             <-- Report          its state, whenever that changes
             <-- Ask             for endpoints that a query needs (`asking.py`)
-    Answer  -->                 after their entries
+    LookupResult  -->                 after their entries
     End     -->                 the host shuts down, or another resolver takes over
 
 Rule 1: entries take effect only when they are complete: until then a resolver goes on with the previous ones.
@@ -21,7 +21,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from plait.dns.asking import Answer, Ask
+from plait.dns.asking import Ask, LookupResult
 from plait.dns.entries import EntryChange
 from plait.dns.resolver import Settings
 from plait.wire.errors import MalformedMessage
@@ -76,7 +76,7 @@ class End(msgspec.Struct, frozen=True, tag="end"):
     """The resolver is no longer needed."""
 
 
-Message = Hello | Configure | Changes | Report | Ask | Answer | End
+Message = Hello | Configure | Changes | Report | Ask | LookupResult | End
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Message)

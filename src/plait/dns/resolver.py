@@ -6,7 +6,7 @@ from enum import Enum
 import msgspec
 
 from plait.dns.answering import Answering, Forward
-from plait.dns.asking import Answer, Asking, Waiting
+from plait.dns.asking import Asking, LookupResult, Waiting
 from plait.dns.book import Book, Found, Scope
 from plait.dns.early_queries import EarlyQueries
 from plait.dns.entries import EntryChange
@@ -84,7 +84,7 @@ class Resolver:
         self._serial += 1
         self.book.apply(changes)
 
-    def answered(self, answer: Answer, now: float) -> None:
+    def answered(self, answer: LookupResult, now: float) -> None:
         """Answer the query that has waited for the agent."""
         if (query := self.asking.answered(answer, now)) is not None:
             self._go_on(query, now, is_whole=answer.is_whole)

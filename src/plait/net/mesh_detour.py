@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 
 from plait.net import links, mesh_way, nftables, wireguard
-from plait.net.mesh_way import Way
+from plait.net.mesh_way import MeshPath
 from plait.net.namespaces import run
 from plait.net.wireguard import DeviceState
 
@@ -33,18 +33,18 @@ _LOOSE = "2"
 """With this `rp_filter` a host's packets may arrive by one device while answers take the other."""
 
 
-def make(way: Way, mtu_bytes: int) -> None:
+def make(way: MeshPath, mtu_bytes: int) -> None:
     """Make the device if it is missing."""
     if not links.exists(way.detour, way.place):
         mesh_way.make_device(way, way.detour, key="", port=_free_port(), mtu_bytes=mtu_bytes)
 
 
-def is_open(way: Way) -> bool:
+def is_open(way: MeshPath) -> bool:
     """Return whether the detour has a key."""
     return links.exists(way.detour, way.place) and bool(_state(way).public_key)
 
 
-def ensure_open(way: Way, *, mesh_port: int, mtu_bytes: int) -> DeviceState:
+def ensure_open(way: MeshPath, *, mesh_port: int, mtu_bytes: int) -> DeviceState:
     """Make what is missing of the detour, and return its state. Its private key is in the device only."""
     make(way, mtu_bytes)
     # A device without an address checks sources strictly, whatever `rp_filter` is (fib_frontend.c).
@@ -69,21 +69,21 @@ def ensure_open(way: Way, *, mesh_port: int, mtu_bytes: int) -> DeviceState:
     return found
 
 
-def close(way: Way) -> None:
+def close(way: MeshPath) -> None:
     """Close a detour that has no peers. The key is last, because the next agent looks for it."""
     run("nft", f"delete table {way.detour_table}", may_fail=True)
     mesh_way.batch(f"addr flush dev {way.detour}", namespace=way.place)
     mesh_way.of_device(way, partial(wireguard.set_device, way.detour, key=""))
 
 
-def diverted(way: Way) -> frozenset[str]:
+def diverted(way: MeshPath) -> frozenset[str]:
     """Return the addresses of the hosts to which packets take the detour."""
     routes = mesh_way.of_device(way, links.reached)
     prefixes = (each.prefix for each in routes if each.device == way.detour)
     return frozenset(prefix.removesuffix("/32") for prefix in prefixes if prefix.endswith("/32"))
 
 
-def divert(way: Way, *, added: Iterable[str], removed: Iterable[str]) -> None:
+def divert(way: MeshPath, *, added: Iterable[str], removed: Iterable[str]) -> None:
     """Route more addresses by the detour, and others by the main device again."""
     lines = [f"route replace {address}/32 dev {way.detour}" for address in added]
     lines += [f"route del {address}/32 dev {way.detour}" for address in removed]
@@ -91,7 +91,7 @@ def divert(way: Way, *, added: Iterable[str], removed: Iterable[str]) -> None:
         mesh_way.batch(*lines, namespace=way.place)
 
 
-def sender(way: Way, device: str) -> socket.socket:
+def sender(way: MeshPath, device: str) -> socket.socket:
     """Return a socket whose datagrams leave by one of the two devices, whatever the routes are."""
     made = mesh_way.of_device(way, partial(socket.socket, type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
     try:
@@ -105,7 +105,7 @@ def sender(way: Way, device: str) -> socket.socket:
     return made
 
 
-def _state(way: Way) -> DeviceState:
+def _state(way: MeshPath) -> DeviceState:
     return mesh_way.of_device(way, partial(wireguard.state, way.detour))
 
 

@@ -15,7 +15,7 @@ import socket
 from ipaddress import IPv4Network
 
 from plait.net import links, nftables
-from plait.net.mesh_way import LAST_RESORT, Way, blocked_addresses, exempt_from_policy
+from plait.net.mesh_way import LAST_RESORT, MeshPath, blocked_addresses, exempt_from_policy
 from plait.net.namespaces import NamespaceUnusable, run
 from plait.net.netlink_messages import messages
 
@@ -25,7 +25,7 @@ _RTM_DELROUTE = 25
 class Guards:
     """Keeps the guards of a host in the mesh. Calls block."""
 
-    def __init__(self, way: Way) -> None:
+    def __init__(self, way: MeshPath) -> None:
         self._way = way
         self._table = nftables.Table(way.filter_table)
 

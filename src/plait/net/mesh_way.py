@@ -51,7 +51,7 @@ _SETTINGS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class MeshPath:
     """The names of the devices, and the address of this host in the mesh.
 
     `digest`: see `host_services.digest_of`. `gateway`: an address that no host has. It stands for the
@@ -133,7 +133,7 @@ def namespace_of(digest: str) -> str:
     return f"plait-mesh-{digest}"
 
 
-def ensure_device(way: Way, *, key_file: Path, port: int, mtu_bytes: int) -> bool:
+def ensure_device(way: MeshPath, *, key_file: Path, port: int, mtu_bytes: int) -> bool:
     """Make the WireGuard device if it is missing, without peers; return whether it was.
 
     Raises WireguardUnusable, NamespaceUnusable, OSError.
@@ -146,7 +146,7 @@ def ensure_device(way: Way, *, key_file: Path, port: int, mtu_bytes: int) -> boo
     return is_new
 
 
-def make_device(way: Way, device: str, *, key: str, port: int, mtu_bytes: int) -> None:
+def make_device(way: MeshPath, device: str, *, key: str, port: int, mtu_bytes: int) -> None:
     """Make a WireGuard device in its place; its UDP socket stays with the host. Raises `UNUSABLE`."""
     # It may be half made, or on the other side if the datapath has changed.
     wireguard.remove(device)
@@ -184,17 +184,17 @@ def rival(network: IPv4Network, digest: str) -> Reached | None:
     return None
 
 
-def of_device(way: Way, work: Callable[[], T]) -> T:
+def of_device(way: MeshPath, work: Callable[[], T]) -> T:
     """Return the result of `work`, run where the WireGuard device is. Raises OSError, and as `work`."""
     return inside(way.namespace, work) if way.is_userspace else work()
 
 
-def has_device(way: Way) -> bool:
+def has_device(way: MeshPath) -> bool:
     """Whether the WireGuard device is where it belongs."""
     return links.exists(way.device, way.place)
 
 
-def join(way: Way, mtu_bytes: int) -> bool:
+def join(way: MeshPath, mtu_bytes: int) -> bool:
     """Join the namespace to the host by a pair of devices, and route between the pair and the mesh.
 
     Return whether the pair is new. Raises NamespaceUnusable, OSError.
@@ -217,7 +217,7 @@ def join(way: Way, mtu_bytes: int) -> bool:
     return is_new
 
 
-def lead_in(way: Way, mtu_bytes: int) -> None:
+def lead_in(way: MeshPath, mtu_bytes: int) -> None:
     """Give the host its address in the mesh, and routes there. Raises NamespaceUnusable, OSError."""
     exempt_from_policy(way.entry)
     lines = [f"link set {way.entry} up" if way.is_userspace else f"link set {way.entry} mtu {mtu_bytes} up"]
@@ -247,7 +247,7 @@ def blocked_addresses(network: IPv4Network) -> list[str]:
     return [each for each in found if ip_address(each) in network]
 
 
-def faults(way: Way, mtu_bytes: int) -> list[str]:
+def faults(way: MeshPath, mtu_bytes: int) -> list[str]:
     """Return what is missing, in words."""
     found = [] if has_device(way) else [f"no device {way.device}"]
     if way.is_userspace and not links.exists(way.link):
@@ -261,7 +261,7 @@ def faults(way: Way, mtu_bytes: int) -> list[str]:
     return [] if has_route(way) else [f"no route to {way.network}"]
 
 
-def has_route(way: Way) -> bool:
+def has_route(way: MeshPath) -> bool:
     """Return whether the host routes the mesh by its device. Connecting a datagram socket sends nothing."""
     try:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
@@ -274,7 +274,7 @@ def has_route(way: Way) -> bool:
 def remove(digest: str, network: IPv4Network) -> None:
     """Remove all of it but the bridge. Raises NamespaceUnusable, OSError."""
     namespaces.remove(namespace_of(digest))
-    way = Way(digest, "", network, is_userspace=False)
+    way = MeshPath(digest, "", network, is_userspace=False)
     for device in way.devices:
         wireguard.remove(device)
     run("nft", f"delete table {way.detour_table}", may_fail=True)

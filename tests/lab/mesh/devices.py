@@ -9,7 +9,7 @@ from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.model.mesh import NEW_NETWORK
 from plait.net import mesh_way
-from plait.net.mesh_way import Way
+from plait.net.mesh_way import MeshPath
 from plait.net.vswitch.types import USERSPACE
 
 T = TypeVar("T")
@@ -26,9 +26,9 @@ def address_of(lab: Lab, host: LabHost) -> str:
     return live.vtep
 
 
-def way_of(lab: Lab, host: LabHost) -> Way:
+def way_of(lab: Lab, host: LabHost) -> MeshPath:
     digest = host.services.namespace.removeprefix("plait-")
-    return Way(digest, ANY, NETWORK, lab.settings.datapath == USERSPACE)
+    return MeshPath(digest, ANY, NETWORK, lab.settings.datapath == USERSPACE)
 
 
 def at_device(lab: Lab, host: LabHost, work: Callable[[str], T]) -> T:

@@ -7,7 +7,7 @@ import dns.rcode
 import pytest
 from msgspec.structs import replace
 
-from plait.dns.asking import FRESH_S, PATIENCE_S, Answer
+from plait.dns.asking import FRESH_S, PATIENCE_S, LookupResult
 from plait.dns.entries import NamedEndpoint, NamedNetwork
 from plait.dns.output import Open, Reply
 from plait.dns.resolver import LATER, Resolver, Settings
@@ -65,7 +65,7 @@ def test_a_known_name_gets_the_addresses_of_unknown_endpoints_too_and_holds_for_
 ) -> None:
     assert query(resolver, "www") is LATER
     resolver.apply([change("endpoint", "w3", NamedEndpoint("web", ("www",), ("10.0.0.4",)))])
-    resolver.answered(Answer(1, is_whole=True), 0.0)
+    resolver.answered(LookupResult(1, is_whole=True), 0.0)
     assert [len(each.answer[0]) for each in replies(resolver)] == [3]
     assert isinstance(query(resolver, "www", FRESH_S / 2), bytes)
     assert query(resolver, "www", FRESH_S) is LATER
@@ -83,5 +83,5 @@ def test_without_an_answer_known_names_are_served_unknown_ones_fail_and_others_a
     assert codes == [dns.rcode.NOERROR, dns.rcode.SERVFAIL]
     assert any(isinstance(each, Open) and b"example" in each.message.lower() for each in output)
     assert isinstance(query(resolver, "www", 2.0), bytes)
-    resolver.answered(Answer(4, is_whole=True), 2.0)
+    resolver.answered(LookupResult(4, is_whole=True), 2.0)
     assert query(resolver, "www", 2.0) is LATER

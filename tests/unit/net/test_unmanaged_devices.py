@@ -22,7 +22,7 @@ AGENT = {"ovsdb": "unix:db.sock", "bridge": "br-int", "host": "h1"}
     [("05-plait.network", r"Name=(\S+)"), ("85-plait-unmanaged.rules", r'KERNEL=="(.+?)"')],
 )
 def test_the_patterns_match_plaits_devices_only(file: str, pattern: str) -> None:
-    way = mesh_way.Way(digest_of(**AGENT), "", IPv4Network("198.19.0.0/18"), is_userspace=True)
+    way = mesh_way.MeshPath(digest_of(**AGENT), "", IPv4Network("198.19.0.0/18"), is_userspace=True)
     junction = Junction("h1", "tap0")
     ours = [
         *(*way.devices, way.entry, way.link, link.DEVICE, link.TO_SWITCH, place_of(**AGENT).device),

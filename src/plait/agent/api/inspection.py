@@ -32,7 +32,7 @@ _PATIENT_ATTEMPTS = 3
 _TRACKERS_MAX = 8
 """The maximum number of conntrack lookups in a trace, which is more than the pipeline has."""
 
-Answer = dict[str, Any]
+JsonObject = dict[str, Any]
 
 
 class Inspection(Part):
@@ -74,7 +74,7 @@ class Inspection(Part):
             raise NotNow("the switch is not connected: see `plait status`")
         return self._switch.connection
 
-    async def status(self, request: Answer) -> Answer:
+    async def status(self, request: JsonObject) -> JsonObject:
         """Return the agent's status: parts, counts, awaited sources, pending and refused flows."""
         view, switch, names = self._engine.view, self._engine.switch, self._machine.names_report()
         return {
@@ -108,7 +108,7 @@ class Inspection(Part):
             ],
         }
 
-    async def flows(self, request: Answer) -> Answer:
+    async def flows(self, request: JsonObject) -> JsonObject:
         """Every desired flow with its table's name, app and owner, and the counters of the switch."""
         connection = self._switch.connection
         counters = {}
@@ -136,7 +136,7 @@ class Inspection(Part):
         ]
         return {"host": self._engine.view.host, "flows": rows, "groups": groups, "meters": meters}
 
-    async def rule_counters(self, request: Answer) -> Answer:
+    async def rule_counters(self, request: JsonObject) -> JsonObject:
         """Return each rule's packets and bytes on this host, both ways, since its flows were installed."""
         connection = self._connected()
         counters: dict[str, dict[str, int]] = {
@@ -155,7 +155,7 @@ class Inspection(Part):
                         counters[rule][unit] += count
         return {"host": self._engine.view.host, "rules": counters}
 
-    async def limit_counters(self, request: Answer) -> Answer:
+    async def limit_counters(self, request: JsonObject) -> JsonObject:
         """Return each limit's packets, and those that it dropped, since it was installed or changed.
 
         Keys are owners (`model/view/metering.py`).
@@ -170,7 +170,7 @@ class Inspection(Part):
         }
         return {"host": self._engine.view.host, "limits": limits}
 
-    async def drop_counters(self, request: Answer) -> Answer:
+    async def drop_counters(self, request: JsonObject) -> JsonObject:
         """Return a port's dropped packets by reason (`drops.py`), and its fast path counters.
 
         Both are None if the port is not here.
@@ -186,12 +186,12 @@ class Inspection(Part):
                 drops |= self._machine.budgets.dropped(endpoint.id)
         return {"host": self._engine.view.host, "dropped": drops, "past_switch": past}
 
-    async def peers(self, request: Answer) -> Answer:
+    async def peers(self, request: JsonObject) -> JsonObject:
         """Return which monitored hosts are alive, and whether this host's uplinks have a carrier."""
         states = self._engine.view.get(PeerStates, "") or PeerStates()
         return {"host": self._engine.view.host, "up": states.up, "leads_out": states.leads_out}
 
-    async def audit(self, request: Answer) -> Answer:
+    async def audit(self, request: JsonObject) -> JsonObject:
         """Compare the current flows with those of a fresh compile, and with the switch's."""
         connection = self._connected()
         fresh = await self._compiled_afresh()
@@ -256,7 +256,7 @@ class Inspection(Part):
                 return fresh
         return compile_all(view)
 
-    async def ofproto_trace(self, request: Answer) -> Answer:
+    async def ofproto_trace(self, request: JsonObject) -> JsonObject:
         """`ofproto/trace` of the switch for a flow in ovs-ofctl's syntax; from `port` (an id) if given.
 
         `state`: the result of every connection tracking lookup (default "trk,new").
@@ -288,7 +288,7 @@ def _different(one: dict[Any, Any], other: dict[Any, Any]) -> set[Any]:
     return {key for key in one.keys() | other.keys() if one.get(key) != other.get(key)}
 
 
-def _described(key: bytes, entry: FlowEntry) -> Answer:
+def _described(key: bytes, entry: FlowEntry) -> JsonObject:
     flow = Flow(key, entry.instructions)
     return {
         "table": flow.table,

@@ -20,7 +20,7 @@ from typing import Any, Protocol, TypeVar
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.health.probing import Answer, Probe, ask, open_sockets
+from plait.agent.health.probing import Probe, ProbeResult, ask, open_sockets
 from plait.agent.health.targets import Checked, checked_at
 from plait.agent.health.verdicts import Verdicts
 from plait.agent.part import Part
@@ -198,7 +198,7 @@ class HealthChecks(Part):
     # -- results
 
     async def _check(
-        self, watched: _Watched, asking: Sequence[Coroutine[Any, Any, Answer]], way: tuple[object, int]
+        self, watched: _Watched, asking: Sequence[Coroutine[Any, Any, ProbeResult]], way: tuple[object, int]
     ) -> None:
         checked = watched.checked
         finding, reason = _together(checked.probes, await asyncio.gather(*asking))
@@ -245,7 +245,7 @@ class HealthChecks(Part):
         return not engine.is_behind(owner) and engine.switch.in_step(engine.compiler.made_by(owner))
 
 
-def _together(probes: Sequence[Probe], answers: list[Answer]) -> Answer:
+def _together(probes: Sequence[Probe], answers: list[ProbeResult]) -> ProbeResult:
     """Combine the results of both IP versions: healthy if all are, unknown if one can't be checked."""
     good = [probe for probe, (finding, _) in zip(probes, answers, strict=True) if finding is Finding.GOOD]
     for worst in (Finding.BAD, Finding.UNKNOWN, Finding.SILENT):

@@ -29,7 +29,7 @@ _OUR_FAULTS = frozenset(
 ) | {errno.ENOMEM, errno.EPERM, errno.EINVAL, errno.ENODEV, errno.EAFNOSUPPORT}
 _WELL = range(200, 400)
 
-Answer = tuple[Finding, str]
+ProbeResult = tuple[Finding, str]
 """The finding, and the reason if it is bad."""
 
 
@@ -82,7 +82,7 @@ def _bound(source: str) -> tuple[str, int] | tuple[str, int, int, int]:
     return (source, 0, 0, socket.if_nametoindex(INNER)) if is_link_local else (source, 0)
 
 
-async def ask(probe: Probe, by: socket.socket | None) -> Answer:
+async def ask(probe: Probe, by: socket.socket | None) -> ProbeResult:
     """Do one check by a socket of `open_sockets`, which is closed then."""
     if by is None:
         return Finding.UNKNOWN, ""
@@ -120,7 +120,7 @@ def _is_connected(connecting: socket.socket) -> bool:
     return True
 
 
-async def _datagram(probe: Probe, by: socket.socket) -> Answer:
+async def _datagram(probe: Probe, by: socket.socket) -> ProbeResult:
     """Send an empty datagram: the listening program need not understand it."""
     loop = asyncio.get_running_loop()
     await loop.sock_sendto(by, b"", (probe.alias, probe.port))
@@ -128,7 +128,7 @@ async def _datagram(probe: Probe, by: socket.socket) -> Answer:
     return Finding.GOOD, ""
 
 
-async def _http(probe: Probe, by: socket.socket) -> Answer:
+async def _http(probe: Probe, by: socket.socket) -> ProbeResult:
     loop = asyncio.get_running_loop()
     await loop.sock_connect(by, (probe.alias, probe.port))
     await loop.sock_sendall(by, encode_request(probe.address, probe.port, probe.path))

@@ -18,7 +18,7 @@ from plait.agent.mesh.questions import DETOUR, Questions
 from plait.agent.mesh.ways import Ways
 from plait.model.mesh import MeshHost
 from plait.net import mesh_detour, mesh_way, wireguard
-from plait.net.mesh_way import Way
+from plait.net.mesh_way import MeshPath
 from plait.net.threads import to_its_end
 from plait.net.wireguard import DeviceState, Peer
 
@@ -27,7 +27,7 @@ from plait.net.wireguard import DeviceState, Peer
 class Installed:
     """The main device, and the records whose keys it has; `members` by address."""
 
-    way: Way
+    way: MeshPath
     port: int
     mtu_bytes: int
     here: MeshHost

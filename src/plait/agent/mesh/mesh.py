@@ -44,7 +44,7 @@ from plait.model.entities import Contact, LiveHost
 from plait.model.mesh import KEY_COMPONENT, MeshHost, endpoint
 from plait.net import links, mesh_detour, mesh_guards, mesh_way, netlink, nftables, wireguard
 from plait.net.mesh_guards import Guards
-from plait.net.mesh_way import UNUSABLE, Way
+from plait.net.mesh_way import UNUSABLE, MeshPath
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.threads import to_its_end
 from plait.net.vswitch import SwitchMisconfigured, Underlay, Vswitch
@@ -96,7 +96,7 @@ class Mesh(Part):
         self._existing: frozenset[str] | None = None
         self._refusals = refusals
         self._name_problem = ""
-        self._way: Way | None = None
+        self._way: MeshPath | None = None
         self._guards: Guards | None = None
         self._vswitch: Vswitch | None = None
         self._arranging = asyncio.Lock()
@@ -146,7 +146,7 @@ class Mesh(Part):
     async def lead(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Create the tunnels' devices and routes. Raises SwitchMisconfigured, and as `vswitch`."""
         self._vswitch = vswitch
-        self._way = Way(self._settings.digest, self.address, self._settings.network, is_userspace)
+        self._way = MeshPath(self._settings.digest, self.address, self._settings.network, is_userspace)
         self._guards, self._filtered_at = Guards(self._way), -inf
         try:
             await self._arrange(self._way)
@@ -154,7 +154,7 @@ class Mesh(Part):
             self._report(str(error))
             raise SwitchMisconfigured(f"the WireGuard mesh can't be set up: {error}") from None
 
-    async def _arrange(self, way: Way) -> None:
+    async def _arrange(self, way: MeshPath) -> None:
         """Make what is missing, and set the peers. Raises `UNUSABLE`, and as `Vswitch.lead_out`."""
         async with self._arranging:
             await self._guard()
@@ -196,7 +196,7 @@ class Mesh(Part):
                 log.warning("only nftables protects the mesh address", reason=str(error))
             self._lacks_policy = True
 
-    async def _make(self, way: Way, mtu_bytes: int) -> None:
+    async def _make(self, way: MeshPath, mtu_bytes: int) -> None:
         make = partial(
             mesh_way.ensure_device,
             way,
@@ -227,7 +227,7 @@ class Mesh(Part):
         assert self._way is not None
         return partial(mesh_way.of_device, self._way, work)
 
-    def _take_over(self, way: Way) -> frozenset[str] | None:
+    def _take_over(self, way: MeshPath) -> frozenset[str] | None:
         """Return the peers of the last agent's device; None if it had other options, and is removed."""
         found = wireguard.state(way.device)
         # The last agent may have ended before the device had the key's successor.
@@ -252,7 +252,7 @@ class Mesh(Part):
         is_ipv4 = all(":" not in each for each in (self._settings.outside, *addresses))
         return wireguard.mtu_bytes_within(path_bytes, is_ipv4=is_ipv4, is_kernel=wireguard.is_kernels())
 
-    async def _set_peers(self, way: Way) -> None:
+    async def _set_peers(self, way: MeshPath) -> None:
         assert self._existing is not None
         if (self._here, self._members) == self._followed and self._on_device.keys() == self._existing:
             return
@@ -503,7 +503,7 @@ class Mesh(Part):
             self._change(replace(self._here, seen_at=seen_at))
 
 
-def _diversion(way: Way) -> str:
+def _diversion(way: MeshPath) -> str:
     """Return the problem of a host whose routing rules override the mesh's route; "" without one."""
     if mesh_way.has_route(way):
         return ""

@@ -29,7 +29,7 @@ _AT_ONCE = 100
 """Open questions; the socket's buffer holds their answers."""
 
 Address = tuple[str, int]
-Answer = Callable[[str, str], Awaitable[str | None]]
+Responder = Callable[[str, str], Awaitable[str | None]]
 """Gets the sender's address in the mesh, and the question without its first word."""
 
 
@@ -37,7 +37,7 @@ class Questions(asyncio.DatagramProtocol):
     """Asks and answers once it is open. `answers`: by the first word of the question."""
 
     def __init__(self) -> None:
-        self.answers: dict[str, Answer] = {}
+        self.answers: dict[str, Responder] = {}
         self._room = asyncio.Semaphore(_AT_ONCE)
         self._transport: asyncio.DatagramTransport | None = None
         self._awaited: dict[tuple[str, str], asyncio.Future[str]] = {}

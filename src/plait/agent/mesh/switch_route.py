@@ -15,7 +15,7 @@ from pathlib import Path
 import structlog
 
 from plait.net.appctl import AppctlError, appctl
-from plait.net.mesh_way import BRIDGE, Way
+from plait.net.mesh_way import BRIDGE, MeshPath
 from plait.net.stream import Unreachable
 from plait.retry import Retry
 
@@ -25,7 +25,7 @@ CHECK_EVERY_S = 5.0
 _OWN = re.compile(rf"^User: (\S+) dev {BRIDGE} GW (\S+) SRC (\S+)", re.MULTILINE)
 
 
-async def keep_switch_route(rundir: Path, way: Way, on_state: Callable[[str], None]) -> None:
+async def keep_switch_route(rundir: Path, way: MeshPath, on_state: Callable[[str], None]) -> None:
     """Run for ever: add the route whenever the switch lacks it. `on_state` gets a problem, and then "ok"."""
     while True:
         reason = None
@@ -44,7 +44,7 @@ async def keep_switch_route(rundir: Path, way: Way, on_state: Callable[[str], No
         await asyncio.sleep(CHECK_EVERY_S)
 
 
-async def set_switch_route(rundir: Path, way: Way | None) -> None:
+async def set_switch_route(rundir: Path, way: MeshPath | None) -> None:
     """Give the switch exactly the route of `way`; None removes it. Raises AppctlError, Unreachable."""
     actual = _OWN.findall(await appctl(rundir, "ovs/route/show"))
     if actual == ([] if way is None else [(str(way.network), way.gateway, way.address)]):

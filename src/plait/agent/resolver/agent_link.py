@@ -14,7 +14,7 @@ from time import monotonic
 
 import structlog
 
-from plait.dns.asking import Answer, Ask
+from plait.dns.asking import Ask, LookupResult
 from plait.dns.entries import EntryChange
 from plait.dns.protocol import Changes, Configure, End, Hello, Message, Reader, Report, encode
 from plait.dns.resolver import Resolver, Settings
@@ -126,7 +126,7 @@ class AgentLink:
                     log.info("names are known", entries=len(self._resolver.book))
             case Changes(entries):
                 self._resolver.apply(list(entries))
-            case Answer():
+            case LookupResult():
                 self._resolver.answered(message, monotonic())
             case End():
                 self.ended.set()

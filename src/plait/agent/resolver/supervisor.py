@@ -21,7 +21,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.resolver.entries import EntryFeed
 from plait.agent.resolver.launcher import NoResolver, ResolverLauncher, end_process
-from plait.dns.asking import Answer, Ask
+from plait.dns.asking import Ask, LookupResult
 from plait.dns.protocol import FORMAT, Changes, Configure, End, Hello, Message, Reader, Report, encode, whole
 from plait.dns.resolver import Settings
 from plait.net import namespaces
@@ -173,7 +173,7 @@ class ResolverSupervisor(Part):
             is_whole = self._ask is not None and await self._ask(ask)
             with suppress(OSError):  # `_receive` notices it, too.
                 await self._send_stale(writer)
-                writer.write(encode(Answer(ask.number, is_whole)))
+                writer.write(encode(LookupResult(ask.number, is_whole)))
 
         async with asyncio.TaskGroup() as tasks:
             while True:

@@ -13,7 +13,7 @@ ANY_PORT = bytes(2)
 
 _MAPPED = bytes(10) + b"\xff\xff"
 _FLOW, _WAY = Struct("=I16s16s2s2sI"), Struct("=QQQQQ44sIIIIIBBBBB3x64s")
-_BEGINNING = Struct("=QQQQQ")  # the fields of a `Way` up to its MAC
+_BEGINNING = Struct("=QQQQQ")  # the fields of a `FlowActions` up to its MAC
 _OPENING, _KIND, _TOTAL = Struct("=QIBB2x"), Struct("=QI4x"), Struct("=QQI4x")
 
 
@@ -40,7 +40,7 @@ class Flow(NamedTuple):
         return Flow(at, self.destination, self.source, *ports, self.protocol)
 
 
-class Way(NamedTuple):
+class FlowActions(NamedTuple):
     """The switch's treatment of a flow's packets, and how many went past it."""
 
     packets: int
@@ -85,7 +85,7 @@ class Opening(NamedTuple):
         return cls(*_OPENING.unpack(entry))
 
 
-class Kind(NamedTuple):
+class ConnectionClass(NamedTuple):
     """Connections that are counted together: the MAC to which the first end sends, and their number."""
 
     mac: int

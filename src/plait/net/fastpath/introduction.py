@@ -1,6 +1,6 @@
 """SYNs of connections that opened on the fast path, rebuilt for the switch's connection tracker."""
 
-from plait.net.fastpath.entries import OUTER_BYTES, WIRE, Flow, Way, unmapped
+from plait.net.fastpath.entries import OUTER_BYTES, WIRE, Flow, FlowActions, unmapped
 from plait.wire.datagram import Datagram, encode_datagram, encode_opening
 
 _VXLAN = b"\x08\0\0\0"
@@ -9,7 +9,7 @@ _LOWER_PORT = 0xBFFF
 """The bits that a UDP source port keeps which must not look as if the packet had gone past the switch."""
 
 
-def opening_frame(flow: Flow, way: Way, back: Way | None, tunnel_port: int) -> bytes | None:
+def opening_frame(flow: Flow, way: FlowActions, back: FlowActions | None, tunnel_port: int) -> bytes | None:
     """Return the SYN of a connection as it came in, at a device or in a tunnel.
 
     `way` is that of the flow and `back` that of its answers, which must be known for a tunnel.

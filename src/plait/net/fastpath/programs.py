@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from plait.net.fastpath import entries
-from plait.net.fastpath.entries import ANY_PORT, WIRE, Flow, Kind, Opening, Total, unmapped
+from plait.net.fastpath.entries import ANY_PORT, WIRE, ConnectionClass, Flow, Opening, Total, unmapped
 from plait.net.fastpath.guard import Guard
 from plait.net.fastpath.introduction import opening_frame
 from plait.net.fastpath.libbpf import OBJECT, BpfObject, Direction, Map, left_maps
@@ -44,7 +44,7 @@ _KINDS = 16384
 _PROTOCOLS = {6: "tcp", 17: "udp"}
 
 
-class Way(msgspec.Struct, frozen=True, kw_only=True):
+class OffloadedFlow(msgspec.Struct, frozen=True, kw_only=True):
     """A flow that goes past the switch, with what was counted.
 
     `source` and `destination` are "ADDRESS PORT". `to`: the other host's address; None: it ends here.
@@ -239,7 +239,7 @@ class Programs:
             flow, way = Flow.unpack(key), ways.get(key)
             if way is None:
                 continue
-            at = entries.Way.unpack(way).device
+            at = entries.FlowActions.unpack(way).device
             for each in (key, flow.answers(at).pack()) if flow.at & WIRE else (key,):
                 if (found := ways.get(each)) is not None:
                     self._ways.put(each, entries.ended(found))
@@ -249,24 +249,24 @@ class Programs:
         flow, found = Flow.unpack(key), self._ways.get(key)
         if found is None:
             return None
-        way = entries.Way.unpack(found)
+        way = entries.FlowActions.unpack(found)
         back = self._ways.get(flow.answers(way.device).pack()) if flow.at & WIRE else None
         port = int.from_bytes(self._vxlan_port, "big")
-        return opening_frame(flow, way, None if back is None else entries.Way.unpack(back), port)
+        return opening_frame(flow, way, None if back is None else entries.FlowActions.unpack(back), port)
 
     # -- reporting
 
-    def ways(self) -> Iterator[Way]:
+    def ways(self) -> Iterator[OffloadedFlow]:
         """Yield the flows that go past the switch."""
         now = time.monotonic_ns()
         for key, value in self._ways.items():
-            flow, way = Flow.unpack(key), entries.Way.unpack(value)
+            flow, way = Flow.unpack(key), entries.FlowActions.unpack(value)
             if not way.device or way.generation != self._generation or way.until_ns < now:
                 continue
             if ANY_PORT in (flow.source_port, flow.destination_port):
                 continue
             sender = None if flow.at & WIRE else flow.at
-            yield Way(
+            yield OffloadedFlow(
                 protocol=_PROTOCOLS[flow.protocol],
                 source=_end(flow.source, flow.source_port),
                 destination=_end(flow.destination, flow.destination_port),
@@ -280,7 +280,7 @@ class Programs:
     def kinds(self) -> Iterator[tuple[Flow, int, Total]]:
         """Yield the counters of each kind: the first end's flow (from port 0), and its destination MAC."""
         for key, value in dict(self._kinds.items()).items():
-            kind = Kind.unpack(value)
+            kind = ConnectionClass.unpack(value)
             found = self._totals.get(_NUMBER.pack(kind.number % _KINDS))
             if found is not None and (total := Total.unpack(found)).number == kind.number:
                 yield Flow.unpack(key), kind.mac, total
