@@ -13,8 +13,8 @@ from tests.support.daemons.api import api_server
 
 from plait.api import tls
 from plait.api.access.gate import GUESSES_AT_ONCE
-from plait.api.cli import host_and_port
 from plait.api.running.runner import MAX_COMMANDS_OF_CALLER
+from plait.cli.cluster.api import host_and_port
 from plait.lab.daemons.etcd import EtcdServer
 from plait.lab.errors import LabError
 from plait.lab.waiting import wait_until

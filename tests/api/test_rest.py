@@ -17,7 +17,7 @@ from plait.api.rest.operations import Operation
 from plait.api.running.etags import Subject, versioned
 from plait.cli.document import commands
 from plait.cli.main import cli
-from plait.cli.remote.protocol import LOCAL
+from plait.cli.remote.command_line import LOCAL
 from plait.intent import Intent
 from plait.store.memory import MemoryStore
 
@@ -37,7 +37,7 @@ def test_every_command_has_a_resource_unless_it_works_with_its_own_machine():
         name
         for name, command in commands("", cli)
         if not isinstance(command, click.Group)
-        and (command in served) == any(fnmatchcase(name, each) for each in LOCAL)
+        and (getattr(command, "operation", None) in served) == any(fnmatchcase(name, each) for each in LOCAL)
     ]
     assert wrong == []
 

@@ -1,17 +1,19 @@
-"""`plait api`: the commands as REST resources, events, and the web UI. It is a process of its own.
+"""`plait api`: the operations as REST resources, events, and the web UI. It is a process of its own.
 
-The commands are the one description. A request becomes a command line, the command's JSON becomes the
-response, and OpenAPI is generated from its options and the type of its answer. So both always agree.
+The API and the CLI share one description, `plait.operations`. A request's fields are an operation's
+parameters, the response is the value of its result, and OpenAPI is generated from both.
 
-cli.py       `plait api`, and its tokens
-server.py    sockets, TLS, start and stop
-app.py       all routes
-rest/        requests to command lines, answers to responses; OpenAPI
-http.py      the steps that all requests share
-running/     a command in a thread, with the caller's view of the store
-live/        topology and events, from one watch for all clients
-access/      tokens, rates, rights, the audit log
-resources.py the method and path of each command
-problems.py  errors as problem details
-page/        the static files of the web UI
+server.py            sockets, TLS, start and stop
+app.py               all routes
+rest/                requests to orders, results to responses; OpenAPI
+http.py              the steps that all requests share
+running/             an operation with the caller's view of the store
+live/                topology and events, from one watch for all clients
+rights.py            the rights of each role
+resources.py         the method and path of each operation
+token_operations.py  the operations on tokens
+access/              tokens, rates, the audit log
+protocol.py          a command line and its output, for `plait` with PLAIT_SERVER
+problems.py          errors as problem details
+page/                the static files of the web UI
 """

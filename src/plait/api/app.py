@@ -1,4 +1,4 @@
-"""All routes of the server: the commands' resources, those of its own, and the web UI."""
+"""All routes of the server: the operations' resources, those of its own, and the web UI."""
 
 import asyncio
 from collections import defaultdict
@@ -12,6 +12,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from plait.api import protocol
 from plait.api.access.audit import AuditLog
 from plait.api.access.gate import Gate
 from plait.api.access.tokens import Caller
@@ -30,10 +31,10 @@ from plait.api.problems import Malformed
 from plait.api.resources import RESOURCES, ROOT
 from plait.api.rest import handlers, openapi
 from plait.api.rest.operations import Operation
+from plait.api.running.orders import Terminals
 from plait.api.running.runner import Runner
-from plait.cli.remote import protocol
-from plait.cli.session import Session
 from plait.intent.errors import NotFound
+from plait.operations.operation import Context
 from plait.store.api import Store
 
 HEADERS = {
@@ -53,9 +54,12 @@ _MEDIA_TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/cs
 class Api:
     """The state that the socket and the port share. Setting `stopping` ends all streams."""
 
-    def __init__(self, session: Session, store: Store, audit: AuditLog, rate: int) -> None:
-        self.runner = Runner(session, store, audit)
+    def __init__(
+        self, settings: Context, terminals: Terminals, store: Store, audit: AuditLog, rate: int
+    ) -> None:
+        self.runner = Runner(settings, store, audit)
         self.stopping = asyncio.Event()
+        self._terminals = terminals
         self._gate = Gate(store, rate)
         self._live = Live(store)
         self._operations = [Operation(each) for each in RESOURCES]
@@ -73,7 +77,7 @@ class Api:
             paths[ROOT + each.resource.path][each.resource.method] = partial(
                 handlers.resource, self.runner, each
             )
-        paths[protocol.PATH] = {"POST": partial(handlers.command_line, self.runner)}
+        paths[protocol.PATH] = {"POST": partial(handlers.command_line, self.runner, self._terminals)}
         paths[SESSION] = {"GET": _caller, "POST": _sign_in, "DELETE": _sign_out}
         paths[f"{ROOT}/topology"] = {"GET": self._topology}
         paths[f"{ROOT}/problems"] = {"GET": self._problems}

@@ -1,10 +1,46 @@
-"""The method and path of each command. Everything else about a resource follows from its command.
+"""The method and path of each operation. Everything else about a resource follows from its operation.
 
-The placeholders of a path, behind the project, are the command's first arguments.
+The placeholders of a path, behind the project, are the operation's first arguments.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from typing import Any
+
+from plait.api.token_operations import token
+from plait.operations.cluster.bgp import bgp
+from plait.operations.cluster.gossip import gossip
+from plait.operations.cluster.host_uplink import host_uplink
+from plait.operations.cluster.hosts import host
+from plait.operations.cluster.membership import accept, controllers, encrypt, members
+from plait.operations.diagnose.audit import audit
+from plait.operations.diagnose.connectivity import connectivity_test
+from plait.operations.diagnose.events import events
+from plait.operations.diagnose.flows import flows
+from plait.operations.diagnose.observe import observe
+from plait.operations.diagnose.status import status
+from plait.operations.diagnose.trace import trace
+from plait.operations.diagnose.who import who
+from plait.operations.diagnose.why import why
+from plait.operations.operation import Operation, Operations
+from plait.operations.project.addresses import addresses
+from plait.operations.project.backends import backend
+from plait.operations.project.chains import chain, function
+from plait.operations.project.connections import connect, connections, disconnect
+from plait.operations.project.floating import floating
+from plait.operations.project.groups import group
+from plait.operations.project.manifests import apply, diff, export
+from plait.operations.project.metadata import metadata
+from plait.operations.project.mirrors import mirror
+from plait.operations.project.networks import network
+from plait.operations.project.ports import port
+from plait.operations.project.projects import project
+from plait.operations.project.published import publish, published, unpublish
+from plait.operations.project.qos import qos
+from plait.operations.project.routers import router
+from plait.operations.project.rules import rule
+from plait.operations.project.services import service
+from plait.operations.project.subnets import subnet
 
 ROOT = "/api/v1"
 P = "/projects/{project}"
@@ -12,13 +48,15 @@ P = "/projects/{project}"
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """`command` may end with arguments and flags that are fixed for this resource."""
+    """An operation at a method and a path."""
 
     method: str
     path: str
-    command: str
+    operation: Operation
+    fixed: tuple[str, ...] = ()
+    """The first arguments, and flags, that this resource always has."""
     without: tuple[str, ...] = ()
-    """Fields that the command has, and the resource has not."""
+    """Fields that the operation has, and the resource has not."""
     arguments: tuple[str, ...] = ()
     """Fields for the parts of an argument that takes several values of different meaning."""
     only_reads: bool = False
@@ -27,6 +65,13 @@ class Resource:
     """Only admins may use it."""
     explains_way: bool = False
     """The answer shows the rules on a packet's path, so it is refused if the path enters another project."""
+    is_brief: bool = False
+    """It changes one object of a project, unless the request asks for more."""
+
+    @property
+    def command(self) -> str:
+        """The command that is equivalent to the resource."""
+        return " ".join((self.operation.path, *self.fixed))
 
     @property
     def is_safe(self) -> bool:
@@ -43,19 +88,19 @@ class Resource:
         return name[1:].replace("-", "_") if names_one and name not in ("/connections", "/tokens") else None
 
 
-def _collection(item: str, command: str) -> Iterator[Resource]:
-    collection = item.rpartition("/")[0]
-    yield Resource("GET", collection, f"{command} list")
-    yield Resource("POST", collection, f"{command} create")
-    yield Resource("GET", item, f"{command} show")
-    yield Resource("PATCH", item, f"{command} set")
-    yield Resource("DELETE", item, f"{command} delete")
+def _collection(item: str, operations: Operations) -> Iterator[Resource]:
+    collection, is_brief = item.rpartition("/")[0], item.startswith(P)
+    yield Resource("GET", collection, operations["list"])
+    yield Resource("POST", collection, operations["create"], is_brief=is_brief)
+    yield Resource("GET", item, operations["show"])
+    if "set" in operations.commands:
+        yield Resource("PATCH", item, operations["set"], is_brief=is_brief)
+    yield Resource("DELETE", item, operations["delete"], is_brief=is_brief)
 
 
 def _qos(item: str, kind: str) -> Iterator[Resource]:
-    yield Resource("GET", f"{item}/qos", f"qos show {kind}")
-    yield Resource("PATCH", f"{item}/qos", f"qos set {kind}")
-    yield Resource("DELETE", f"{item}/qos", f"qos unset {kind}")
+    for method, verb in (("GET", "show"), ("PATCH", "set"), ("DELETE", "unset")):
+        yield Resource(method, f"{item}/qos", qos[verb], (kind,))
 
 
 _NETWORK = P + "/networks/{network}"
@@ -67,85 +112,92 @@ _SERVICE = P + "/services/{service}"
 _FLOATING = P + "/floating/{floating}"
 
 RESOURCES = (
-    Resource("GET", "/projects", "project list"),
-    *_collection(_NETWORK, "network"),
+    Resource("GET", "/projects", project["list"]),
+    *_collection(_NETWORK, network),
     *_qos(_NETWORK, "network"),
-    *_collection(P + "/subnets/{subnet}", "subnet"),
-    *_collection(_PORT, "port"),
+    *_collection(P + "/subnets/{subnet}", subnet),
+    *_collection(_PORT, port),
     *_qos(_PORT, "port"),
-    Resource("POST", _PORT + "/addresses", "port address add"),
-    Resource("DELETE", _PORT + "/addresses/{address}", "port address remove"),
-    Resource("GET", _PORT + "/metadata", "metadata show", without=("user_data",)),
-    Resource("PATCH", _PORT + "/metadata", "metadata set"),
-    Resource("DELETE", _PORT + "/metadata", "metadata unset"),
-    Resource("GET", _PORT + "/who", "who"),
-    *_collection(_ROUTER, "router"),
-    Resource("POST", _ROUTER + "/interfaces", "router interface add"),
-    Resource("DELETE", _ROUTER + "/interfaces/{subnet:path}", "router interface remove"),
-    Resource("POST", _ROUTER + "/routes", "router route add"),
-    Resource("DELETE", _ROUTER + "/routes/{prefix:path}", "router route remove"),
-    Resource("GET", _ROUTER + "/peers", "router peer list"),
-    Resource("POST", _ROUTER + "/peers", "router peer add"),
-    Resource("DELETE", _ROUTER + "/peers/{peer:path}", "router peer remove"),
-    Resource("PUT", _ROUTER + "/gateway", "router set-gateway"),
-    Resource("DELETE", _ROUTER + "/gateway", "router unset-gateway"),
-    *(each for each in _collection(_FLOATING, "floating") if each.method != "PATCH"),
+    Resource("POST", _PORT + "/addresses", port["address add"]),
+    Resource("DELETE", _PORT + "/addresses/{address}", port["address remove"]),
+    Resource("GET", _PORT + "/metadata", metadata["show"], without=("user_data",)),
+    Resource("PATCH", _PORT + "/metadata", metadata["set"]),
+    Resource("DELETE", _PORT + "/metadata", metadata["unset"]),
+    Resource("GET", _PORT + "/who", who),
+    *_collection(_ROUTER, router),
+    Resource("POST", _ROUTER + "/interfaces", router["interface add"]),
+    Resource("DELETE", _ROUTER + "/interfaces/{subnet:path}", router["interface remove"]),
+    Resource("POST", _ROUTER + "/routes", router["route add"]),
+    Resource("DELETE", _ROUTER + "/routes/{prefix:path}", router["route remove"]),
+    Resource("GET", _ROUTER + "/peers", router["peer list"]),
+    Resource("POST", _ROUTER + "/peers", router["peer add"]),
+    Resource("DELETE", _ROUTER + "/peers/{peer:path}", router["peer remove"]),
+    Resource("PUT", _ROUTER + "/gateway", router["set-gateway"]),
+    Resource("DELETE", _ROUTER + "/gateway", router["unset-gateway"]),
+    *_collection(_FLOATING, floating),
     *_qos(_FLOATING, "floating"),
-    Resource("PUT", _FLOATING + "/port", "floating assign"),
-    Resource("DELETE", _FLOATING + "/port", "floating release"),
-    Resource("GET", P + "/published", "published list"),
-    Resource("POST", P + "/published", "publish", arguments=("port", "number")),
-    Resource("GET", P + "/published/{published:path}", "published show"),
-    Resource("DELETE", P + "/published/{published:path}", "unpublish"),
-    *_collection(_GROUP, "group"),
-    Resource("POST", _GROUP + "/members", "group member add", without=("from",)),
-    Resource("DELETE", _GROUP + "/members/{port}", "group member remove", without=("from",)),
-    Resource("GET", P + "/rules", "rule list"),
-    Resource("POST", _GROUP + "/rules", "rule add"),
-    Resource("DELETE", _GROUP + "/rules/{rule}", "rule remove"),
-    *_collection(_ADDRESSES, "addresses"),
-    Resource("POST", _ADDRESSES + "/prefixes", "addresses add", without=("from",)),
-    Resource("DELETE", _ADDRESSES + "/prefixes/{prefix:path}", "addresses remove", without=("from",)),
-    Resource("GET", P + "/connections", "connections"),
-    Resource("PUT", P + "/connections/{one}/{other}", "connect"),
-    Resource("DELETE", P + "/connections/{one}/{other}", "disconnect"),
-    *_collection(_SERVICE, "service"),
-    Resource("POST", _SERVICE + "/backends", "backend add"),
-    Resource("PATCH", _SERVICE + "/backends/{port}", "backend set"),
-    Resource("DELETE", _SERVICE + "/backends/{port}", "backend remove"),
-    Resource("PUT", _SERVICE + "/backends/{port}/drain", "backend drain"),
-    Resource("DELETE", _SERVICE + "/backends/{port}/drain", "backend undrain"),
-    *_collection(P + "/functions/{function}", "function"),
-    *_collection(P + "/chains/{chain}", "chain"),
-    *_collection(P + "/mirrors/{mirror}", "mirror"),
-    Resource("GET", P + "/export", "export"),
-    Resource("POST", P + "/diff", "diff", without=("more_files",), only_reads=True),
-    Resource("POST", P + "/apply", "apply", without=("more_files", "yes")),
-    Resource("GET", P + "/why", "why", explains_way=True),
-    Resource("GET", P + "/trace", "trace", without=("live",), explains_way=True),
-    Resource("POST", P + "/trace", "trace --live", explains_way=True),
-    Resource("GET", P + "/observations", "observe"),
-    Resource("GET", P + "/events", "events"),
-    *_collection("/hosts/{host}", "host"),
-    Resource("GET", P + "/host-uplink", "host-uplink show"),
-    Resource("PUT", "/host-uplink", "host-uplink enable"),
-    Resource("DELETE", "/host-uplink", "host-uplink disable"),
-    Resource("GET", "/controllers", "controller list"),
-    Resource("GET", "/status", "status"),
-    Resource("GET", "/flows", "flows"),
-    Resource("POST", "/connectivity-tests", "connectivity-test"),
-    Resource("GET", "/store/audit", "audit"),
-    Resource("POST", "/store/acceptances", "store accept"),
-    Resource("POST", "/mesh/encryption", "cluster encrypt"),
-    Resource("GET", "/mesh/keys", "host keys"),
-    Resource("POST", "/mesh/keys", "host rotate-key"),
-    Resource("GET", "/gossip/members", "gossip members"),
-    Resource("GET", "/gossip/keys", "gossip keys", without=("rotate", "timeout")),
-    Resource("POST", "/gossip/keys", "gossip keys --rotate"),
-    Resource("GET", "/bgp/neighbors", "bgp neighbors"),
-    Resource("GET", "/bgp/routes", "bgp routes"),
-    Resource("GET", "/cluster", "cluster status"),
-    Resource("GET", "/tokens", "api token list", is_secret=True),
-    Resource("POST", P + "/tokens", "api token create", is_secret=True),
-    Resource("DELETE", "/tokens/{token}", "api token delete", is_secret=True),
+    Resource("PUT", _FLOATING + "/port", floating["assign"]),
+    Resource("DELETE", _FLOATING + "/port", floating["release"]),
+    Resource("GET", P + "/published", published["list"]),
+    Resource("POST", P + "/published", publish, arguments=("port", "number")),
+    Resource("GET", P + "/published/{published:path}", published["show"]),
+    Resource("DELETE", P + "/published/{published:path}", unpublish),
+    *_collection(_GROUP, group),
+    Resource("POST", _GROUP + "/members", group["member add"], without=("from",)),
+    Resource("DELETE", _GROUP + "/members/{port}", group["member remove"], without=("from",)),
+    Resource("GET", P + "/rules", rule["list"]),
+    Resource("POST", _GROUP + "/rules", rule["add"]),
+    Resource("DELETE", _GROUP + "/rules/{rule}", rule["remove"]),
+    *_collection(_ADDRESSES, addresses),
+    Resource("POST", _ADDRESSES + "/prefixes", addresses["add"], without=("from",)),
+    Resource("DELETE", _ADDRESSES + "/prefixes/{prefix:path}", addresses["remove"], without=("from",)),
+    Resource("GET", P + "/connections", connections),
+    Resource("PUT", P + "/connections/{one}/{other}", connect),
+    Resource("DELETE", P + "/connections/{one}/{other}", disconnect),
+    *_collection(_SERVICE, service),
+    Resource("POST", _SERVICE + "/backends", backend["add"]),
+    Resource("PATCH", _SERVICE + "/backends/{port}", backend["set"]),
+    Resource("DELETE", _SERVICE + "/backends/{port}", backend["remove"]),
+    Resource("PUT", _SERVICE + "/backends/{port}/drain", backend["drain"]),
+    Resource("DELETE", _SERVICE + "/backends/{port}/drain", backend["undrain"]),
+    *_collection(P + "/functions/{function}", function),
+    *_collection(P + "/chains/{chain}", chain),
+    *_collection(P + "/mirrors/{mirror}", mirror),
+    Resource("GET", P + "/export", export),
+    Resource("POST", P + "/diff", diff, without=("more_files",), only_reads=True),
+    Resource("POST", P + "/apply", apply, without=("more_files", "yes")),
+    Resource("GET", P + "/why", why, explains_way=True),
+    Resource("GET", P + "/trace", trace, without=("live",), explains_way=True),
+    Resource("POST", P + "/trace", trace, ("--live",), explains_way=True),
+    Resource("GET", P + "/observations", observe),
+    Resource("GET", P + "/events", events),
+    *_collection("/hosts/{host}", host),
+    Resource("GET", P + "/host-uplink", host_uplink["show"]),
+    Resource("PUT", "/host-uplink", host_uplink["enable"]),
+    Resource("DELETE", "/host-uplink", host_uplink["disable"]),
+    Resource("GET", "/controllers", controllers),
+    Resource("GET", "/status", status),
+    Resource("GET", "/flows", flows),
+    Resource("POST", "/connectivity-tests", connectivity_test),
+    Resource("GET", "/store/audit", audit),
+    Resource("POST", "/store/acceptances", accept),
+    Resource("POST", "/mesh/encryption", encrypt),
+    Resource("GET", "/mesh/keys", host["keys"]),
+    Resource("POST", "/mesh/keys", host["rotate-key"]),
+    Resource("GET", "/gossip/members", gossip["members"]),
+    Resource("GET", "/gossip/keys", gossip["keys"], without=("rotate", "timeout")),
+    Resource("POST", "/gossip/keys", gossip["keys"], ("--rotate",)),
+    Resource("GET", "/bgp/neighbors", bgp["neighbors"]),
+    Resource("GET", "/bgp/routes", bgp["routes"]),
+    Resource("GET", "/cluster", members),
+    Resource("GET", "/tokens", token["list"], is_secret=True),
+    Resource("POST", P + "/tokens", token["create"], is_secret=True),
+    Resource("DELETE", "/tokens/{token}", token["delete"], is_secret=True),
 )
+
+
+def resource_of(operation: Operation | None, values: Mapping[str, Any]) -> Resource | None:
+    """Return the resource whose rights a command line needs; None if the API does not offer its operation."""
+    flags = {flag for each in getattr(operation, "params", ()) if values.get(each.name) for flag in each.opts}
+    resources = [each for each in RESOURCES if each.operation is operation]
+    return next((each for each in resources if flags.intersection(each.fixed)), next(iter(resources), None))

@@ -16,12 +16,12 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from plait.api.access.audit import AuditLog
 from plait.api.app import HEADERS, Api
 from plait.api.http import OWNER
-from plait.api.running import console
-from plait.cli.session import Session
+from plait.api.running.orders import Terminals
 from plait.intent import Intent
 from plait.model.checks import Invalid
 from plait.net.notify import Notifier
 from plait.net.unix_socket import SocketUnusable, bound_at, sole_owner
+from plait.operations.operation import Context
 
 log = structlog.get_logger("plait.api")
 
@@ -40,14 +40,20 @@ class Listener:
 
 
 async def serve(
-    session: Session, *, unix: Path, listener: Listener | None, audit: AuditLog, rate: int
+    settings: Context,
+    terminals: Terminals,
+    *,
+    unix: Path,
+    listener: Listener | None,
+    audit: AuditLog,
+    rate: int,
 ) -> None:
     """Answer requests until cancelled. Raises Invalid if a socket can't be opened."""
     with ExitStack() as stack:
         local = stack.enter_context(_unix_socket(unix))
-        store = session.open_store()
+        store = settings.open_store()
         Intent(store).load()
-        api = Api(session, store, audit, rate)
+        api = Api(settings, terminals, store, audit, rate)
         servers = {local: _Server(api.app(OWNER), None)}
         where = {"socket": str(unix)}
         if listener is not None:
@@ -56,7 +62,6 @@ async def serve(
             host = f"[{listener.host}]" if ":" in listener.host else listener.host
             where["url"] = f"{'https' if listener.tls else 'http'}://{host}:{port.getsockname()[1]}"
             where["certificate"] = str(listener.certificate or "none")
-        stack.enter_context(console.by_thread())
         serving = asyncio.gather(*(server.serve([bound]) for bound, server in servers.items()))
         log.info("listening", **where)
         Notifier().ready()

@@ -1,12 +1,17 @@
 """The command `plait`. Each command is loaded when it is called, so that the first answer comes quickly.
 
-main.py     all commands by name, and exit codes
-session.py  options that every command has: store, project, output
-lists.py    options that every list has: filters and order (selection.py), --watch (watching.py)
-lab.py      hosts on this machine
+Most commands are operations of `plait.operations`, which the API offers, too. The commands in this package
+work with the machine on which they are typed.
 
-project/    a project's objects: networks, ports, routers, security groups, services
-cluster/    hosts and the store; this host's agent, BGP and container engines
-diagnose/   questions that change nothing: status, trace, why, who, flows, audit
-rendering/  answers as tables, JSON and YAML
+main.py       all commands by name, and exit codes
+lazy.py       groups of commands, and an operation as a command
+session.py    options that every command has: store, project, output
+output.py     results as tables, JSON and YAML
+
+lab.py        hosts on this machine
+manifests.py  `validate`, `schema`, and the questions of `apply`
+port_plug.py  `port plug` and `port unplug`
+cluster/      this host's membership, its daemons and its container engines; moving the store
+diagnose/     `doctor`, `bundle` and `metrics`
+remote/       commands that run on the API's server
 """

@@ -3,8 +3,8 @@
 import click
 from click.shell_completion import get_completion_class
 
-from plait.cli.declare import examples
 from plait.cli.session import shared_options
+from plait.operations.operation import examples
 
 VARIABLE = "_PLAIT_COMPLETE"
 

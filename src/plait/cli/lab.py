@@ -9,8 +9,9 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 import click
 
-from plait.cli.declare import examples, given, refuse_given
-from plait.cli.rendering.output import Columns, Printer, remark
+from plait.cli.declare import refuse_given
+from plait.cli.lazy import given
+from plait.cli.output import Printer, remark
 from plait.cli.session import Session, output_options
 from plait.lab import directory
 from plait.lab.daemons.engine import AS_INSTALLED, start_engines
@@ -20,6 +21,8 @@ from plait.lab.journal import Journal
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR, FAR_V4, FAR_V6, GATEWAY_V4, GATEWAY_V6, SUBNET_V4, SUBNET_V6
 from plait.lab.settings import STORES
+from plait.operations.operation import examples
+from plait.operations.results import Columns, tabulated
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -239,9 +242,8 @@ def list_labs() -> None:
     if not rows and not _printer().is_data:
         remark("no labs: `plait lab up` creates one")
         return
-    _printer().listing(
-        rows, Columns(("name", "state", "hosts", "agents", "endpoints", "store"), spare=("store",))
-    )
+    columns = Columns(("name", "state", "hosts", "agents", "endpoints", "store"), spare=("store",))
+    _printer().print(tabulated(rows, columns))
 
 
 @lab.command(

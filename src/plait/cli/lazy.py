@@ -1,13 +1,16 @@
 """Groups of commands, with aliases, suggestions after a typo, and imports only on use."""
 
 import importlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache
 from importlib.util import find_spec
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
-from plait.cli.declare import examples, examples_of, given
+from plait.cli.session import Session, shared_options, socket_option
+from plait.operations.operation import Operation, Operations, examples, examples_of
 
 ALIASES = {
     "ls": ("list",),
@@ -17,6 +20,8 @@ ALIASES = {
     "delete": ("remove", "rm"),
 }
 """Names that other tools have for a command. Each stands for the first of these that its group has."""
+
+*_SHARED, _SOCKET = click.command()(shared_options(socket_option(lambda: None))).params
 
 
 class Group(click.Group):
@@ -47,6 +52,30 @@ class Group(click.Group):
             check_options(command, rest, ctx)
         # The path of a command has its own name, whichever alias led to it.
         return None if command is None else command.name, command, rest
+
+
+class OperationCommand(click.Command):
+    """An operation as a command: it also has the options of all commands, and prints the result."""
+
+    def __init__(self, operation: Operation) -> None:
+        own = [_SOCKET if each.opts == _SOCKET.opts else each for each in operation.params]
+        params = [*own, *_SHARED] if operation.own_options_first else [*_SHARED, *own]
+        super().__init__(
+            operation.name,
+            callback=click.pass_obj(lambda session, **values: self.perform(session, values)),
+            params=params,
+            help=operation.help,
+            epilog=operation.epilog,
+        )
+        self.operation = operation
+
+    def perform(self, session: Session, values: dict[str, Any]) -> int:
+        """Run the operation here, and return the exit code."""
+        return session.perform(self.operation, values)
+
+    def forward(self, ctx: click.Context, call: Callable[..., int]) -> int:
+        """Run the operation on the API's server by `call`, and return the exit code."""
+        return call()
 
 
 class LazyGroup(Group):
@@ -95,6 +124,20 @@ class LazyGroup(Group):
                     formatter.write_dl([(name.ljust(width), helps[name]) for name in names])
 
 
+def given(ctx: click.Context, *names: str) -> list[str]:
+    """Return the long spellings of the named options that are on the command line."""
+    return [
+        max(each.opts, key=len)
+        for each in ctx.command.params
+        if each.name in names and ctx.get_parameter_source(each.name) is ParameterSource.COMMANDLINE
+    ]
+
+
+def extended(operations: Operations, *commands: click.Command) -> click.Group:
+    """Return the operations on a subject together with commands that work only on this machine."""
+    return click.Group(operations.name, [*operations.commands.values(), *commands], help=operations.help)
+
+
 def check_options(command: click.Command, words: Sequence[str], parent: click.Context | None) -> None:
     """Raise UsageError if one option in `words` would overwrite another. Most lines need no second parse."""
     options = sum(word.startswith("-") for word in words)
@@ -104,6 +147,7 @@ def check_options(command: click.Command, words: Sequence[str], parent: click.Co
         refuse_repeated(command, words, parent)
 
 
+@cache
 def load(target: str) -> click.Command | None:
     """Return the command at "module:attribute"; None if there is no such module."""
     module, _, attribute = target.partition(":")
@@ -118,8 +162,10 @@ def load(target: str) -> click.Command | None:
 
 
 def _adopted(command: click.Command) -> click.Command:
-    """Return a plain group of click's as a `Group`, and any other command as it is."""
-    if type(command) is not click.Group:
+    """Return an operation as a command, a group as a `Group`, and any other command as it is."""
+    if isinstance(command, Operation):
+        return OperationCommand(command)
+    if type(command) is not click.Group and not isinstance(command, Operations):
         return command
     commands = {name: _adopted(each) for name, each in command.commands.items()}
     firsts = (line for name in sorted(commands) for line in examples_of(commands[name])[:1])

@@ -13,10 +13,10 @@ import click
 
 from plait.agent.options.config import DEFAULT_FILE, Config
 from plait.agent.options.option import Declared, declared
-from plait.cli.declare import examples_of
 from plait.cli.document import SHARED, commands
 from plait.cli.main import cli
-from plait.cli.rendering.output import FORMS
+from plait.cli.output import FORMS
+from plait.operations.operation import examples_of
 
 _LINK = re.compile(r"\[([^\]]*)\]\([^)]*\)")
 _CODE = re.compile(r"`([^`]*)`")

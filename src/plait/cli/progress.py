@@ -12,7 +12,7 @@ from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppres
 from itertools import cycle
 from typing import Any, TextIO, cast
 
-from plait.cli.rendering.table import printable
+from plait.cli.output import printable
 
 PATIENCE_S = 1.0
 """The time without output after which the line appears."""

@@ -27,8 +27,8 @@ def refuse_repeated(command: click.Command, words: Sequence[str], parent: click.
 
 
 def is_repeatable(option: click.Option) -> bool:
-    """Whether every value of the option counts. A subclass, like `CommaList`, collects its values itself."""
-    return option.multiple or type(option) is not click.Option
+    """Whether every value of the option counts."""
+    return option.multiple or getattr(option, "collects_values", False)
 
 
 def _occurrences(command: click.Command, words: Sequence[str]) -> Iterator[tuple[click.Option, str, str]]:

@@ -6,23 +6,24 @@ shell alias can set defaults.
 
 import os
 import sys
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import click
-from click.core import ParameterSource
 
 from plait.cli import interrupts
-from plait.cli.rendering.output import FORMS, Printer
+from plait.cli.output import FORMS, Printer
+from plait.operations.operation import DEFAULT_PROJECT, Context, Decorated, Operation, is_endless
+from plait.operations.results import Remark, Result
 
 if TYPE_CHECKING:
-    from plait.cli.files import Files
     from plait.diagnose.bundle.recording import Recording
     from plait.intent import Intent
     from plait.model.numbers import Space
+    from plait.operations.files import Files
     from plait.store.api import Reader, Store
 
 CONFIG_FILE = "/etc/plait/plait.toml"
@@ -30,58 +31,38 @@ CLUSTER_FILE = "/etc/plait/cluster.toml"
 """The options that `plait cluster` has written, which override `CONFIG_FILE`."""
 DEFAULT_STORE = "sqlite:///var/lib/plait/plait.db"
 DEFAULT_SOCKET = "/run/plait/agent.sock"
-DEFAULT_PROJECT = "default"
 BUNDLE_SCHEME = "bundle:"
 DEFAULTS = {"store": DEFAULT_STORE, "project": DEFAULT_PROJECT, "socket": DEFAULT_SOCKET}
 SETTINGS = ("store", "project", "socket", "vni_first", "vni_last")
 """The options of the configuration file that count for commands."""
 
 R = TypeVar("R")
-Command = TypeVar("Command", bound=Callable[..., Any])
 
 
-class Page:
-    """A request for the first `size` rows that follow the position `after`.
-
-    A list that reads only these rows sets `is_cut`, and `next` if more rows follow.
-    """
-
-    def __init__(self, after: str, size: int) -> None:
-        self.after = after
-        self.size = size
-        self.is_cut = False
-        self.next: str | None = None
-
-
-class Session:
+class Session(Context):
     """The settings of one call. Nothing is read or opened before it is needed."""
 
     def __init__(self) -> None:
+        super().__init__()
         self.store_option: str | None = None
         self.project_option: str | None = None
         self.output_option: str | None = None
         self.socket_option: str | None = None
-        self.activity = "working"
-        """The present work of the command, for the line that shows its progress."""
-        self.page: Page | None = None
-        """The only part of a list that the caller needs. A list may print more."""
         self._files: dict[Path, dict[str, Any]] | None = None
 
     @cached_property
     def files(self) -> "Files":
         """The files that the command's options name."""
-        from plait.cli.files import Files
+        from plait.operations.files import Files
 
         return Files()
 
     @property
     def store_url(self) -> str:
-        """The store's URL."""
         return self.chosen("store")[0]
 
     @cached_property
     def bundle(self) -> "Recording | None":
-        """The archive of `plait bundle` that the store's URL names, if it names one. Raises StoreError."""
         if not self.store_url.startswith(BUNDLE_SCHEME):
             return None
         from plait.diagnose.bundle.recording import Recording
@@ -95,7 +76,6 @@ class Session:
 
     @property
     def project(self) -> str:
-        """The project that the command works on."""
         return self.chosen_project or DEFAULT_PROJECT
 
     @property
@@ -104,13 +84,7 @@ class Session:
         return self.project_option or os.environ.get("PLAIT_PROJECT") or self._setting("project", str)
 
     @property
-    def doubts_project(self) -> bool:
-        """Whether an empty project counts as a typo in its name."""
-        return True
-
-    @property
     def vnis(self) -> "Space":
-        """The VNIs that networks and routers get without asking for one."""
         from plait.model import entities, numbers
 
         first, last = self._setting("vni_first", int), self._setting("vni_last", int)
@@ -124,9 +98,8 @@ class Session:
         return self.chosen("socket")[0]
 
     @property
-    def is_json(self) -> bool:
-        """Whether a program reads the answer, and no person."""
-        return self.printer.is_data
+    def form(self) -> str:
+        return self.output_option or "table"
 
     @property
     def width(self) -> int | None:
@@ -142,10 +115,28 @@ class Session:
         """Whether a person at a terminal can answer a question."""
         return sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
 
-    @property
+    @cached_property
     def printer(self) -> Printer:
         """The printer of answers, in the form that was asked for."""
-        return Printer(self.output_option or "table", self.width)
+        return Printer(self.form, self.width)
+
+    def send(self, output: Result[Any] | Remark) -> None:
+        self.printer.print(output)
+
+    def names(self, kind: str, incomplete: str) -> list[str]:
+        """Return the names of the objects of a kind that begin like `incomplete`, for the shell."""
+        from plait.cli.complete import names
+
+        return names(self, kind, incomplete)
+
+    def perform(self, operation: Operation, values: Mapping[str, Any]) -> int:
+        """Run an operation, print its result, and return the exit code."""
+        if operation.only_reads_store and not is_endless(values):
+            result = self.read(lambda _: operation.work(self, **values))
+        else:
+            result = self.wait(self._closing_store(operation.work(self, **values)))
+        self.send(result)
+        return result.code
 
     def wait(self, work: Coroutine[Any, Any, R]) -> R:
         """Do `work` that needs no store."""
@@ -155,46 +146,11 @@ class Session:
     def progress(self, ctx: click.Context | None = None) -> AbstractContextManager[None]:
         """Show the `activity` on a terminal once the block takes a second; not for a stream."""
         ctx = ctx or click.get_current_context(silent=True)
-        if not sys.stderr.isatty() or ctx is None or _is_stream(ctx):
+        if not sys.stderr.isatty() or ctx is None or is_endless(ctx.params):
             return nullcontext()
         from plait.cli.progress import shown
 
         return shown(lambda: self.activity)
-
-    def counter(self, what: str, total: int) -> Callable[[int], None]:
-        """Return a function that makes a count the `activity`, like "3/20 ports up"."""
-
-        def count(done: int) -> None:
-            self.activity = f"{done}/{total} {what}"
-
-        count(0)
-        return count
-
-    async def ask(self, what: str, /, **request: Any) -> Any:
-        """Return the answer of this host's agent to a call. Raises ClickException."""
-        from plait.agent.api.calls import CallFailed
-
-        try:
-            return await self.call(what, **request)
-        except CallFailed as error:
-            raise click.ClickException(str(error)) from None
-
-    async def call(self, what: str, /, **request: Any) -> Any:
-        """As `ask`, but raises CallFailed. A bundle has the answer that its host's agent gave."""
-        from plait.agent.api.calls import NoAgent, call
-
-        if self.bundle is None:
-            return await call(self.agent_socket, what, **request)
-        if (answer := self.bundle.answer(what)) is None:
-            raise NoAgent(self.bundle.lack_of_answer(what))
-        return answer
-
-    def refuse_missing_store(self) -> None:
-        """Raise StoreUnavailable if the store is a file that does not exist: it would read as empty."""
-        from plait.store.open import refuse_missing
-
-        if self.bundle is None:
-            refuse_missing(self.store_url)
 
     def open_store(self) -> "Store":
         from plait.store.open import open_store
@@ -204,20 +160,15 @@ class Session:
 
     def run(self, work: "Callable[[Intent], Awaitable[R]]") -> R:
         """Do `work` with the store open. Raises IntentError, Invalid, StoreError."""
-        from plait.intent import Intent
 
         async def call() -> R:
-            store = self.open_store()
-            try:
-                return await self._answer(store, work(Intent(store, project=self.project, vnis=self.vnis)))
-            finally:
-                await store.close()
+            return await work(self.intent)
 
-        return self.wait(call())
+        return self.wait(self._closing_store(call()))
 
     def read(self, work: "Callable[[Reader], Coroutine[Any, Any, R]]") -> R:
         """As `run`, for work that only reads. A store in a file is read without importing an event loop."""
-        from plait.model import checks
+        from plait.intent import Intent
         from plait.store.open import open_file
 
         file = open_file(self.store_url) if self.bundle is None else None
@@ -225,36 +176,23 @@ class Session:
             return self.run(lambda intent: work(intent.store))
         from plait.store.sqlite_reader import at_once
 
-        checks.name(self.project, "project")
+        self.intent = Intent(cast("Store", file), project=self.project)
         try:
             with self.progress():
-                return at_once(self._answer(file, work(file)))
+                return at_once(self.checked(work(file)))
         finally:
+            del self.intent
             file.close()
 
-    def rehearsal(self, store: "Store") -> "Store":
-        """Return a copy of the store as this caller may use it: the API adds the checks of its rights."""
-        return store
-
-    async def _answer(self, store: "Reader", work: Awaitable[R]) -> R:
-        """Return what `work` returns, unless a typo in the store's or the project's name made it empty."""
-        from plait.intent.errors import IntentError, NotFound
-        from plait.intent.lookup.listing import refuse_unknown_project
-
+    async def _closing_store(self, work: Awaitable[R]) -> R:
+        """Return the result of `work`, and close the store if `work` has opened it."""
         try:
-            answer = await work
-            if answer == [] and self.project != DEFAULT_PROJECT and self.doubts_project:
-                await refuse_unknown_project(store, self.project)
-        except IntentError as error:
-            self.refuse_missing_store()
-            if isinstance(error, NotFound):
-                from plait.intent.lookup.suggestions import with_suggestion
-
-                raise await with_suggestion(store, self.project, error) from None
-            raise
-        # Commands that write have created the store by now.
-        self.refuse_missing_store()
-        return answer
+            return await self.checked(work)
+        finally:
+            if self.has_opened_store:
+                store = self.store
+                del self.intent
+                await store.close()
 
     def chosen(self, name: str) -> tuple[str, str]:
         """Return the value of a setting in `DEFAULTS`, and its source: an option, a variable, a file."""
@@ -286,11 +224,6 @@ class Session:
         return None, "default"
 
 
-def _is_stream(ctx: click.Context) -> bool:
-    flags = (each for each in ctx.command.params if {"--watch", "--follow"} & set(each.opts))
-    return any(ctx.params.get(each.name or "") for each in flags)
-
-
 def _read(path: Path) -> dict[str, Any]:
     """Return the options in a file. Refuse unknown ones as the agent does, if they resemble settings."""
     from difflib import get_close_matches
@@ -310,7 +243,7 @@ def _read(path: Path) -> dict[str, Any]:
     return found
 
 
-def shared_options(command: Command) -> Command:
+def shared_options(command: Decorated) -> Decorated:
     """`--store`, `--project`, `-o` and `-q`, which every command understands."""
     store = _option("--store", "store_option", metavar="URL", help="URL of the store; see 'plait --help'.")
     project = _option(
@@ -319,7 +252,7 @@ def shared_options(command: Command) -> Command:
     return store(project(output_options(command)))
 
 
-def output_options(command: Command) -> Command:
+def output_options(command: Decorated) -> Decorated:
     """`-o` and `-q`."""
     forms = click.Choice(FORMS, case_sensitive=False)
     output = _option("-o", "--output", "output_option", type=forms, help="The output format.")
@@ -339,7 +272,7 @@ def _quiet(ctx: click.Context, _: click.Parameter, is_quiet: bool) -> None:
         ctx.ensure_object(Session).output_option = "name"
 
 
-def socket_option(command: Command) -> Command:
+def socket_option(command: Decorated) -> Decorated:
     """`--socket`, for commands that query the agent of this host."""
     return _option(
         "--socket",
@@ -349,30 +282,7 @@ def socket_option(command: Command) -> Command:
     )(command)
 
 
-def wait_options(command: Command, until: str = "the host reports that it is up") -> Command:
-    """`--wait` and `--timeout`, for changes that a host has to apply."""
-    timeout = click.option(
-        "--timeout",
-        "timeout_s",
-        type=float,
-        default=30,
-        show_default=True,
-        metavar="SECONDS",
-        callback=_timeout,
-        help="How long --wait waits at most.",
-    )
-    wait = click.option("--wait", is_flag=True, is_eager=True, help=f"Wait until {until}.")
-    return wait(timeout(command))
-
-
-def _timeout(ctx: click.Context, _: click.Parameter, timeout_s: float) -> float:
-    is_given = ctx.get_parameter_source("timeout_s") is ParameterSource.COMMANDLINE
-    if is_given and not ctx.params.get("wait") and not ctx.resilient_parsing:
-        raise click.UsageError("--timeout limits --wait: add --wait", ctx)
-    return timeout_s
-
-
-def _option(*names: str, **attributes: Any) -> Callable[[Command], Command]:
+def _option(*names: str, **attributes: Any) -> Callable[[Decorated], Decorated]:
     """An option whose value goes to the session."""
 
     def keep(ctx: click.Context, _: click.Parameter, value: str | None) -> None:

@@ -6,9 +6,9 @@ objects that refer to them are only read.
 
 from collections.abc import Iterator, Sequence
 
+from plait.fields.table import fields_of
 from plait.intent import Intent
 from plait.manifest.applying import Application
-from plait.manifest.kinds.fields import fields_of
 from plait.manifest.kinds.objects import HOST_UPLINK, Object
 from plait.manifest.kinds.outside import FloatingObject, PublishedObject
 from plait.manifest.plan.changes import Report

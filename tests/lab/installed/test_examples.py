@@ -15,7 +15,7 @@ import pytest
 from tests.lab.installed.conftest import ROOT, Machine, booted
 from tests.unit.cli.test_help import ALL, calls
 
-from plait.cli.declare import examples_of
+from plait.operations.operation import examples_of
 
 pytestmark = pytest.mark.slow
 

@@ -27,7 +27,6 @@ from tests.lab.outside.north_south import (
 from tests.lab.outside.ways import external
 from tests.support.tiers import flaky
 
-from plait.cli.diagnose.agent_knowledge import knowledge_of_agent
 from plait.cli.session import Session
 from plait.diagnose.probe import Probe
 from plait.diagnose.trace import trace
@@ -47,6 +46,7 @@ from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 from plait.model.policy import Protocol
 from plait.model.services import ServicePort
+from plait.operations.diagnose.agent_knowledge import knowledge_of_agent
 
 FIRST, SECOND, CLIENTS = "h1", "h2", "h3"
 INTERVAL_S = 0.02

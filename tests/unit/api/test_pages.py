@@ -45,10 +45,10 @@ class Counting(Loan):
 class InMemory(Session):
     def __init__(self) -> None:
         super().__init__()
-        self.store = Counting()
+        self.counting = Counting()
 
     def open_store(self):
-        return self.store
+        return self.counting
 
     def refuse_missing_store(self) -> None:
         pass
@@ -114,7 +114,7 @@ def filled(count: int) -> InMemory:
 
 def listed(session: InMemory, capsys, line: str, **paging):
     session.page = pages.needed(**paging)
-    session.store.counts.clear()
+    session.counting.counts.clear()
     cli.main([*line.split(), "-o", "json"], standalone_mode=False, obj=session)
     return pages.answer(json.loads(capsys.readouterr().out), session.page)
 
@@ -135,10 +135,10 @@ def test_a_page_reads_about_its_rows_however_long_the_list_is(capsys, line) -> N
     costs = []
     for session in (filled(12), filled(72)):
         listed(session, capsys, line, limit=2, after=listed(session, capsys, line, limit=2)["next"])
-        costs.append(session.store.counts["keys"])
+        costs.append(session.counting.counts["keys"])
     listed(filled(72), capsys, line)
     assert costs[1] < 2 * costs[0] + 20
-    assert costs[1] < filled(72).store.counts["keys"] / 2
+    assert costs[1] < filled(72).counting.counts["keys"] / 2
 
 
 @pytest.mark.parametrize(

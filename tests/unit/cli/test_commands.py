@@ -9,7 +9,7 @@ import pytest
 
 from plait.cli import document
 from plait.cli.main import run
-from plait.cli.rendering.table import table
+from plait.cli.output import table
 from plait.model.codec import encode
 from plait.model.entities import Contact, FixedAddress, Health, Host, LiveHost, PortState, PortStatus
 from plait.model.external import Exit

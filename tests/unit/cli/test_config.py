@@ -2,7 +2,7 @@
 
 import pytest
 
-from plait.cli.rendering.output import FORMS
+from plait.cli.output import FORMS
 
 
 def test_each_setting_has_its_value_and_source(plait, tmp_path, monkeypatch) -> None:

@@ -9,7 +9,7 @@ import pytest
 from tests.api.tour import KEY
 
 from plait.cli.main import cli
-from plait.cli.remote.protocol import find_command
+from plait.cli.remote.command_line import find_command
 from plait.cli.repeated import is_repeatable
 from plait.cli.session import Session
 

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 import click
 import pytest
 
-from plait.cli.declare import examples_of
 from plait.cli.document import commands
-from plait.cli.files import FileContent
 from plait.cli.main import HEADINGS, cli
 from plait.cli.session import Session
 from plait.cli.suggestions import _COMMANDS
+from plait.operations.files import FileContent
+from plait.operations.operation import examples_of
 
 ALL = {"": cli, **dict(commands("", cli))}
 

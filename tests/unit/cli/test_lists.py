@@ -11,8 +11,8 @@ from contextlib import contextmanager, suppress
 import click
 import pytest
 
-from plait.cli.selection import Selection
 from plait.model.checks import Invalid
+from plait.operations.selection import Selection
 
 from .living import say_up
 from .made_once import made_once

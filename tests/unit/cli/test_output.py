@@ -13,12 +13,11 @@ import msgspec
 import pytest
 import yaml
 
-from plait.cli.declare import answer_of
-from plait.cli.rendering.output import FORMS, to_json
-from plait.cli.rendering.table import cell, table
-from plait.cli.rendering.yaml_text import to_yaml
+from plait.cli.output import FORMS, cell, table
 from plait.model.codec import encode
 from plait.model.entities import Health, PortState, PortStatus
+from plait.operations.results import to_json
+from plait.operations.yaml_text import to_yaml
 from plait.store import keys
 from plait.store.api import Put
 
@@ -79,7 +78,8 @@ READS = (
 
 def test_answers_are_of_their_declared_types_and_alike_in_yaml(world) -> None:
     for line in (*WRITES, *READS):
-        answer, kind = world(*line.split(), "-o", "json").json, answer_of(ALL[parsed(line.split())])
+        answer, command = world(*line.split(), "-o", "json").json, ALL[parsed(line.split())]
+        kind = command.operation.value_type if hasattr(command, "operation") else command.callback.answer
         # Converting drops the fields that are not declared.
         assert msgspec.convert(answer, kind) == answer, line
         assert msgspec.json.schema(kind)

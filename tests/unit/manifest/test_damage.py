@@ -11,7 +11,6 @@ from tests.unit.manifest.stores import project
 from tests.unit.manifest.verdicts import passing
 from tests.unit.manifest.worlds import SEEDS, world
 
-from plait.cli.rendering import plans
 from plait.intent import Intent
 from plait.manifest.applying import Application
 from plait.manifest.kinds.entities import Entities
@@ -20,6 +19,7 @@ from plait.manifest.project import Project
 from plait.manifest.text import reading
 from plait.model.checks import Invalid
 from plait.model.entities import Port
+from plait.operations.project import plans
 
 Damage = Callable[[list[str], int], list[str]]
 

@@ -11,11 +11,11 @@ from tests.unit.manifest.stores import apply, export, project, revision
 from tests.unit.manifest.verdicts import disturbed_by
 from tests.unit.manifest.worlds import SEEDS, world
 
-from plait.cli.rendering.yaml_text import to_yaml
 from plait.intent import audit
 from plait.manifest.applying import Disturbing
 from plait.manifest.plan import commits
 from plait.manifest.text.schema import schema
+from plait.operations.yaml_text import to_yaml
 from plait.store.api import StoreUnavailable
 
 SCHEMA = jsonschema.Draft7Validator(schema())

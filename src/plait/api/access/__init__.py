@@ -1,1 +1,1 @@
-"""Access to the API: tokens, rates, the rights of each role, and the audit log."""
+"""Access to the API: tokens, rates, and the audit log."""

@@ -6,7 +6,7 @@ request is refused if its line can't be kept.
 
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -36,7 +36,7 @@ class Entry:
     caller: Caller
     address: str
     project: str | None
-    command: list[str]
+    command: Sequence[str]
     commits: list[tuple[Revision | None, list[Edit]]] = field(default_factory=list)
 
 

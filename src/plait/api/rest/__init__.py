@@ -1,1 +1,1 @@
-"""REST: requests become command lines, and answers become responses."""
+"""REST: requests become orders for operations, and results become responses."""

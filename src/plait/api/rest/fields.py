@@ -1,4 +1,4 @@
-"""The fields of a request, derived from the options and arguments of a command.
+"""The fields of a request, derived from the options and arguments of an operation.
 
 --lease 1h                     "lease": "1h"
 --subnet A --subnet B          "subnets": ["A", "B"] in a body, ?subnet=A&subnet=B in a query
@@ -6,41 +6,43 @@
 --ingress, --egress            "direction": "ingress" or "egress"
 --host H, --no-host            "host": "H" or null, as in a merge patch (RFC 7396)
 --user-data FILE               "user_data": the file's text
+
+In a body, a repeatable option has the name that its declaration gives to its parameter.
 """
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 import msgspec
 
 from plait.api.problems import Malformed
-from plait.cli.files import File, FileContent
-from plait.cli.parameters import CommaList, OneOf, ProtocolName, Written
+from plait.operations.files import File, FileContent
+from plait.operations.parameters import Clearable, CommaList, OneOf, ProtocolName, Written
 
-_UNCOUNTED = ("dns", "ntp", "search", "multicast", "inside", "from", "to", "through")
 _ALSO_NUMBERS = ("dscp", "family", "icmp_type", "number", "ports")
 """Fields that are text on the command line, and may be numbers in answers or files."""
-_CLEARED_BY = {
-    "mtu": "--auto-mtu",
-    "title": "--title=",
-    "import_targets": "--import-target=",
-    "export_targets": "--export-target=",
-}
-"""Fields that no flag `--no-…` clears."""
+
+
+class Given(NamedTuple):
+    """A value that a request gives to a parameter, and the word that would give it on a command line."""
+
+    param: click.Parameter
+    value: str | bool | File
+    word: str
 
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """`clears`: the word for null or an empty list, if the field can be cleared."""
+    """`clearing`: the meaning of null or an empty list, if the field can be cleared."""
 
     name: str
     param: click.Parameter
     is_list: bool
     is_required: bool
-    clears: str | None = None
+    clearing: Given | None = None
 
     @property
     def item_type(self) -> Any:
@@ -66,12 +68,12 @@ class Field:
         """Return how a message names this field, for each of its options."""
         named = {each: repr(self.name) for each in self.param.opts if each.startswith("--")}
         named |= dict.fromkeys(self.param.secondary_opts, f"'{self.name}' = false")
-        if self.clears is not None and not self.clears.endswith("="):
-            named[self.clears] = f"'{self.name}' = null"
+        if self.clearing is not None and self.clearing.param is not self.param:
+            named[self.clearing.word] = f"'{self.name}' = null"
         return named
 
     def schema(self) -> dict[str, Any]:
-        """Return the JSON schema. It only states limits: the command checks them, with a better message."""
+        """Return the JSON schema. It only states limits: the operation checks them, with a better message."""
         schema, kind = msgspec.json.schema(self.item_type), self.param.type
         if isinstance(kind, click.Choice) and self.item_type is str:
             schema["enum"] = list(kind.choices)
@@ -89,7 +91,7 @@ class Field:
             schema = {"anyOf": [*schema["anyOf"], {"type": "array", "items": schema, "minItems": 1}]}
         if self.is_list:
             schema = {"type": "array", "items": schema}
-        if self.clears is not None:
+        if self.clearing is not None:
             schema = {"anyOf": [schema, {"type": "null"}]}
         text = getattr(self.param, "help", None) or f"{self.name.upper()} of the command."
         return schema | {
@@ -103,23 +105,25 @@ class Field:
         values = [_from_text(text) if self.item_type in (bool, int, float) else text for text in texts]
         return values if self.is_list else values[0]
 
-    def words(self, value: Any, files: dict[str, Sequence[File]]) -> Iterator[str]:
-        """Yield the command line's words for a value, and add their `files`. Raises Malformed."""
-        if self.clears is not None and value in (None, []):
-            yield self.clears
+    def given(self, value: Any) -> Iterator[Given]:
+        """Yield the values of the parameter for a value of the field. Raises Malformed."""
+        if self.clearing is not None and value in (None, []):
+            yield self.clearing
             return
         for number, item in enumerate(self._items(value)):
             if isinstance(item, bool):
-                yield from self.param.opts[:1] if item else self.param.secondary_opts[:1]
+                flags = self.param.opts if item else self.param.secondary_opts
+                yield from (Given(self.param, item, flag) for flag in flags[:1])
                 continue
-            text = str(item)
+            text, file = str(item), None
             if isinstance(self.param.type, FileContent):
                 text = f"{self.name}[{number}]" if self.is_list else self.name
                 content = (
                     item.encode() if isinstance(item, str) else msgspec.json.format(msgspec.json.encode(item))
                 )
-                files[text] = [File(text, content)]
-            yield text if isinstance(self.param, click.Argument) else f"{_long(self.param)}={text}"
+                file = File(text, content)
+            word = text if isinstance(self.param, click.Argument) else f"{_long(self.param)}={text}"
+            yield Given(self.param, file or text, word)
 
     def _items(self, value: Any) -> list[Any]:
         # An empty list is refused here: without the option, a rule would match every port.
@@ -131,8 +135,9 @@ class Field:
 class _OneOfFlags(Field):
     """Several flags that set one value."""
 
-    def words(self, value: Any, files: dict[str, Sequence[File]]) -> Iterator[str]:
-        yield f"--{self.param.type.convert(self._items(value)[0], self.param, None)}"
+    def given(self, value: Any) -> Iterator[Given]:
+        choice = self.param.type.convert(self._items(value)[0], self.param, None)
+        yield Given(self.param, choice, f"--{choice}")
 
 
 def converted(name: str, value: Any, kind: Any) -> Any:
@@ -162,16 +167,22 @@ def of_query(options: Sequence[click.Parameter]) -> list[Field]:
 
 
 def of_body(options: Sequence[click.Parameter]) -> list[Field]:
-    flags = {_long(each) for each in options if _is_flag(each)}
-    fields = []
-    for field in of_query(options):
-        name = _plural(field.name) if field.is_list else field.name
-        negations = flags.intersection(f"--no-{each}".replace("_", "-") for each in (field.name, name))
-        clears = next(iter(negations), _CLEARED_BY.get(name))
-        is_known = clears is not None and (clears in flags or clears.endswith("="))
-        fields.append(replace(field, name=name, clears=clears if is_known else None))
-    folded = {field.clears for field in fields}
-    return [field for field in fields if _long(field.param) not in folded]
+    """Return the fields of a body. A flag that clears a setting is the value null of that setting's field."""
+    clearing: dict[click.Parameter, Given] = {
+        each: _clearing(each) for each in options if isinstance(each, Clearable)
+    }
+    flags = {each.cleared_by for each in options if isinstance(each, Clearable)}
+    return [
+        replace(
+            field, name=field.param.name if field.is_list else field.name, clearing=clearing.get(field.param)
+        )
+        for field in of_query([each for each in options if each not in flags])
+    ]
+
+
+def _clearing(option: Clearable) -> Given:
+    flag = option.cleared_by
+    return Given(option, "", f"{_long(option)}=") if flag is None else Given(flag, True, _long(flag))
 
 
 def _is_flag(param: click.Parameter) -> bool:
@@ -180,10 +191,6 @@ def _is_flag(param: click.Parameter) -> bool:
 
 def _long(option: click.Parameter) -> str:
     return next(each for each in option.opts if each.startswith("--"))
-
-
-def _plural(name: str) -> str:
-    return name if name in _UNCOUNTED else f"{name}es" if name.endswith("s") else f"{name}s"
 
 
 def _from_text(text: str) -> Any:

@@ -1,33 +1,40 @@
-"""Requests that run a command: a resource, or a whole command line."""
+"""Requests that run an operation: a resource, or a whole command line."""
 
 import json
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Collection
+from collections.abc import AsyncGenerator, Callable, Collection, Iterator
 from contextlib import aclosing
 from typing import Any, TypeVar
 
 import msgspec
 from starlette.responses import Response, StreamingResponse
 
-from plait.api.http import Exchange, json_response, problem_response
-from plait.api.problems import Changed, Malformed, WrongMediaType, reworded
+from plait.api.http import Exchange, problem_response
+from plait.api.problems import EXPECTED, Changed, Forbidden, Malformed, WrongMediaType, problem_of, reworded
+from plait.api.protocol import Call, Exit, Output
+from plait.api.resources import resource_of
 from plait.api.rest import pages
 from plait.api.rest.operations import Operation, refuse_unknown
 from plait.api.running.etags import Subject
-from plait.api.running.runner import Ending, Frames, Order, Runner
-from plait.cli.remote.protocol import Call, Output
+from plait.api.running.orders import Ending, Order, ParsedLine, Terminal, Terminals, failed
+from plait.api.running.runner import Frame, Frames, Runner
 from plait.model.slips import misspelt
+from plait.operations.files import File
+from plait.operations.operation import Page
+from plait.operations.results import Remark, Result, to_json
 
 T = TypeVar("T")
-Frame = Output | Ending | None
 
+_FEW_VALUES = 64
+_BULK = ("count", "force")
+"""A request with more values, or with one of these fields, may concern many objects."""
 _JSON = ("application/json", "application/merge-patch+json")
 _DECODER = msgspec.json.Decoder(float_hook=lambda text: int(n) if (n := float(text)).is_integer() else n)
 """For JSON Schema, 1400.0 is an integer."""
 
 
 async def resource(runner: Runner, operation: Operation, exchange: Exchange) -> Response:
-    """Answer with the command's JSON; if it follows or watches, with an event for each line."""
+    """Answer with the operation's value; if it follows or watches, with an event for each value."""
     request, known = exchange.request, operation.query
     refuse_misplaced(exchange, query=known, body=operation.field_names if operation.has_body else None)
     query = {
@@ -35,7 +42,7 @@ async def resource(runner: Runner, operation: Operation, exchange: Exchange) -> 
     }
     paging = {name: query.pop(name) for name in list(query) if name not in operation.fields}
     values = _body(exchange, dict[str, Any]) if operation.has_body else query
-    call = operation.call(request.path_params, values)
+    given = operation.given(request.path_params, values)
     streams_by = [name for name in operation.streams_by if values.get(name)]
     if streams_by and paging:
         raise Malformed(
@@ -43,32 +50,102 @@ async def resource(runner: Runner, operation: Operation, exchange: Exchange) -> 
         )
     subject = _subject(operation, exchange)
     page = pages.needed(**paging)
-    frames = runner.run(Order(call, exchange.caller, exchange.address, subject, page))
+    try:
+        parameters = operation.values(given)
+    except EXPECTED as error:
+        return problem_response(reworded(problem_of(error), operation.in_fields))
+    order = Order(
+        resource=operation.resource,
+        values=parameters,
+        project=request.path_params.get("project"),
+        words=operation.words(given),
+        files=[each.value for each in given if isinstance(each.value, File)],
+        caller=exchange.caller,
+        address=exchange.address,
+        encoder=_Json(operation, page),
+        subject=subject,
+        page=page,
+        is_brief=operation.resource.is_brief
+        and len(given) <= _FEW_VALUES
+        and not any(map(values.get, _BULK)),
+    )
+    frames = runner.run(order)
     if streams_by:
         first = await anext(frames)
         if isinstance(first, Ending) and first.problem is not None:
             await frames.aclose()
             return problem_response(reworded(first.problem, operation.in_fields))
         return StreamingResponse(_encoded(first, frames, _events), media_type="text/event-stream")
-    *printed, ending = [frame async for frame in frames]
+    *outputs, ending = [frame async for frame in frames]
     assert isinstance(ending, Ending)
     if ending.problem is not None:
         return problem_response(reworded(ending.problem, operation.in_fields))
-    answer = msgspec.json.decode(
-        b"".join(each.data for each in printed if isinstance(each, Output) and not each.is_error)
-    )
-    response = json_response(pages.answer(answer, page) if operation.is_list else answer, operation.status)
+    body = b"".join(each.data for each in outputs if isinstance(each, Output))
+    response = Response(body, operation.status, media_type="application/json")
     if ending.revision is not None:
         response.headers["ETag"] = f'"{ending.revision}"'
     return response
 
 
-async def command_line(runner: Runner, exchange: Exchange) -> Response:
+class _Json:
+    """The encoder of REST. It leaves remarks out."""
+
+    form = "json"
+
+    def __init__(self, operation: Operation, page: Page | None) -> None:
+        self._is_list = operation.is_list
+        self._page = page
+
+    def encode(self, output: Result[Any] | Remark) -> Iterator[Output]:
+        if isinstance(output, Remark):
+            return
+        if output.is_streamed:
+            yield Output(to_json(output.value, indent=None).encode(errors="backslashreplace"))
+        else:
+            value = pages.answer(output.value, self._page) if self._is_list else output.value
+            yield Output(msgspec.json.encode(value) + b"\n")
+
+    def failure(self, error: Exception) -> tuple[str, int]:
+        return str(error), 1
+
+
+async def command_line(runner: Runner, terminals: Terminals, exchange: Exchange) -> Response:
     """Run a command line, as `plait` does with PLAIT_SERVER. Each line of the answer is one object."""
     refuse_misplaced(exchange, body=Call.__struct_fields__)
     _refuse_conditions(exchange, "If-Match", "If-None-Match")
-    frames = runner.run(Order(_body(exchange, Call), exchange.caller, exchange.address))
+    call = _body(exchange, Call)
+    frames = _of_call(runner, terminals(call), call, exchange)
     return StreamingResponse(_encoded(await anext(frames), frames, _line), media_type="application/x-ndjson")
+
+
+def _of_call(runner: Runner, terminal: Terminal, call: Call, exchange: Exchange) -> Frames:
+    """Return the output of a command line. It has the rights of the resource of its operation."""
+    try:
+        line = terminal.parse()
+        if not isinstance(line, ParsedLine):
+            return _frames(*line, Ending(Exit(0)))
+        if (resource := resource_of(line.operation, line.values)) is None:
+            raise Forbidden(
+                f"'plait {line.name}' is not available through the API", "run it on the host itself"
+            )
+    except Exception as error:
+        return _frames(failed(error, terminal, exchange.caller))
+    order = Order(
+        resource=resource,
+        values=line.values,
+        project=line.project or call.project,
+        words=call.args,
+        files=[file for each in call.files.values() for file in each],
+        caller=exchange.caller,
+        address=exchange.address,
+        encoder=terminal,
+    )
+    return runner.run(order)
+
+
+async def _frames(*frames: Frame) -> Frames:
+    for frame in frames:
+        yield frame
 
 
 def refuse_misplaced(
@@ -144,8 +221,8 @@ def _line(frame: Frame) -> bytes:
 
 def _events(frame: Frame) -> bytes:
     match frame:
-        case Output(is_error=False):
-            return b"".join(b"data: %s\n\n" % line for line in frame.data.splitlines())
+        case Output():
+            return b"data: %s\n\n" % frame.data
         case Ending(problem=problem) if problem is not None:
             return b"event: problem\ndata: %s\n\n" % msgspec.json.encode(problem)
     return b":\n\n"

@@ -1,4 +1,4 @@
-"""The OpenAPI 3.1 document, generated from the commands: their help, options and answers."""
+"""The OpenAPI 3.1 document, generated from the operations: their help, parameters and results."""
 
 import inspect
 import re
@@ -11,11 +11,11 @@ import msgspec
 
 from plait.api import problems
 from plait.api.access.tokens import Caller
-from plait.api.live import Topology
+from plait.api.live.messages import Topology
 from plait.api.live.verdict import Verdict
+from plait.api.protocol import Call
 from plait.api.resources import ROOT
 from plait.api.rest.operations import Operation
-from plait.cli.remote.protocol import Call
 
 Json = dict[str, Any]
 

@@ -1,26 +1,24 @@
-"""A resource together with its command: its fields, its answer, and the command line for a request."""
+"""An operation as REST has it: its fields, its answer, and the values of its parameters for a request."""
 
 import re
 from collections.abc import Collection, Mapping, Sequence
+from functools import cached_property
 from types import UnionType
 from typing import Any, get_args, get_origin
 
 import click
+from click.core import ParameterSource
 
 from plait.api.problems import Malformed
 from plait.api.resources import P, Resource
 from plait.api.rest import fields, pages
 from plait.api.rest.synonyms import synonyms_of, translated
-from plait.api.running.runner import ENDLESS
-from plait.cli.declare import answer_of
-from plait.cli.files import File
-from plait.cli.main import cli
-from plait.cli.remote.protocol import Call, find_command
-from plait.cli.session import Session
 from plait.model.checks import Invalid
 from plait.model.slips import keyword_question
+from plait.operations.operation import ENDLESS
+from plait.operations.parameters import CommaList
 
-_NOT_FIELDS = ("--store", "--socket", "--project", "--output", "--quiet", "--verbose")
+_NOT_FIELDS = ("--socket", "--verbose")
 """Options that the server decides, or that only shape text."""
 _OPTION_OR_QUOTE = re.compile(r"'--[a-z0-9-]+'|(?<!\w)'[^']*'(?!\w)|`[^`]*`|(?<![\w-])--[a-z0-9-]+")
 """An option in a message, or a quoted value or command, whose options stay as they are."""
@@ -30,18 +28,17 @@ class Operation:
     """`placeholders`: the names in the path, without the project."""
 
     def __init__(self, resource: Resource) -> None:
-        line = find_command(cli, resource.command.split(), Session())
         self.resource = resource
-        self.command = line.command
-        self.answer: Any = answer_of(line.command) or Any
+        self.command = resource.operation
+        self.answer: Any = resource.operation.value_type
         self.placeholders: list[str] = re.findall(r"\{(\w+)", resource.path.removeprefix(P))
         self.has_body = resource.method in ("POST", "PUT", "PATCH")
         self.is_list = resource.method == "GET" and _is_list(self.answer)
-        self.status = 201 if line.name.endswith(("create", "add")) or line.name == "publish" else 200
-        self.fields = {
-            each.name: each for each in self._fields(line.rest) if each.name not in resource.without
-        }
-        self.streams_by = [name for name in self.fields if f"--{name}" in ENDLESS]
+        self.status = 201 if self.command.name in ("create", "add", "publish") else 200
+        self._arguments = [each for each in self.command.params if isinstance(each, click.Argument)]
+        self._fixed = [word for word in resource.fixed if not word.startswith("--")]
+        self.fields = {each.name: each for each in self._fields() if each.name not in resource.without}
+        self.streams_by = [name for name, each in self.fields.items() if each.param.name in ENDLESS]
         self.synonyms = {each.name: each for each in synonyms_of(resource.command)}
 
     @property
@@ -52,11 +49,11 @@ class Operation:
     def takes_null_as_default(self, field: fields.Field) -> bool:
         """Whether null means that the field is left out: in a new object, as in files and answers."""
         return self.resource.method in ("POST", "PUT") and not (
-            field.clears or field.is_required or field.is_switch
+            field.clearing or field.is_required or field.is_switch
         )
 
     def in_fields(self, message: str) -> str:
-        """Return a command's message with the names of fields in the place of its options."""
+        """Return an operation's message with the names of fields in the place of its options."""
         named = {option: name for each in self.fields.values() for option, name in each.spellings().items()}
         return _OPTION_OR_QUOTE.sub(lambda found: named.get(found[0].strip("'"), found[0]), message)
 
@@ -66,8 +63,8 @@ class Operation:
         paging = {each.name: each for each in pages.FIELDS} if self.is_list else {}
         return {} if self.has_body else self.fields | paging
 
-    def call(self, path: Mapping[str, str], values: Mapping[str, Any]) -> Call:
-        """Return the command line for a request. No value can become an option. Raises Malformed, Invalid."""
+    def given(self, path: Mapping[str, str], values: Mapping[str, Any]) -> list[fields.Given]:
+        """Return the values that a request gives to the operation's parameters. Raises Malformed, Invalid."""
         self._refuse_unknown(values)
         values = {
             name: value
@@ -80,17 +77,53 @@ class Operation:
                 "no field is true, so nothing would be removed",
                 "set the fields of the parts to remove to true",
             )
-        files: dict[str, Sequence[File]] = {}
-        options, arguments = ["--output=json"], [path[name] for name in self.placeholders]
+        first = zip(
+            self._arguments[len(self._fixed) :], (path[name] for name in self.placeholders), strict=False
+        )
+        given = [fields.Given(argument, text, text) for argument, text in first]
         for name, field in self.fields.items():
-            if values.get(name) == [] and field.clears is None and self.resource.method == "PATCH":
+            if values.get(name) == [] and field.clearing is None and self.resource.method == "PATCH":
                 raise Invalid(f"field {name!r} can't be cleared: give at least one value, or leave it out")
             if name in values:
-                words = arguments if isinstance(field.param, click.Argument) else options
-                words.extend(field.words(values[name], files))
+                given.extend(field.given(values[name]))
             elif field.is_required:
                 raise Malformed(f"field {name!r} is missing", "add it")
-        return Call([*self.resource.command.split(), *options, "--", *arguments], files, path.get("project"))
+        return given
+
+    def words(self, given: Sequence[fields.Given]) -> list[str]:
+        """Return the command line that is equivalent to a request."""
+        arguments = [each.word for each in given if isinstance(each.param, click.Argument)]
+        options = [each.word for each in given if isinstance(each.param, click.Option)]
+        return [*self.resource.command.split(), "--output=json", *options, "--", *arguments]
+
+    def values(self, given: Sequence[fields.Given]) -> dict[str, Any]:
+        """Return the values of all parameters, converted as for a command. Raises UsageError, Invalid."""
+        lists: dict[click.Parameter, list[Any]] = {}
+        for each in given:
+            lists.setdefault(each.param, []).append(each.value)
+        # A required parameter refuses an empty list.
+        lists |= {
+            each.param: [] for each in self.fields.values() if each.is_required and each.param not in lists
+        }
+        ctx = click.Context(self.command)
+        ctx.params = dict(self._defaults)
+        for param in sorted(lists, key=lambda each: (not each.is_eager, isinstance(each, click.Argument))):
+            assert param.name is not None
+            is_list = param.multiple or param.nargs != 1 or isinstance(param, CommaList)
+            ctx.set_parameter_source(param.name, ParameterSource.COMMANDLINE)
+            try:
+                ctx.params[param.name] = param.process_value(
+                    ctx, lists[param] if is_list else lists[param][0]
+                )
+            except click.BadParameter as error:
+                error.ctx, error.param = ctx, error.param or param
+                raise
+        return ctx.params
+
+    @cached_property
+    def _defaults(self) -> dict[str, Any]:
+        """The values of a request without fields."""
+        return self.command.make_context(None, list(self.resource.fixed), resilient_parsing=True).params
 
     def _refuse_unknown(self, values: Mapping[str, Any]) -> None:
         known, answered = self.field_names, _answered(self.answer)
@@ -102,18 +135,17 @@ class Operation:
             )
         refuse_unknown(values, known)
 
-    def _fields(self, fixed: Sequence[str]) -> list[fields.Field]:
-        params = self.command.params
-        taken = len(self.placeholders) + sum(not word.startswith("--") for word in fixed)
-        arguments = [fields.of_argument(each) for each in params if isinstance(each, click.Argument)][taken:]
+    def _fields(self) -> list[fields.Field]:
+        taken = len(self._fixed) + len(self.placeholders)
+        arguments = [fields.of_argument(each) for each in self._arguments[taken:]]
         if parts := self.resource.arguments:
             arguments = [fields.Field(name, arguments[0].param, False, name == parts[-1]) for name in parts]
         options = [
             each
-            for each in params
+            for each in self.command.params
             if isinstance(each, click.Option)
             and not each.hidden
-            and {*_NOT_FIELDS, *fixed}.isdisjoint(each.opts)
+            and {*_NOT_FIELDS, *self.resource.fixed}.isdisjoint(each.opts)
         ]
         return arguments + (fields.of_body(options) if self.has_body else fields.of_query(options))
 

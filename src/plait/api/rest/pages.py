@@ -12,7 +12,7 @@ import msgspec
 
 from plait.api.problems import Malformed
 from plait.api.rest import fields
-from plait.cli.session import Page
+from plait.operations.operation import Page
 
 FIELDS = fields.of_query(
     [

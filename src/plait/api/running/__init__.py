@@ -1,1 +1,1 @@
-"""Commands that run for a caller of the API, each in a thread and with its own view of the store."""
+"""Operations that run for a caller of the API, each with its own view of the store."""

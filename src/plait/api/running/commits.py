@@ -5,8 +5,8 @@ from collections.abc import Sequence
 
 from plait.api.access.audit import Entry
 from plait.api.access.edits import edits_of
-from plait.api.access.rights import check_edit
 from plait.api.problems import Changed
+from plait.api.rights import check_edit
 from plait.api.running.loan import Loan
 from plait.intent.lookup.outside import external_networks
 from plait.model.numbers import Space

@@ -1,17 +1,17 @@
 """The store as a token of one project sees it.
 
-Commands work within their project, but their checks read further: an address may be taken by another project,
-and a packet's path may enter one. So these objects stay in the store, and lose what identifies them.
+Operations work within their project, but their checks read further: another project may have an address, and
+a packet's path may enter one. So these objects stay in the store, and lose what identifies them.
 
 Rule 1: another project's object is read with its id for a name, and without its title and project.
-Rule 2: these ids are removed from all output and from all errors.
+Rule 2: these ids are removed from every value of a result and from all errors, before they are encoded.
 Rule 3: external networks are public. A router is visible to its peers, and to a caller that knows its name.
 """
 
 import re
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
-from typing import Any
+from typing import Any, TypeVar, cast
 
 import msgspec
 
@@ -35,6 +35,8 @@ from plait.store.api import (
 )
 from plait.store.kinds import type_at
 
+T = TypeVar("T")
+
 CONCEALED = "(of another project)"
 
 _ID = re.compile(r"('?)(?:others?/)?\b([0-9a-f]{8})(?:[0-9a-f]{8})?\b\1")
@@ -46,7 +48,7 @@ _BLANK = {"title": "", "hostname": None, "aliases": ()}
 
 
 class Concealing(Loan):
-    """A store that hides other projects' objects. `request`: the text of the command line and its files."""
+    """A store that hides other projects' objects. `request`: the text of the request and its files."""
 
     def __init__(self, store: Store, project: str, request: str) -> None:
         super().__init__(store)
@@ -56,14 +58,28 @@ class Concealing(Loan):
         self._concealed: set[str] = set()
         self._originals: dict[Write, Write] = {}
 
-    def redact(self, text: str) -> str:
-        """Return `text` without the ids of the objects that were concealed."""
+    def conceal(self, value: T) -> T:
+        """Return a value without the ids of the objects that were concealed. Raises TypeError."""
+        return cast(T, self._without_ids(value)) if self._concealed else value
 
-        def replace(found: re.Match[str]) -> str:
-            id = found[0].strip("'").rpartition("/")[2]
-            return CONCEALED if id in self._concealed or found[2] in self._concealed else found[0]
+    def _without_ids(self, value: object) -> object:
+        match value:
+            case str():
+                return _ID.sub(self._replacement, value)
+            case None | bool() | int() | float() | bytes():
+                return value
+            case Mapping():
+                return {self._without_ids(key): self._without_ids(each) for key, each in value.items()}
+            case list():
+                return [self._without_ids(each) for each in value]
+            case tuple():
+                return getattr(type(value), "_make", tuple)(map(self._without_ids, value))
+        # An unknown type could contain an id.
+        raise TypeError(f"a result has a {type(value).__name__}, which can't be concealed")
 
-        return _ID.sub(replace, text) if self._concealed else text
+    def _replacement(self, found: re.Match[str]) -> str:
+        id = found[0].strip("'").rpartition("/")[2]
+        return CONCEALED if id in self._concealed or found[2] in self._concealed else found[0]
 
     async def snapshot(self, prefix: str) -> Snapshot:
         return await self._seen(await self._store.snapshot(prefix))

@@ -1,4 +1,4 @@
-"""The server's store, lent to the thread of one command."""
+"""The server's store, lent to one operation."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence

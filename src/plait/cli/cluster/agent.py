@@ -15,10 +15,10 @@ import click
 from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError, declared
 from plait.cli import interrupts
-from plait.cli.declare import examples
-from plait.cli.rendering.output import Headline
-from plait.cli.rendering.table import printable
+from plait.cli.output import printable
 from plait.cli.session import Session, output_options
+from plait.operations.operation import examples
+from plait.operations.results import Headline
 
 if TYPE_CHECKING:
     from plait.agent.wiring.driver import Extension

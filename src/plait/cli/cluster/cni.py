@@ -6,10 +6,9 @@ from pathlib import Path
 
 import click
 
-from plait.cli.complete import names_of
-from plait.cli.declare import examples
-from plait.cli.rendering.output import remark
+from plait.cli.output import remark
 from plait.cli.session import Session, shared_options
+from plait.operations.operation import examples, names_of
 
 PLUGIN = "plait-cni"
 CAPABILITIES = ("ips", "mac", "aliases", "bandwidth")

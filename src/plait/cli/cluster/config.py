@@ -8,12 +8,13 @@ import click
 
 from plait.agent.options.config import Config, load, sources
 from plait.agent.options.option import HIDDEN, ConfigError, declared
-from plait.cli.declare import answers, examples
-from plait.cli.rendering.output import Columns
+from plait.cli.declare import answers
 from plait.cli.session import DEFAULTS, Session, shared_options, socket_option
 from plait.model.entities import MAX_VNI
 from plait.model.numbers import FIRST_VNI
 from plait.model.slips import keyword_question
+from plait.operations.operation import examples
+from plait.operations.results import Columns, tabulated
 from plait.store.open import without_password
 
 Value = str | bool | float | list[str] | None
@@ -59,7 +60,7 @@ def show(session: Session, names: tuple[str, ...], changed: bool) -> None:
             remedy = keyword_question(name, rows) or "'plait config show' lists all settings"
             raise click.ClickException(f"there is no setting {name!r}: {remedy}")
     shown = [rows[name] for name in wanted if not changed or rows[name]["source"] != "default"]
-    session.printer.listing(shown, Columns(("name", "value", "source")))
+    session.send(tabulated(shown, Columns(("name", "value", "source"))))
 
 
 def _of_commands(session: Session) -> Iterator[SettingRow]:

@@ -5,21 +5,23 @@ import os
 import socket
 import sys
 import time
-from collections import Counter
 from pathlib import Path
 from typing import Any, TypedDict
 
 import click
 
 from plait.cli import interrupts
-from plait.cli.declare import answers, examples
-from plait.cli.rendering.output import Columns, remark
+from plait.cli.declare import answers
+from plait.cli.lazy import extended
+from plait.cli.output import remark
 from plait.cli.session import Session, output_options, shared_options
 from plait.controller.options import AUTHORITY_FOLDER, GRACE_S, LEASE_TTL_S, SOCKET_FOLDER, Options
 from plait.intent import Intent
-from plait.intent.cluster.pool import Pool, read_pool
 from plait.model import checks
 from plait.model.pool import DATAPATHS, OPENFLOW_PORT, OVSDB_PORT, AgentlessHost
+from plait.operations.cluster import hosts
+from plait.operations.cluster.membership import controllers
+from plait.operations.operation import examples
 
 _FOLDER = click.Path(path_type=Path, file_okay=False)
 _PORT = click.IntRange(1, 65535)
@@ -31,17 +33,6 @@ _authority_option = click.option(
     show_default=True,
     help="The folder of the pool's certificate authority (CA). All controllers need the same files.",
 )
-
-
-class ControllerRow(TypedDict):
-    """A running controller: how many hosts it drives, how many connect to it, and its targets."""
-
-    name: str
-    drives: int
-    callers: int
-    openflow: str
-    ovsdb: str
-    version: str
 
 
 class AddedHost(TypedDict):
@@ -185,29 +176,7 @@ def init(session: Session, authority: Path) -> None:
     )
 
 
-@controller.command(name="list", epilog=examples("plait controller list"))
-@shared_options
-@answers(list[ControllerRow])
-@click.pass_obj
-def list_(session: Session) -> None:
-    """List the running controllers."""
-    columns = Columns(("name", "drives", "callers", "openflow", "ovsdb"), wide=("version",))
-    session.printer.listing(_rows(session.read(read_pool)), columns)
-
-
-def _rows(pool: Pool) -> list[ControllerRow]:
-    loads = Counter(pool.claims.values())
-    return [
-        {
-            "name": name,
-            "drives": loads[name],
-            "callers": len(each.callers),
-            "openflow": each.openflow_target,
-            "ovsdb": each.ovsdb_target,
-            "version": each.version,
-        }
-        for name, each in sorted(pool.controllers.items())
-    ]
+controller.add_command(controllers)
 
 
 @click.command(epilog=examples("plait host add h4 --underlay-address 192.0.2.4"))
@@ -299,3 +268,6 @@ def add(
         remark(f"{host.name} lacks, without an agent: {'; '.join(host.lacks)}")
         remark(f"move the files in {folder} to {ON_HOST} on {host.name}, and run there:")
     session.printer.answer(added, printed)
+
+
+host = extended(hosts.host, add)

@@ -7,11 +7,11 @@ from pathlib import Path
 import click
 
 from plait.cli import interrupts
-from plait.cli.declare import examples
-from plait.cli.rendering.output import remark
-from plait.cli.rendering.table import printable
+from plait.cli.output import printable, remark
 from plait.cli.session import Session, output_options, shared_options
 from plait.input_file import read_text
+from plait.operations.operation import examples
+from plait.operations.results import detailed
 
 _OVERRIDE = "compose.plait.yaml"
 
@@ -60,7 +60,7 @@ def setup(session: Session, file: Path, undo: bool) -> None:
         raise click.ClickException(str(error)) from None
     except OSError as error:
         raise click.ClickException(f"{error.filename}: {error.strerror}; run this as root") from None
-    session.printer.show({"file": str(file), "dns": servers, "to do": left or "-"})
+    session.send(detailed({"file": str(file), "dns": servers, "to do": left or "-"}))
 
 
 @docker.command(
@@ -130,7 +130,7 @@ def plugin(session: Session, folder: Path, agent: Path) -> None:
 
     write_package(folder, agent)
     left = f"on every host: docker plugin create plait {folder} && docker plugin enable plait"
-    session.printer.show({"folder": str(folder), "leads to": str(agent), "to do": left})
+    session.send(detailed({"folder": str(folder), "leads to": str(agent), "to do": left}))
 
 
 @docker.command(epilog=examples("plait docker relay"))

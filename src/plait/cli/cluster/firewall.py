@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, TypedDict
 
 import click
 
-from plait.cli.declare import answers, examples
-from plait.cli.rendering.output import remark
+from plait.cli.declare import answers
+from plait.cli.output import remark
 from plait.cli.session import Session, shared_options
+from plait.operations.operation import examples
 
 if TYPE_CHECKING:
     from plait.agent.options.config import Config

@@ -5,10 +5,11 @@ from pathlib import Path
 import click
 
 from plait.cli.cluster.cni import put_plugin
-from plait.cli.complete import names_of
-from plait.cli.declare import answers, examples
-from plait.cli.rendering.rows import NamedRow
+from plait.cli.declare import answers
 from plait.cli.session import Session, shared_options
+from plait.fields.table import NamedRow
+from plait.operations.operation import examples, names_of
+from plait.operations.results import deleted
 
 DRIVER = "plait"
 """The plugin's name in podman: the name of its file."""
@@ -55,4 +56,4 @@ def forget(session: Session, network: str) -> None:
         remedy = f"'plait port list --network {found.name}' shows its ports"
         raise InUse(f"network {found.name!r} is in use", remedy)
 
-    session.printer.deleted("network", [session.run(work)])
+    session.send(deleted("network", [session.run(work)]))

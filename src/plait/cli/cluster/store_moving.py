@@ -9,9 +9,11 @@ from typing import BinaryIO, TypedDict, TypeVar
 
 import click
 
-from plait.cli.declare import answers, examples
+from plait.cli.declare import answers
 from plait.cli.session import Session, shared_options
 from plait.intent.errors import counted
+from plait.operations.cluster.membership import accept
+from plait.operations.operation import examples
 from plait.store.moving import dump_file, transfer
 from plait.store.open import open_store, refuse_missing, without_password
 
@@ -181,4 +183,6 @@ def _replace(path: Path, content: bytes) -> None:
         Path(draft).unlink(missing_ok=True)
 
 
-COMMANDS = (dump, load, copy, reopen, schema)
+@click.group(commands=(dump, load, copy, reopen, schema, accept))
+def store() -> None:
+    """Back up, restore or move the store, and make hosts accept it."""

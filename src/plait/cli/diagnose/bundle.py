@@ -20,11 +20,12 @@ from plait import __version__
 from plait.agent.api.calls import CallFailed
 from plait.agent.options.config import Config
 from plait.agent.options.option import declared
-from plait.cli.declare import answers, examples
+from plait.cli.declare import answers
 from plait.cli.session import BUNDLE_SCHEME, Session, shared_options, socket_option
 from plait.diagnose.bundle import archive
 from plait.diagnose.bundle.redaction import Redactor
 from plait.input_file import read_text
+from plait.operations.operation import examples
 from plait.store import keys
 from plait.store.api import Snapshot, StoreError
 from plait.store.url import PASSWORD_VARIABLE

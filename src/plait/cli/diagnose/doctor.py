@@ -7,11 +7,12 @@ import click
 
 from plait.agent.options.config import load
 from plait.agent.options.option import ConfigError
-from plait.cli.declare import answers, examples
-from plait.cli.rendering.output import Headline
+from plait.cli.declare import answers
 from plait.cli.session import Session, shared_options, socket_option
 from plait.doctor.examination import Report, examine, refused_options, repair
 from plait.intent.errors import counted
+from plait.operations.operation import examples
+from plait.operations.results import Headline
 
 _COLOURS = {"ok": "green", "skipped": "yellow", "warning": "yellow", "error": "red"}
 

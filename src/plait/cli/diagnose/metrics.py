@@ -2,8 +2,8 @@
 
 import click
 
-from plait.cli.declare import examples
 from plait.cli.session import Session, socket_option
+from plait.operations.operation import examples
 
 
 @click.command(epilog=examples("plait metrics"))

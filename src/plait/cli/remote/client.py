@@ -14,7 +14,9 @@ from urllib.parse import SplitResult, urlsplit
 import click
 import msgspec
 
-from plait.cli.remote.protocol import HEARTBEAT_S, LOCAL, PATH, Call, Exit, Output, find_command
+from plait.api.protocol import HEARTBEAT_S, PATH, Call, Exit, Output
+from plait.cli.lazy import OperationCommand
+from plait.cli.remote.command_line import LOCAL, find_command
 from plait.cli.session import Session
 from plait.input_file import pem_file, read_text
 
@@ -43,8 +45,7 @@ def forward(root: click.Group, args: Sequence[str], session: Session) -> int | N
                 Call(list(words), session.files.named, session.chosen_project, session.width), take
             )
 
-    own_way = getattr(line.command.callback, "on_server", None)
-    return call() if own_way is None else int(own_way(ctx, call))
+    return line.command.forward(ctx, call) if isinstance(line.command, OperationCommand) else call()
 
 
 def _print(output: Output) -> None:

@@ -11,7 +11,7 @@ from plait.intent.lookup import names
 from plait.intent.lookup.reading import port_keys
 from plait.intent.lookup.uses import function_healths
 from plait.intent.policy.labels import other_side_text, ports_text
-from plait.intent.ports.port_status import not_ready
+from plait.intent.ports.port_status import not_ready, state_of
 from plait.model.chains import Chain, Function, MemberHealth
 from plait.model.entities import (
     Entity,
@@ -157,13 +157,15 @@ def _port(lens: Lens, port: Port) -> summaries.PortSummary:
 def _condition(lens: Lens, port: Port) -> tuple[summaries.PortCondition, str | None]:
     """Return a port's state and the reason for it."""
     if port.host is None:
-        return "down", "it is on no host"
+        return state_of(port, None, has_agent=False), "it is on no host"
     status = lens.get(PortStatus, keys.status(port.host, port.id))
     has_agent = lens.get(Health, keys.health(port.host)) is not None
-    no_agent = f"the agent of host {port.host!r} does not run"
-    if status is None or status.sequence != port.sequence:
-        return "silent", "its host has not reported it yet" if has_agent else no_agent
-    return (status.state.value, status.reason or None) if has_agent else ("unknown", no_agent)
+    state = state_of(port, status, has_agent=has_agent)
+    if not has_agent:
+        return state, f"the agent of host {port.host!r} does not run"
+    if status is None or state == "silent":
+        return state, "its host has not reported it yet"
+    return state, status.reason or None
 
 
 def _router(lens: Lens, router: Router) -> summaries.RouterSummary:

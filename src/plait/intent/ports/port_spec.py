@@ -1,7 +1,7 @@
 """The request for a port, and the settings that can be changed later.
 
-A new setting of ports is declared here, in `PortSettings` and `PortSpec`, and as a field of `Port`. It is an
-option of the commands in `cli/project/port_options.py`, and `cli/rendering/rows.py` shows it.
+A new setting of ports is declared here, in `PortSettings`, `PortSpec` and `_PLAIN`, and as a field of
+`Port`. Commands, REST and manifests have it once it is in the table in `plait.fields.ports`.
 """
 
 from collections.abc import Callable, Mapping
@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any, TypedDict
 
 import msgspec
 
-from plait.intent.ports.dhcp_options import check_options
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import AddressPair, DhcpOption, OtherNames, Port
@@ -139,6 +138,13 @@ def _check_multicast(groups: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(str(checks.multicast(group)) for group in groups)
 
 
+def _check_options(options: tuple[DhcpOption, ...]) -> tuple[DhcpOption, ...]:
+    # Every command imports this module, and few need the DHCP options.
+    from plait.intent.ports.dhcp_options import check_options
+
+    return check_options(options)
+
+
 _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "title": None,
     "host": None,
@@ -146,7 +152,7 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "security": None,
     "multicast": _check_multicast,
     "hostname": spelling.domain,
-    "dhcp_options": check_options,
+    "dhcp_options": _check_options,
     "aliases": check_aliases,
     "qos": None,
     "namespace": None,

@@ -1,6 +1,7 @@
 """Statuses of ports, as their hosts wrote them, and the reason why a port is not up."""
 
 from collections.abc import Iterable, Mapping, Sequence
+from typing import Literal
 
 from plait.intent.lookup import names
 from plait.model.codec import decode
@@ -35,6 +36,21 @@ async def read_statuses(store: Store, ports: Iterable[Port]) -> dict[str, PortSt
     wanted = {keys.status(port.host, port.id): port.id for port in ports if port.host is not None}
     found = await names.read_all(store, list(wanted))
     return {wanted[key]: decode(PortStatus, item.value) for key, item in found.items()}
+
+
+def state_of(
+    port: Port, status: PortStatus | None, *, has_agent: bool
+) -> Literal["up", "down", "error", "silent", "unknown"]:
+    """Return a port's state as users see it. `has_agent`: whether the agent of the port's host runs.
+
+    A port is silent until its host has reported it; the report of an earlier host does not count. Its
+    state is unknown if the agent that reported it has stopped.
+    """
+    if port.host is None:
+        return "down"
+    if status is None or status.sequence != port.sequence:
+        return "silent"
+    return status.state.value if has_agent else "unknown"
 
 
 def not_ready(port: Port, hosts: Mapping[str, LiveHost], status: PortStatus | None) -> str:

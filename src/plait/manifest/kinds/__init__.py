@@ -1,4 +1,4 @@
-"""The kinds of objects. A new field is declared in its class alone: reader, export and schema follow it."""
+"""The kinds of objects. Reader, export and schema follow their fields, mostly in `plait.fields`."""
 
 from plait.manifest.kinds.chains import ChainObject, FunctionObject
 from plait.manifest.kinds.mirrors import MirrorObject

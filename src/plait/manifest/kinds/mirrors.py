@@ -2,43 +2,22 @@
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
-from typing import Any, Self
+from typing import Self
 
+from plait.fields.mirrors import MirrorFields
+from plait.fields.table import settings_of, values_of
 from plait.intent import Intent
-from plait.manifest.kinds import values
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.fields import option
 from plait.manifest.kinds.objects import Key, NamedObject, World
-from plait.model import mirrors
 from plait.model.entities import Network, Port
-from plait.model.mirrors import Copied, Mirror
-
-_SETTINGS = ("ports", "networks", "direction", "to", "collector", "enabled")
-
-
-def _collector(text: str) -> str:
-    return mirrors.collector(text).url
+from plait.model.mirrors import Mirror
 
 
 @dataclass(frozen=True, kw_only=True)
-class MirrorObject(NamedObject):
+class MirrorObject(MirrorFields, NamedObject):
     """Copies of the packets of ports, for another port or a collector."""
 
     kind, section = "mirror", "mirrors"
-
-    ports: tuple[str, ...] = option((), "Ports whose packets are mirrored.", values.name, refers_to="port")
-    networks: tuple[str, ...] = option(
-        (), "Networks whose ports are all mirrored.", values.name, refers_to="network"
-    )
-    direction: Copied = option(Copied.BOTH, "Mirror received (ingress), sent (egress) or all packets.")
-    to: str | None = option(
-        None, "Port that receives the copies.", values.name, refers_to="port", follows=("collector",)
-    )
-    collector: str | None = option(
-        None, "Remote collector, like erspan://192.0.2.9/7.", _collector, follows=("to",)
-    )
-    vni: int | None = option(None, "VNI in tunnels [a free one].", is_chosen=True)
-    enabled: bool = option(True, "Whether packets are mirrored.")
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.vni is None else (("", str(self.vni)),)
@@ -52,11 +31,8 @@ class MirrorObject(NamedObject):
                 networks=tuple(
                     sorted(entities.name(Network, one.id) for one in each.sources if not one.port)
                 ),
-                direction=each.direction,
                 to=None if each.target is None else entities.name(Port, each.target.port),
-                collector=each.collector,
-                vni=each.vni,
-                enabled=each.enabled,
+                **values_of(cls, each),
             )
 
     def canonical(self, world: World) -> Self:
@@ -72,16 +48,13 @@ class MirrorObject(NamedObject):
         )
 
     async def create(self, intent: Intent) -> None:
-        await intent.mirrors.create(self.name, vni=self.vni, **self._settings())
+        await intent.mirrors.create(self.name, **settings_of(self))
 
     def can_update(self, before: Self) -> bool:
         return self.vni == before.vni
 
     async def update(self, intent: Intent, before: Self) -> None:
-        await intent.mirrors.set(self.name, **self._settings())
+        await intent.mirrors.set(self.name, **settings_of(self, but=["vni"]))
 
     async def delete(self, intent: Intent) -> None:
         await intent.mirrors.delete(self.name)
-
-    def _settings(self) -> dict[str, Any]:
-        return {name: getattr(self, name) for name in _SETTINGS}

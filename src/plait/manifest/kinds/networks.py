@@ -2,37 +2,31 @@
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
+from plait.fields import table
+from plait.fields.networks import NetworkFields
+from plait.fields.subnets import NO_GATEWAY, SubnetFields
+from plait.fields.table import Limits, settings_of, values_of
 from plait.intent import Intent
 from plait.intent.networks.qos import Kind
-from plait.intent.networks.subnet_options import parse_pool, parse_route
 from plait.intent.networks.subnets import FIRST_ADDRESS
 from plait.intent.ports.dhcp_options import check_options, option_text, parse_option
-from plait.manifest.kinds import values
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.fields import REQUIRED, option
-from plait.manifest.kinds.objects import NamedObject, Object, World, differing
-from plait.manifest.kinds.values import NO_LIMITS, Limits
-from plait.model import addresses, checks, spelling
+from plait.manifest.kinds.objects import NamedObject, Object, World, differing, qos_change
+from plait.model import addresses, checks
 from plait.model.checks import Invalid
-from plait.model.entities import HostRoute, Ipv6Mode, Network, ReachMode, Subnet, TransportChoice
-from plait.model.routers import Router
+from plait.model.entities import Ipv6Mode, Network, Subnet
 from plait.model.segments import place_of, segment_of
-
-NO_GATEWAY = "none"
-_SETTINGS = ("title", "import_targets", "export_targets", "enabled")
 
 
 @dataclass(frozen=True, kw_only=True)
 class NumberedObject(NamedObject):
-    """The fields that networks and routers share."""
+    """A network or a router."""
 
-    title: str = option("", values.TITLE, checks.title)
-    vni: int | None = option(None, "VNI in tunnels, which can't be changed [a free one].", is_chosen=True)
-    import_targets: tuple[str, ...] = option((), "BGP route targets to import.", checks.route_target)
-    export_targets: tuple[str, ...] = option((), "BGP route targets to export.", checks.route_target)
-    enabled: bool = option(True, "Whether packets pass.")
+    if TYPE_CHECKING:
+        # The table of the subclass declares it, in its place among the fields of files.
+        vni: int | None
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.vni is None else (("", str(self.vni)),)
@@ -46,51 +40,20 @@ class NumberedObject(NamedObject):
         return differing(self._settings(), before._settings())
 
     def _settings(self) -> dict[str, Any]:
-        return {name: getattr(self, name) for name in _SETTINGS}
-
-
-def numbered_fields(entity: Network | Router) -> dict[str, Any]:
-    """Return the fields of a `NumberedObject`."""
-    return {name: getattr(entity, name) for name in ("name", "vni", *_SETTINGS)}
-
-
-def _segment(text: str) -> str:
-    return segment_of(*place_of(text))
+        return settings_of(self)
 
 
 @dataclass(frozen=True, kw_only=True)
-class NetworkObject(NumberedObject):
+class NetworkObject(NetworkFields, NumberedObject):
     """A layer-2 network."""
 
     kind, section = "network", "networks"
 
-    transport: TransportChoice = option(TransportChoice.VXLAN, "Encapsulation between hosts, or `direct`.")
-    mtu: int | None = option(None, "Largest packet in bytes [as large as the hosts allow].")
-    physical: str | None = option(None, "Physical network that it is on.", values.name, follows=("segments",))
-    vlan: int | None = option(
-        None, "VLAN on the physical network [untagged].", follows=("physical", "segments")
-    )
-    segments: tuple[str, ...] = option(
-        (),
-        "PHYSICAL[/VLAN] of each segment of the network, in order of preference.",
-        _segment,
-        follows=("physical",),
-    )
-    internal: bool = option(False, "Whether the network has no egress.")
-    reach: ReachMode = option(ReachMode.ALL, "Whether hosts know all endpoints, or look them up on demand.")
-    qos: Limits = option(NO_LIMITS, "Rate limits of each port that has none of its own.")
-
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         for each in entities.own(Network):
-            yield cls(
-                **numbered_fields(each),
-                transport=each.transport_choice,
-                mtu=each.mtu_bytes,
-                internal=each.is_internal,
-                reach=each.reach,
-                qos=Limits.of(each.qos),
-            )._on(each.segments)
+            plain = values_of(cls, each, but=["physical", "vlan"])
+            yield cls(name=each.name, qos=Limits.of(each.qos), **plain)._on(each.segments)
 
     @property
     def places(self) -> tuple[str, ...]:
@@ -121,45 +84,13 @@ class NetworkObject(NumberedObject):
         if changes := self._changes(before):
             await intent.networks.set(self.name, **changes)
         if self.qos != before.qos:
-            await intent.limits.set(Kind.NETWORK, self.name, self.qos.change)
+            await intent.limits.set(Kind.NETWORK, self.name, qos_change(self.qos))
 
     async def delete(self, intent: Intent) -> None:
         await intent.networks.delete(self.name)
 
     def _settings(self) -> dict[str, Any]:
-        return super()._settings() | {
-            "transport": self.transport,
-            "mtu_bytes": self.mtu,
-            "is_internal": self.internal,
-            "reach": self.reach,
-            "segments": self.places,
-        }
-
-
-def _prefix(text: str) -> str:
-    return str(spelling.subnet(text))
-
-
-def _gateway(text: str) -> str:
-    if text.lower() in (NO_GATEWAY, "no", "false"):
-        return NO_GATEWAY
-    return FIRST_ADDRESS if text.lower() == FIRST_ADDRESS else str(spelling.address(text, "gateway"))
-
-
-def _pool(text: str) -> str:
-    return "-".join(map(values.address, parse_pool(text)))
-
-
-def _lease(text: str) -> str:
-    return values.duration_text(round(spelling.seconds(text)) * 1000)
-
-
-def _route(text: str) -> str:
-    return _route_text(parse_route(text))
-
-
-def _route_text(route: HostRoute) -> str:
-    return f"{route.destination}={route.next_hop}"
+        return settings_of(self, but=["physical", "vlan"]) | {"segments": self.places}
 
 
 def canonical_options(options: Iterable[str], version: int = 4) -> tuple[str, ...]:
@@ -168,29 +99,10 @@ def canonical_options(options: Iterable[str], version: int = 4) -> tuple[str, ..
 
 
 @dataclass(frozen=True, kw_only=True)
-class SubnetObject(Object):
+class SubnetObject(SubnetFields, Object):
     """A prefix that the addresses of ports come from."""
 
     kind, section, part_of, shorthand = "subnet", "subnets", "network", "prefix"
-
-    prefix: str = option(REQUIRED, "Prefix, like 10.0.0.0/24 or fd00::/64.", _prefix)
-    name: str | None = option(None, "Name [the id].", values.name)
-    title: str = option("", values.TITLE, checks.title)
-    gateway: str = option(FIRST_ADDRESS, "Address of the gateway, first, or none.", _gateway)
-    pool: str | None = option(None, "FIRST-LAST of the addresses that Plait chooses from [all].", _pool)
-    physical: str | None = option(None, "Physical network of its segment [all segments].", values.name)
-    dhcp: bool = option(True, "Whether endpoints get their IPv4 addresses by DHCP.")
-    ipv6_mode: Ipv6Mode | None = option(None, "How endpoints get IPv6 addresses [stateful; physical: off].")
-    lease: str = option("1d", "Lifetime of a lease.", _lease)
-    dns: tuple[str, ...] = option((), "DNS servers.", values.address)
-    resolver: str | None = option(
-        None, "Address at which the host answers DNS [the gateway].", values.address
-    )
-    ntp: tuple[str, ...] = option((), "NTP servers.", values.address)
-    domain: str | None = option(None, "Domain of the endpoints' names.", spelling.domain)
-    search: tuple[str, ...] = option((), "Search domains.", spelling.domain)
-    routes: tuple[str, ...] = option((), "PREFIX=NEXTHOP of routes that endpoints receive.", _route)
-    options: tuple[str, ...] = option((), "DHCP options, like 66=text:tftp.example.")
 
     @property
     def label(self) -> str:
@@ -208,22 +120,9 @@ class SubnetObject(Object):
             yield cls(
                 owner=entities.name(Network, each.network),
                 id=each.id,
-                prefix=each.prefix,
                 name=None if each.name == each.id else each.name,
-                title=each.title,
                 gateway=_gateway_text(each.gateway, each.prefix),
-                pool=None if each.pool is None else "-".join(each.pool),
-                physical=each.physical,
-                dhcp=each.dhcp,
-                ipv6_mode=each.ipv6_mode,
-                lease=values.duration_text(each.lease_s * 1000),
-                dns=each.dns,
-                resolver=each.resolver,
-                ntp=each.ntp,
-                domain=each.domain,
-                search=each.search,
-                routes=tuple(map(_route_text, each.routes)),
-                options=tuple(map(option_text, each.dhcp_options)),
+                **values_of(cls, each, but=["name", "gateway"]),
             )
 
     def canonical(self, world: World) -> Self:
@@ -253,14 +152,7 @@ class SubnetObject(Object):
         await intent.subnets.delete(self.id)
 
     def _settings(self) -> dict[str, Any]:
-        same = ("title", "physical", "dhcp", "ipv6_mode", "dns", "resolver", "ntp", "domain", "search")
-        return {name: getattr(self, name) for name in same} | {
-            "gateway": self.gateway_address,
-            "pool": None if self.pool is None else parse_pool(self.pool),
-            "lease_s": round(spelling.seconds(self.lease)),
-            "routes": tuple(map(parse_route, self.routes)),
-            "dhcp_options": tuple(map(parse_option, self.options)),
-        }
+        return settings_of(self, but=["prefix", "name"]) | {"gateway": self.gateway_address}
 
 
 def _gateway_text(gateway: str | None, prefix: str) -> str:
@@ -273,6 +165,6 @@ def _gateway_text(gateway: str | None, prefix: str) -> str:
 
 def find_subnets(world: World, networks: Iterable[str], ref: str) -> list[SubnetObject]:
     """Return the subnets of these networks that have `ref` as their name or prefix. Raises Invalid."""
-    wanted = values.prefix(ref) if "/" in ref else ref
+    wanted = table.prefix(ref) if "/" in ref else ref
     subnets = (each for network in networks for each in world.section(SubnetObject, network).values())
     return [each for each in subnets if wanted in (each.name, each.prefix)]

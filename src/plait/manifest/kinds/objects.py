@@ -9,10 +9,12 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, ClassVar, NamedTuple, Self, TypeVar
 
+from plait.fields.table import Limits, fields_of
 from plait.intent import Intent
+from plait.intent.networks.qos import QosChange
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.fields import fields_of
-from plait.model import host_uplink
+from plait.model import host_uplink, spelling
+from plait.model.topology import span
 
 HOST_UPLINK = f"{host_uplink.PROJECT}/{host_uplink.NAME}"
 
@@ -175,3 +177,15 @@ def external(network: str, world: World) -> str:
 def differing(wanted: Mapping[str, Any], present: Mapping[str, Any]) -> dict[str, Any]:
     """Return the settings that have to be changed."""
     return {name: value for name, value in wanted.items() if value != present[name]}
+
+
+def qos_change(limits: Limits) -> QosChange:
+    """Return the change that turns any rate limits into these."""
+    ingress, egress = (
+        None if each is None else spelling.rate(each) for each in (limits.ingress, limits.egress)
+    )
+    return QosChange(ingress=ingress, egress=egress, dscp=limits.dscp)
+
+
+def covers(prefix: str, address: str) -> bool:
+    return span(prefix).covers(span(address))

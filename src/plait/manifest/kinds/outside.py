@@ -6,17 +6,16 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Self
 
+from plait.fields import table
+from plait.fields.outside import FloatingFields
+from plait.fields.table import NO_LIMITS, REQUIRED, Limits, option, settings_of, values_of
 from plait.intent import Intent
 from plait.intent.external.publishing import parse_number, parse_numbers
 from plait.intent.networks.qos import Kind
 from plait.intent.services.declarations import is_declared
-from plait.manifest.kinds import values
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.fields import REQUIRED, option
-from plait.manifest.kinds.objects import NamedObject, Object, World, external
+from plait.manifest.kinds.objects import NamedObject, Object, World, external, qos_change
 from plait.manifest.kinds.ports import PortObject
-from plait.manifest.kinds.values import NO_LIMITS, Limits
-from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress, Publication
@@ -25,22 +24,10 @@ from plait.model.services import Service
 
 
 @dataclass(frozen=True, kw_only=True)
-class FloatingObject(NamedObject):
+class FloatingObject(FloatingFields, NamedObject):
     """An outside address that belongs to one endpoint."""
 
     kind, section = "floating address", "floating"
-
-    network: str = option(REQUIRED, values.EXTERNAL, refers_to="network")
-    address: str | None = option(
-        None, "The address [a free one].", values.address, is_chosen=True, follows=("network",)
-    )
-    v6: bool = option(False, "Whether Plait chooses an IPv6 address.")
-    mac: str | None = option(None, "MAC on the external network [a free one].", checks.mac, is_chosen=True)
-    port: str | None = option(None, "Port that it is assigned to.", values.name, refers_to="port")
-    inside: str | None = option(
-        None, "Address of that port [its first].", values.address, is_chosen=True, follows=("port", "address")
-    )
-    qos: Limits = option(NO_LIMITS, "Rate limits of its traffic.")
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.address is None else ((self.network, self.address),)
@@ -51,11 +38,9 @@ class FloatingObject(NamedObject):
             yield cls(
                 name=each.name,
                 network=entities.name(Network, each.network),
-                address=each.address,
-                mac=each.mac,
                 port=each.port and entities.name(Port, each.port),
-                inside=each.inside,
                 qos=Limits.of(each.qos),
+                **values_of(cls, each),
             )
 
     def identified(self, world: World) -> Iterable[Self]:
@@ -74,17 +59,10 @@ class FloatingObject(NamedObject):
         return replace(self, v6=self.v6 and self.address is None)
 
     async def create(self, intent: Intent) -> None:
-        made = await intent.floating.create(
-            self.network,
-            name=self.name,
-            address=self.address,
-            port=self.port,
-            inside=self.inside,
-            version=6 if self.v6 else None,
-            mac=self.mac,
-        )
+        version = 6 if self.v6 else None
+        made = await intent.floating.create(name=self.name, version=version, **settings_of(self))
         if self.qos != NO_LIMITS:
-            await intent.limits.set(Kind.FLOATING, made.id, self.qos.change)
+            await intent.limits.set(Kind.FLOATING, made.id, qos_change(self.qos))
 
     def can_update(self, before: Self) -> bool:
         return (self.network, self.address, self.mac) == (before.network, before.address, before.mac)
@@ -96,7 +74,7 @@ class FloatingObject(NamedObject):
             if self.port is not None:
                 await intent.floating.assign(self.name, self.port, inside=self.inside)
         if self.qos != before.qos:
-            await intent.limits.set(Kind.FLOATING, self.name, self.qos.change)
+            await intent.limits.set(Kind.FLOATING, self.name, qos_change(self.qos))
 
     async def delete(self, intent: Intent) -> None:
         await intent.floating.delete(self.name)
@@ -116,19 +94,19 @@ class PublishedObject(Object):
     is_whole = True
 
     number: str = option(REQUIRED, "NUMBER[-LAST][:TARGET[-LAST]][/PROTOCOL], like 8080:80/tcp.")
-    port: str | None = option(None, "Name of the target port.", values.name, refers_to="port")
-    service: str | None = option(None, "Name of the target service.", values.name, refers_to="service")
-    network: str | None = option(None, values.EXTERNAL, refers_to="network")
+    port: str | None = option(None, "Name of the target port.", table.name, refers_to="port")
+    service: str | None = option(None, "Name of the target service.", table.name, refers_to="service")
+    network: str | None = option(None, table.EXTERNAL, refers_to="network")
     address: str | None = option(
         None, "Floating IP to use instead of the hosts' addresses.", refers_to="floating address"
     )
-    host: str | None = option(None, "The only host that publishes it [all].", values.name)
+    host: str | None = option(None, "The only host that publishes it [all].", table.name)
     listen: tuple[str, ...] = option((), "Addresses of the host, on the host uplink [all].", _listen_address)
-    name: str | None = option(None, "Name of the published port.", values.name)
+    name: str | None = option(None, "Name of the published port.", table.name)
     inside: tuple[str, ...] = option(
         (),
         "Addresses of the port [its first of each IP version].",
-        values.address,
+        table.address,
         is_chosen=True,
         follows=("port",),
     )
@@ -151,7 +129,7 @@ class PublishedObject(Object):
         for each in entities.own(Publication):
             found = cls(
                 id=each.id,
-                number=values.port_mapping(each.public_number, each.target_port, each.protocol),
+                number=table.port_mapping(each.public_number, each.target_port, each.protocol),
                 port=each.port and entities.name(Port, each.port),
                 service=each.service and entities.name(Service, each.service),
                 network=None if each.floating else entities.name(Network, each.network),
@@ -172,7 +150,7 @@ class PublishedObject(Object):
         if self.address is not None:
             placed = placed._at_floating(self.address, world)
         return (
-            replace(placed, number=values.port_mapping(each.number, each.inside, each.protocol))
+            replace(placed, number=table.port_mapping(each.number, each.inside, each.protocol))
             for each in numbers
         )
 
@@ -180,7 +158,7 @@ class PublishedObject(Object):
         """Return it with the name of its floating IP, which determines the network. Raises Invalid."""
         floating = world.section(FloatingObject)
         with suppress(Invalid):
-            address = values.address(ref)
+            address = table.address(ref)
             ref = next((name for name, each in floating.items() if each.address == address), ref)
         if ref in floating and self.network not in (None, floating[ref].network):
             raise Invalid(f"floating IP {ref} is not on network {self.network!r}: leave out the network")

@@ -8,14 +8,15 @@ from itertools import product
 from math import prod
 from typing import Any, Self
 
+from plait.fields import table
+from plait.fields.policy import AddressGroupFields, GroupFields
+from plait.fields.table import REQUIRED, option, settings_of, stated, values_of
 from plait.intent import Intent
 from plait.intent.policy.connections import GROUP, PORT, Pair, pair_policy
 from plait.intent.policy.groups import MEMBERS_RULE, joins_members
 from plait.intent.policy.labels import effect_text
 from plait.intent.policy.rules import RuleSettings, first_name, make_rule, numbered_name, rule_name
-from plait.manifest.kinds import values
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.fields import REQUIRED, option, stated
 from plait.manifest.kinds.objects import Key, NamedObject, Object, World, differing
 from plait.manifest.kinds.ports import PortObject
 from plait.model import checks, spelling
@@ -28,7 +29,6 @@ from plait.model.policy import (
     AddressGroup,
     Direction,
     Group,
-    Logged,
     Protocol,
     Rule,
 )
@@ -40,22 +40,20 @@ MAX_COMBINATIONS = 1000
 
 
 @dataclass(frozen=True, kw_only=True)
-class AddressGroupObject(NamedObject):
+class AddressGroupObject(AddressGroupFields, NamedObject):
     """A named set of prefixes that rules can refer to."""
 
     kind, section, shorthand = "address group", "addresses", "prefixes"
 
-    title: str = option("", values.TITLE, checks.title)
-
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
-        return (cls(name=each.name, title=each.title) for each in entities.own(AddressGroup))
+        return (cls(name=each.name, **values_of(cls, each)) for each in entities.own(AddressGroup))
 
     async def create(self, intent: Intent) -> None:
-        await intent.address_groups.create(self.name, title=self.title)
+        await intent.address_groups.create(self.name, **settings_of(self))
 
     async def update(self, intent: Intent, before: Self) -> None:
-        await intent.address_groups.set(self.name, title=self.title)
+        await intent.address_groups.set(self.name, **settings_of(self))
 
     async def delete(self, intent: Intent) -> None:
         await intent.address_groups.delete(self.name)
@@ -67,7 +65,7 @@ class PrefixObject(Object):
 
     kind, section, part_of, shorthand = "prefix", "prefixes", "address group", "prefix"
 
-    prefix: str = option(REQUIRED, "Prefix or address.", values.prefix)
+    prefix: str = option(REQUIRED, "Prefix or address.", table.prefix)
 
     @property
     def label(self) -> str:
@@ -90,46 +88,30 @@ class PrefixObject(Object):
         await intent.address_groups.remove(self.owner, [self.prefix])
 
 
-def _logged(text: str) -> Logged | None:
-    truth = values.TRUTHS.get(text.strip().lower())
-    return spelling.choice(Logged, text, "value") if truth is None else Logged.ALL if truth else None
-
-
 @dataclass(frozen=True, kw_only=True)
-class GroupObject(NamedObject):
+class GroupObject(GroupFields, NamedObject):
     """A security group: a set of ports with the same rules."""
 
     kind, section = "group", "groups"
-
-    title: str = option("", values.TITLE, checks.title)
-    isolated: bool = option(False, "Whether its members need a rule to reach each other.")
-    ingress: Action = option(Action.DENY, "Action for ingress packets that no rule matches.")
-    egress: Action = option(Action.ALLOW, "Action for egress packets that no rule matches.")
-    stateful: bool = option(True, "Whether replies pass without rules of their own.")
-    log: Logged | None = option(None, "Packets of its ports that are logged.", _logged)
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         joining = {rule.group for rule in entities.all(Rule) if joins_members(rule)}
         for each in entities.own(Group):
             if not each.is_personal:
-                yield cls(name=each.name, isolated=each.id not in joining, **_group_settings(each))
+                yield cls(name=each.name, isolated=each.id not in joining, **values_of(cls, each))
 
     async def create(self, intent: Intent) -> None:
-        await intent.groups.create(self.name, isolated=self.isolated, **_group_settings(self))
+        await intent.groups.create(self.name, isolated=self.isolated, **settings_of(self))
 
     async def update(self, intent: Intent, before: Self) -> None:
-        if changes := differing(_group_settings(self), _group_settings(before)):
+        if changes := differing(settings_of(self), settings_of(before)):
             await intent.groups.set(self.name, **changes)
         if self.isolated != before.isolated:
             await intent.groups.set_isolated(self.name, isolated=self.isolated)
 
     async def delete(self, intent: Intent) -> None:
         await intent.groups.delete(self.name)
-
-
-def _group_settings(group: Group | GroupObject) -> dict[str, Any]:
-    return {name: getattr(group, name) for name in ("title", "ingress", "egress", "stateful", "log")}
 
 
 def _family(text: str) -> int:
@@ -166,14 +148,14 @@ class RuleObject(Object):
     port: str | None = option(None, "Destination PORT[-LAST][/PROTOCOL].", _ports, is_joined=True)
     icmp_type: str | None = option(None, "A name like echo-request, or with a family a number.")
     icmp_code: int | None = option(None, "Code of that ICMP type.")
-    cidr: str | None = option(None, "Prefix that contains the other side.", values.prefix, is_joined=True)
+    cidr: str | None = option(None, "Prefix that contains the other side.", table.prefix, is_joined=True)
     group: str | None = option(
-        None, "Security group that contains the other side.", values.name, refers_to="group", is_joined=True
+        None, "Security group that contains the other side.", table.name, refers_to="group", is_joined=True
     )
     addresses: str | None = option(
         None,
         "Address group that contains the other side.",
-        values.name,
+        table.name,
         refers_to="address group",
         is_joined=True,
     )

@@ -2,20 +2,20 @@
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
-from typing import Any, Self
+from typing import Self
 
+from plait.fields import table
+from plait.fields.routers import RouterFields
+from plait.fields.table import REQUIRED, option, values_of
 from plait.intent import Intent
-from plait.manifest.kinds import values
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.fields import REQUIRED, option
 from plait.manifest.kinds.networks import (
     NetworkObject,
     NumberedObject,
     SubnetObject,
     find_subnets,
-    numbered_fields,
 )
-from plait.manifest.kinds.objects import Key, Object, World, external
+from plait.manifest.kinds.objects import Key, Object, World, covers, external
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Subnet
@@ -24,19 +24,14 @@ from plait.model.routers import Peering, Router, RouterInterface
 
 
 @dataclass(frozen=True, kw_only=True)
-class RouterObject(NumberedObject):
+class RouterObject(RouterFields, NumberedObject):
     """A router, computed on every host."""
 
     kind, section = "router", "routers"
 
-    multicast: bool = option(False, "Whether it routes multicast between its networks.")
-
-    def _settings(self) -> dict[str, Any]:
-        return {**super()._settings(), "multicast": self.multicast}
-
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
-        return (cls(**numbered_fields(each), multicast=each.multicast) for each in entities.own(Router))
+        return (cls(name=each.name, **values_of(cls, each)) for each in entities.own(Router))
 
     async def create(self, intent: Intent) -> None:
         await intent.routers.create(self.name, vni=self.vni)
@@ -57,10 +52,10 @@ class InterfaceObject(Object):
     kind, section, part_of, shorthand = "interface", "interfaces", "router", "subnet"
 
     network: str = option(
-        "", "Network; without a subnet, all of its subnets.", values.name, refers_to="network"
+        "", "Network; without a subnet, all of its subnets.", table.name, refers_to="network"
     )
     subnet: str = option("", "Subnet by name or prefix, or a network for all of its subnets.")
-    address: str | None = option(None, "Address of the router [the subnet's gateway].", values.address)
+    address: str | None = option(None, "Address of the router [the subnet's gateway].", table.address)
     mac: str | None = option(None, "MAC of the router there [a free one].", checks.mac, is_chosen=True)
 
     @property
@@ -147,16 +142,16 @@ class GatewayObject(Object):
     kind, section, part_of, shorthand = "gateway", "gateway", "router", "network"
     is_single = True
 
-    network: str = option(REQUIRED, values.EXTERNAL, refers_to="network")
+    network: str = option(REQUIRED, table.EXTERNAL, refers_to="network")
     snat: bool = option(True, "Whether IPv4 egress without a floating IP uses SNAT.")
     v6: V6Way | None = option(None, "IPv6 egress [routed, but NAT66 for unique local addresses].")
     via_hosts: tuple[str, ...] = option(
-        (), "Gateway hosts, best first [each host does its own SNAT].", values.name
+        (), "Gateway hosts, best first [each host does its own SNAT].", table.name
     )
     addresses: tuple[str, ...] = option(
         (),
         "External addresses, with gateway hosts [free ones].",
-        values.address,
+        table.address,
         is_chosen=True,
         follows=("network",),
     )
@@ -214,7 +209,7 @@ class RouteObject(Object):
     is_whole = True
 
     prefix: str = option(REQUIRED, "Destination, or default.")
-    next_hops: tuple[str, ...] = option((), "Next hops, which share the load.", values.address)
+    next_hops: tuple[str, ...] = option((), "Next hops, which share the load.", table.address)
     via: str | None = option(None, "Peer router to forward to: NAME or PROJECT/NAME.", refers_to="router")
 
     @property
@@ -225,9 +220,7 @@ class RouteObject(Object):
         return (replace(self, prefix=str(spelling.destination(self.prefix, self.next_hops))),)
 
     def leaves_by(self, interface: InterfaceObject) -> bool:
-        return self.owner == interface.owner and any(
-            values.covers(interface.subnet, hop) for hop in self.next_hops
-        )
+        return self.owner == interface.owner and any(covers(interface.subnet, hop) for hop in self.next_hops)
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:

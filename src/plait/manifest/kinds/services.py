@@ -6,61 +6,25 @@ from typing import Any, Self
 
 from msgspec import structs
 
+from plait.fields import table
+from plait.fields.services import NO_CHECK, ServiceFields, check_text
+from plait.fields.table import REQUIRED, option, settings_of, values_of
 from plait.intent import Intent
-from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health, parse_port
-from plait.manifest.kinds import values
+from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.fields import REQUIRED, option
 from plait.manifest.kinds.networks import SubnetObject
-from plait.manifest.kinds.objects import Object, World
+from plait.manifest.kinds.objects import Object, World, covers
 from plait.manifest.kinds.ports import AddressedObject
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
-from plait.model.services import Affinity, Backend, HealthCheck, Service, ServicePort
-
-NO_CHECK = "none"
-_OF_CHECK = ("health",)
-
-
-def _port(text: str) -> str:
-    return _port_text(parse_port(text))
-
-
-def _port_text(port: ServicePort) -> str:
-    return values.port_mapping(port.number, port.target, port.protocol) + (
-        f"={port.name}" if port.name else ""
-    )
-
-
-def _health(text: str) -> str:
-    return _health_text(None if text.lower() == NO_CHECK else parse_health(text).of(None))
-
-
-def _health_text(check: HealthCheck | None) -> str:
-    if check is None:
-        return NO_CHECK
-    return str(check.check) if check.path == "/" else f"{check.check}:{check.path}"
+from plait.model.services import Backend, HealthCheck, Service
 
 
 @dataclass(frozen=True, kw_only=True)
-class ServiceObject(AddressedObject):
+class ServiceObject(ServiceFields, AddressedObject):
     """One address in front of many endpoints."""
 
     kind, section = "service", "services"
-
-    ports: tuple[str, ...] = option(REQUIRED, "NUMBER[:TARGET][/PROTOCOL][=NAME], like 80:8080/tcp.", _port)
-    affinity: Affinity = option(Affinity.NONE, "With client, all connections of a client share a backend.")
-    health: str = option(NO_CHECK, "Health check: tcp, http, http:PATH, udp or none.", _health)
-    health_port: int | None = option(None, "Port of the check [the first port's target].", follows=_OF_CHECK)
-    interval: str = option("2s", "Time from one check to the next.", values.duration, follows=_OF_CHECK)
-    timeout: str | None = option(
-        None,
-        "Time after which a check fails [1s, or a shorter interval].",
-        values.duration,
-        follows=_OF_CHECK,
-    )
-    rise: int = option(1, "Successful checks after which a backend is up.", follows=_OF_CHECK)
-    fall: int = option(1, "Failed checks after which a backend is down.", follows=_OF_CHECK)
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
@@ -68,10 +32,7 @@ class ServiceObject(AddressedObject):
             yield cls(
                 name=each.name,
                 network=entities.name(Network, each.network),
-                addresses=each.ips,
-                aliases=each.aliases,
-                ports=tuple(map(_port_text, each.ports)),
-                affinity=each.affinity,
+                **values_of(cls, each),
                 **_check_fields(each.health),
             )
 
@@ -91,7 +52,7 @@ class ServiceObject(AddressedObject):
             if ":" in each.prefix and each.ipv6_mode and each.ipv6_mode.is_autonomous
         ]
         addresses = self.addresses or ()
-        derived = {each: prefix for prefix in prefixes for each in addresses if values.covers(prefix, each)}
+        derived = {each: prefix for prefix in prefixes for each in addresses if covers(prefix, each)}
         others = tuple(each for each in addresses if each not in derived)
         return replace(self, addresses=others or None, subnets=(*self.subnets, *derived.values()))
 
@@ -118,11 +79,7 @@ class ServiceObject(AddressedObject):
         await intent.services.delete(self.name)
 
     def _settings(self) -> dict[str, Any]:
-        return {
-            "ports": tuple(map(parse_port, self.ports)),
-            "affinity": self.affinity,
-            "aliases": self.aliases,
-        }
+        return settings_of(self, but=["network", "addresses"])
 
     def _check(self) -> HealthCheck | None:
         """Return the health check. Raises Invalid."""
@@ -134,7 +91,7 @@ class ServiceObject(AddressedObject):
                     )
             return None
         times = {"interval_ms": self.interval, "timeout_ms": self.timeout}
-        given = {name: values.milliseconds(time) for name, time in times.items() if time is not None}
+        given = {name: table.milliseconds(time) for name, time in times.items() if time is not None}
         change = structs.replace(
             parse_health(self.health), port=self.health_port, rise=self.rise, fall=self.fall, **given
         )
@@ -146,10 +103,10 @@ def _check_fields(check: HealthCheck | None) -> dict[str, Any]:
         return {}
     usual_ms = min(HealthCheck(check.check).timeout_ms, check.interval_ms)
     return {
-        "health": _health_text(check),
+        "health": check_text(check),
         "health_port": check.port,
-        "interval": values.duration_text(check.interval_ms),
-        "timeout": None if check.timeout_ms == usual_ms else values.duration_text(check.timeout_ms),
+        "interval": table.duration_text(check.interval_ms),
+        "timeout": None if check.timeout_ms == usual_ms else table.duration_text(check.timeout_ms),
         "rise": check.rise,
         "fall": check.fall,
     }
@@ -161,7 +118,7 @@ class BackendObject(Object):
 
     kind, section, part_of, shorthand = "backend", "backends", "service", "port"
 
-    port: str = option(REQUIRED, "Name of the endpoint's port.", values.name, refers_to="port")
+    port: str = option(REQUIRED, "Name of the endpoint's port.", table.name, refers_to="port")
     weight: int = option(1, "Its share of new connections, 1 to 16.")
     drain: bool = option(False, "Whether it gets no new connections.")
 

@@ -12,8 +12,8 @@ from dataclasses import replace
 from enum import Enum, auto
 from typing import NamedTuple
 
+from plait.fields.table import Field, fields_of
 from plait.manifest.kinds import KINDS, PARTS, RANK
-from plait.manifest.kinds.fields import Field, fields_of
 from plait.manifest.kinds.objects import Key, Object, Objects, World
 from plait.manifest.project import Project
 from plait.manifest.text.reading import Blank, Statement, suggestion

@@ -7,10 +7,9 @@ from difflib import get_close_matches
 from enum import StrEnum
 from typing import Any, NamedTuple
 
+from plait.fields.table import REQUIRED, TRUTHS, Field, fields_of
 from plait.manifest.kinds import PARTS
-from plait.manifest.kinds.fields import REQUIRED, Field, fields_of
 from plait.manifest.kinds.objects import Key, NamedObject, Object
-from plait.manifest.kinds.values import TRUTHS
 from plait.manifest.text import answers
 from plait.manifest.text.nodes import Misstated, Node, Parser, Place
 from plait.model import checks, spelling

@@ -4,8 +4,8 @@ from dataclasses import is_dataclass
 from enum import StrEnum
 from typing import Any
 
+from plait.fields.table import REQUIRED, Field, fields_of, plain
 from plait.manifest.kinds import PARTS
-from plait.manifest.kinds.fields import REQUIRED, Field, fields_of, plain
 from plait.manifest.kinds.objects import NamedObject, Object
 from plait.manifest.text.reading import IGNORED
 

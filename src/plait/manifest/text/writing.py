@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterable
 from typing import Any
 
+from plait.fields.table import stated
 from plait.manifest.kinds import PARTS
-from plait.manifest.kinds.fields import stated
 from plait.manifest.kinds.objects import NamedObject, Object, World
 
 

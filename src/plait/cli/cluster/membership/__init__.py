@@ -2,13 +2,14 @@
 
 import click
 
-from plait.cli.cluster import encryption, firewall
-from plait.cli.cluster.membership import joining, leaving, managers, readdressing, status, tokens, units
+from plait.cli.cluster import firewall
+from plait.cli.cluster.membership import joining, leaving, managers, readdressing, tokens, units
+from plait.operations.cluster.membership import encrypt, members
 
 _COMMANDS = (
-    *(joining.init, joining.join, tokens.token, status.status, readdressing.set_address),
+    *(joining.init, joining.join, tokens.token, members, readdressing.set_address),
     *(managers.promote, managers.demote, managers.etcdctl, managers.replace_authority),
-    *(encryption.encrypt, firewall.firewall, leaving.leave, leaving.uninstall),
+    *(encrypt, firewall.firewall, leaving.leave, leaving.uninstall),
     *(units.renew, units.serve, units.update_units),
 )
 

@@ -13,10 +13,11 @@ from plait.cli.cluster.membership.this_host import (
     name_option,
 )
 from plait.cli.cluster.membership.tokens import DURATIONS, invite
-from plait.cli.declare import examples
 from plait.cli.session import Session, shared_options
 from plait.model import checks
 from plait.model.mesh import NEW_NETWORK
+from plait.operations.operation import examples
+from plait.operations.results import named
 
 _no_docker = click.option(
     "--no-docker",
@@ -168,4 +169,4 @@ def join(
         if may_manage:
             own = manager_address(files, address, options.read(files)["store"])
             carry_out(NewManager(files, host, own, read.secret).steps(), is_dry=is_dry)
-    session.printer.name({"name": host})
+    session.send(named({"name": host}))

@@ -6,8 +6,9 @@ import click
 
 from plait.cli.cluster.membership.steps import carry_out, dry_run_option, refusals, running, say
 from plait.cli.cluster.membership.this_host import hostname, member_name
-from plait.cli.declare import examples
 from plait.cli.session import Session, shared_options
+from plait.operations.operation import examples
+from plait.operations.results import named
 
 
 @click.command(epilog=examples("plait cluster leave"))
@@ -45,7 +46,7 @@ def leave(session: Session, force: bool, is_dry: bool) -> None:
         stays = f"etcd's data, which the next 'plait cluster init' would use: 'rm -r {etcd.DATA}' removes it"
     if stays:
         say(f"stays: {stays}")
-    session.printer.name({"name": name})
+    session.send(named({"name": name}))
 
 
 @click.command(hidden=True)

@@ -7,8 +7,9 @@ import click
 from plait.cli.cluster import firewall
 from plait.cli.cluster.membership.steps import carry_out, dry_run_option, refusals, run, running, say
 from plait.cli.cluster.membership.this_host import address_option, manager_address, manager_files, member_name
-from plait.cli.declare import examples
 from plait.cli.session import Session, shared_options
+from plait.operations.operation import examples
+from plait.operations.results import named
 
 
 @click.command(epilog=examples('plait cluster promote "$TOKEN"'))
@@ -59,7 +60,7 @@ def demote(session: Session, host: str | None, is_dry: bool) -> None:
     with refusals():
         if not (host or files.is_manager) and condition.unfinished(files.folder) in ("promote", "demote"):
             with running(files, "demote", is_dry=is_dry):
-                session.printer.name({"name": member_name(files)})  # It has no manager's keys to remove.
+                session.send(named({"name": member_name(files)}))  # It has no manager's keys to remove.
             return
     files = manager_files()
     if not files.is_member:
@@ -70,7 +71,7 @@ def demote(session: Session, host: str | None, is_dry: bool) -> None:
         carry_out(managing.demotion(files, name), is_dry=is_dry)
     if name == member_name(files):
         firewall.close_for_managers(is_dry=is_dry)
-    session.printer.name({"name": name})
+    session.send(named({"name": name}))
 
 
 @click.command(

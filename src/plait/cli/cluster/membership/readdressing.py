@@ -5,8 +5,9 @@ import click
 from plait.cli.cluster.membership.steps import carry_out, dry_run_option, running
 from plait.cli.cluster.membership.this_host import check_machine, member_name, own_address
 from plait.cli.cluster.membership.tokens import DURATIONS, invite
-from plait.cli.declare import examples
 from plait.cli.session import Session, shared_options
+from plait.operations.operation import examples
+from plait.operations.results import named
 
 
 @click.command(name="set-address", epilog=examples("plait cluster set-address 192.0.2.7"))
@@ -34,7 +35,7 @@ def set_address(session: Session, address: str | None, is_dry: bool) -> None:
     with running(files, "set-address", is_dry=is_dry):
         carry_out(NewAddress(files, name, own, is_named=address is not None).steps(), is_dry=is_dry)
     if former is None or is_dry or len(options.managers(files)) > 1:
-        session.printer.name({"name": name})
+        session.send(named({"name": name}))
     else:
         # The other hosts know no manager that could give them the new address.
         invite(session, own, lasts_s=DURATIONS["d"], uses=None, for_managers=False)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from plait.cli.rendering.output import remark
+from plait.cli.output import remark
 from plait.cli.session import Session
 
 if TYPE_CHECKING:

@@ -8,8 +8,9 @@ import click
 from plait.cli.cluster import firewall
 from plait.cli.cluster.membership.steps import run, say
 from plait.cli.cluster.membership.this_host import address_option, manager_files, own_address
-from plait.cli.declare import examples, refuse_given
+from plait.cli.declare import refuse_given
 from plait.cli.session import Session, shared_options
+from plait.operations.operation import examples
 
 DURATIONS = {"m": 60.0, "h": 3600.0, "d": 86400.0}
 
@@ -99,6 +100,6 @@ def invite(session: Session, address: str, *, lasts_s: float, uses: int | None, 
     token = str(Token(authority, run(work()), address, JOIN_PORT))
     invitation = {"token": token, "address": address, "port": JOIN_PORT}
     session.printer.answer(invitation, [f"plait cluster join {token}"], of="token")
-    if not session.is_json:
+    if session.is_for_people:
         say("\nRun this on each other host.")
         firewall.say_ports({})

@@ -1,0 +1,134 @@
+"""`plait validate` and `schema`, which need no store, and the questions of `plait apply` on a terminal."""
+
+import json
+from collections.abc import Callable, Sequence
+from typing import Any, TypedDict
+
+import click
+
+from plait.api.protocol import Output
+from plait.cli.declare import answers
+from plait.cli.lazy import OperationCommand
+from plait.cli.output import remark
+from plait.cli.session import Session, shared_options
+from plait.intent import Intent
+from plait.manifest import validating
+from plait.manifest.applying import Application, Unapproved
+from plait.manifest.kinds.objects import Key
+from plait.manifest.plan.changes import Report, is_destructive, key_of
+from plait.manifest.text.schema import schema as json_schema
+from plait.operations.operation import examples
+from plait.operations.project import manifests, plans
+from plait.operations.project.manifest_files import Texts
+
+
+class Validation(TypedDict):
+    """The number of objects in valid files, and the statements that are probably mistakes."""
+
+    objects: int
+    warnings: list[str]
+
+
+class Interrupted(click.ClickException):
+    exit_code = 130
+
+
+class _Apply(OperationCommand):
+    """`plait apply`, which asks before it makes destructive changes."""
+
+    def perform(self, session: Session, values: dict[str, Any]) -> int:
+        if values["dry_run"]:
+            return super().perform(session, values)
+        with session.progress():
+            files = (*values["files"], *values["more_files"])
+            application = manifests.application_of(
+                session, files, prune=values["prune"], lists=values["prune_lists"]
+            )
+        asks = session.can_ask and not values["yes"]
+        session.send(manifests.applied(_applied(session, application, force=values["force"], asks=asks)))
+        return 0
+
+    def forward(self, ctx: click.Context, call: Callable[..., int]) -> int:
+        """Ask for approval here, because the server has no terminal. A dry run there lists the changes."""
+        session, given = ctx.obj, ctx.params
+        if session.can_ask and not given["yes"] and not given["dry_run"]:
+            flags = [
+                f"--{each}" for each in ("prune", "prune-lists", "force") if given[each.replace("-", "_")]
+            ]
+            files = (f"--file={each}" for each in session.files.named)
+            printed: list[Output] = []
+            call(["apply", "--dry-run", "--output=json", *flags, *files], printed.append)
+            _ask(json.loads(b"".join(each.data for each in printed if not each.is_error)))
+        try:
+            return call()
+        except KeyboardInterrupt:
+            raise Interrupted(
+                "interrupted: the server may have made some commits: repeat the command"
+            ) from None
+
+
+apply = _Apply(manifests.apply)
+
+
+@click.command(epilog=examples("plait validate -f net.yaml", "plait validate -f networks/"))
+@shared_options
+@manifests.files_option
+@answers(Validation)
+@click.pass_obj
+def validate(session: Session, *, files: Sequence[Texts], more_files: Sequence[Texts]) -> None:
+    """Check files for 'plait apply' as a whole project, without a store."""
+    with session.progress():
+        statements = manifests.statements_of(session, (*files, *more_files), prune=False)
+    report = session.wait(validating.validate(statements, session.project))
+    result = Validation(objects=len(report["changes"]), warnings=report["warnings"])
+    session.printer.answer(
+        result, [*plans.warnings(report), f"the files are valid: {result['objects']} objects"]
+    )
+
+
+@click.command(epilog=examples("plait schema > plait.schema.json"))
+@shared_options
+@answers(dict[str, Any])
+@click.pass_obj
+def schema(session: Session) -> None:
+    """Print the JSON Schema with which editors complete and check files for 'plait apply'."""
+    session.printer.data(json_schema())
+
+
+def _applied(
+    session: Session, application: Callable[[Intent], Application], *, force: bool, asks: bool
+) -> Report:
+    """Apply the files. If it `asks`, every destructive change that is made was approved."""
+    approved: set[Key] | None = set() if asks else None
+    progress = manifests.Progress(session)
+    try:
+        with progress:
+            while True:
+                try:
+                    return session.run(
+                        lambda intent: application(intent).apply(
+                            force=force, approved=approved, count=progress.count
+                        )
+                    )
+                except Unapproved as unapproved:
+                    assert approved is not None
+                    approved.update(_ask(unapproved.report))
+    except (KeyboardInterrupt, click.Abort):
+        raise Interrupted(f"interrupted: {progress.text or 'nothing was changed'}") from None
+
+
+def _ask(report: Report) -> list[Key]:
+    """Return the objects with destructive changes, once the user has approved them. Raises ClickException."""
+    destructive = [each for each in report["changes"] if is_destructive(each)]
+    if not destructive:
+        return []
+    others = [each for each in report["changes"] if not is_destructive(each)]
+    # The destructive changes come last, where a long plan does not scroll them away.
+    for line in (line for each in (*others, *destructive) for line in plans.planned(each)):
+        remark(line)
+    question = (
+        f"{len(destructive)} of {len(report['changes'])} changes delete objects or addresses. Apply them?"
+    )
+    if not click.confirm(question, err=True):
+        raise click.ClickException("the changes were not approved, and not made")
+    return [key_of(each) for each in destructive]

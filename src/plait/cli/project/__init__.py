@@ -1,1 +1,0 @@
-"""Commands for a project's objects: networks, ports, routers, security groups and services."""

@@ -1,0 +1,160 @@
+"""The fields and the row of a network."""
+
+from dataclasses import dataclass
+from typing import TypedDict
+
+from plait.fields import table
+from plait.fields.table import BY_EMPTY_VALUE, Flag, Limits, QosRow, option, qos_row, row_of
+from plait.model import checks
+from plait.model.entities import Network, ReachMode, TransportChoice
+from plait.model.segments import place_of, segment_of
+
+
+def _segment(text: str) -> str:
+    return segment_of(*place_of(text))
+
+
+@dataclass(frozen=True, kw_only=True)
+class NetworkFields:
+    title: str = table.title()
+    vni: int | None = option(
+        None,
+        "VNI in tunnels, which can't be changed [a free one].",
+        Flag(
+            "--vni VNI",
+            create="The network's VNI, which identifies it in tunnels [default: the next free one].",
+        ),
+        is_chosen=True,
+    )
+    import_targets: tuple[str, ...] = option(
+        (),
+        "BGP route targets to import.",
+        checks.route_target,
+        Flag(
+            "--import-target TARGET",
+            set="Also import routes with this BGP route target, such as 65000:5000; repeatable. '' imports "
+            "only the network's own target.",
+            clear=BY_EMPTY_VALUE,
+        ),
+    )
+    export_targets: tuple[str, ...] = option(
+        (),
+        "BGP route targets to export.",
+        checks.route_target,
+        Flag(
+            "--export-target TARGET",
+            set="Announce routes with this BGP route target; repeatable. '' uses the target that follows "
+            "from the VNI.",
+            clear=BY_EMPTY_VALUE,
+        ),
+    )
+    enabled: bool = option(
+        True,
+        "Whether packets pass.",
+        Flag("--enabled/--disabled", set="Forward or drop all packets of the network's ports."),
+    )
+    transport: TransportChoice = option(
+        TransportChoice.VXLAN,
+        "Encapsulation between hosts, or `direct`.",
+        Flag(
+            "--transport",
+            create="The tunnel protocol between hosts; 'direct' uses no tunnel where the hosts allow that.",
+            set="New transport between hosts.",
+            shows_default=True,
+        ),
+        stored="transport_choice",
+        setting="transport",
+    )
+    mtu: int | None = option(
+        None,
+        "Largest packet in bytes [as large as the hosts allow].",
+        Flag(
+            "--mtu BYTES",
+            create="MTU of the endpoints [default: what all underlays allow].",
+            set="New MTU of the endpoints.",
+            clear=("--auto-mtu", "Use the MTU that all underlays allow."),
+        ),
+        stored="mtu_bytes",
+    )
+    physical: str | None = option(
+        None,
+        "Physical network that it is on.",
+        table.name,
+        Flag(
+            "--physical --external PHYSICAL",
+            create="Put the network on this physical network (see the agent's option bridge_mappings).",
+        ),
+        follows=("segments",),
+    )
+    vlan: int | None = option(
+        None,
+        "VLAN on the physical network [untagged].",
+        Flag("--vlan VLAN", create="The VLAN on the physical network, 1 to 4094 [default: untagged frames]."),
+        follows=("physical", "segments"),
+    )
+    segments: tuple[str, ...] = option(
+        (),
+        "PHYSICAL[/VLAN] of each segment of the network, in order of preference.",
+        _segment,
+        Flag(
+            "--segment PHYSICAL[/VLAN]",
+            create="One of several segments, instead of --physical and --vlan; repeatable. A host uses the "
+            "first segment to which it has an uplink.",
+            set="A segment of the network: a physical network and its VLAN; repeatable.",
+        ),
+        follows=("physical",),
+    )
+    internal: bool = option(
+        False,
+        "Whether the network has no egress.",
+        Flag(
+            "--internal",
+            create="Isolate the network: no router, no published port, and no DNS queries to other servers.",
+        ),
+        Flag("--internal/--no-internal", set="Whether the network is isolated."),
+        stored="is_internal",
+    )
+    reach: ReachMode = option(
+        ReachMode.ALL,
+        "Whether hosts know all endpoints, or look them up on demand.",
+        Flag(
+            "--reach",
+            "Which of the network's endpoints a host knows: all, or only those that it looks up on demand.",
+            shows_default=True,
+        ),
+    )
+    qos: Limits = table.limits("Rate limits of each port that has none of its own.")
+
+
+class NetworkRow(TypedDict):
+    """A layer-2 network. `external` is an older name of `physical`; `subnets` are prefixes."""
+
+    name: str
+    title: str | None
+    id: str
+    project: str
+    vni: int
+    transport: str
+    mtu: int | None
+    physical: str | None
+    external: str | None
+    vlan: int | None
+    segments: list[str]
+    other_segments: list[str]
+    internal: bool
+    reach: str
+    qos: QosRow | None
+    import_targets: list[str]
+    export_targets: list[str]
+    enabled: bool
+    subnets: list[str]
+
+
+def network_row(network: Network, subnets: list[str]) -> NetworkRow:
+    """A network with the prefixes of its subnets."""
+    return row_of(NetworkRow, NetworkFields, network) | {
+        "external": network.physical,
+        "other_segments": list(network.other_segments),
+        "qos": qos_row(network.qos),
+        "subnets": subnets,
+    }

@@ -1,0 +1,174 @@
+"""The fields and the row of a floating IP, and the row of a published port."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import TypedDict
+
+from plait.fields import table
+from plait.fields.table import REQUIRED, Flag, Limits, QosRow, option, qos_row, row_of
+from plait.intent import Intent
+from plait.intent.lookup import names
+from plait.model import checks
+from plait.model.codec import decode
+from plait.model.entities import Port
+from plait.model.external import FloatingAddress, Publication
+from plait.model.services import Service
+from plait.store import keys
+
+INSIDE_HELP = "The port's address to map it to [default: its first one of the same IP version]."
+
+
+@dataclass(frozen=True, kw_only=True)
+class FloatingFields:
+    network: str = option(
+        REQUIRED,
+        table.EXTERNAL,
+        Flag("--network NETWORK", create="The external network: name, PROJECT/NAME or id.", is_required=True),
+        refers_to="network",
+    )
+    address: str | None = option(
+        None,
+        "The address [a free one].",
+        table.address,
+        Flag("--address ADDRESS", create="The address to allocate [default: the next free one]."),
+        is_chosen=True,
+        follows=("network",),
+    )
+    v6: bool = option(
+        False,
+        "Whether Plait chooses an IPv6 address.",
+        Flag("--v6", create="Allocate an IPv6 address [default: IPv4]."),
+        stored=None,
+    )
+    mac: str | None = option(None, "MAC on the external network [a free one].", checks.mac, is_chosen=True)
+    port: str | None = option(
+        None,
+        "Port that it is assigned to.",
+        table.name,
+        Flag("--port PORT", create="The port to assign the floating IP to."),
+        refers_to="port",
+    )
+    inside: str | None = option(
+        None,
+        "Address of that port [its first].",
+        table.address,
+        Flag("--inside ADDRESS", create=INSIDE_HELP),
+        is_chosen=True,
+        follows=("port", "address"),
+    )
+    qos: Limits = table.limits("Rate limits of its traffic.")
+
+
+class FloatingRow(TypedDict):
+    """A floating IP. `inside` is the port's address to which it is mapped."""
+
+    address: str
+    name: str
+    id: str
+    project: str
+    network: str
+    network_id: str
+    port: str | None
+    port_id: str | None
+    inside: str | None
+    mac: str
+    qos: QosRow | None
+
+
+async def floating_rows(intent: Intent, floating: Sequence[FloatingAddress]) -> list[FloatingRow]:
+    """Return floating IPs with their ports."""
+    networks = await names.network_names(
+        intent.store, {each.network for each in floating}, project=intent.project
+    )
+    ports = await _ports(intent, [(each.port_network, each.port) for each in floating])
+    return [
+        row_of(FloatingRow, FloatingFields, each)
+        | {
+            "network": networks[each.network],
+            "network_id": each.network,
+            "port": None if each.port is None else ports.get(each.port, each.port),
+            "port_id": each.port,
+            "qos": qos_row(each.qos),
+        }
+        for each in floating
+    ]
+
+
+class PublishedRow(TypedDict):
+    """A published port, like 8080/tcp: at a `host`, at "all", or at the floating IP `address`.
+
+    `listen`: the only addresses of the host that have it, on the host uplink; `address` shows them, too.
+    """
+
+    published: str
+    name: str
+    id: str
+    project: str
+    network: str
+    network_id: str
+    host: str | None
+    address: str | None
+    listen: list[str]
+    number: str
+    leads_to: str
+    port: str | None
+    service: str | None
+    port_id: str | None
+    service_id: str | None
+    inside: list[str]
+    target_port: int
+
+
+async def published_rows(intent: Intent, publications: Sequence[Publication]) -> list[PublishedRow]:
+    """Return published ports with their targets."""
+    networks = await names.network_names(
+        intent.store, {each.network for each in publications}, project=intent.project
+    )
+    called = await _ports(intent, [(each.port_network, each.port) for each in publications])
+    held = sorted({keys.floating(each.floating) for each in publications if each.floating is not None})
+    floats = (
+        decode(FloatingAddress, each.value) for each in (await names.read_all(intent.store, held)).values()
+    )
+    addresses = {each.id: each.address for each in floats}
+    wanted = [keys.service(each.service) for each in publications if each.service is not None]
+    for item in (await names.read_all(intent.store, sorted(set(wanted)))).values():
+        service = decode(Service, item.value)
+        called[service.id] = service.name
+    return [
+        {
+            "published": f"{each.public_number}/{each.protocol}",
+            "name": each.name,
+            "id": each.id,
+            "project": each.project,
+            "network": networks[each.network],
+            "network_id": each.network,
+            "host": None if each.floating is not None else each.host or "all",
+            "address": addresses.get(each.floating or "") or ", ".join(each.listen) or None,
+            "listen": list(each.listen),
+            "number": _number(each),
+            "leads_to": f"{'port' if each.service is None else 'service'} {called.get(_target(each))}",
+            "port": each.port and called.get(each.port),
+            "service": each.service and called.get(each.service),
+            "port_id": each.port,
+            "service_id": each.service,
+            "inside": list(each.inside),
+            "target_port": each.target_port,
+        }
+        for each in publications
+    ]
+
+
+def _number(publication: Publication) -> str:
+    """Return the number as commands and files take it, like 8080:80/tcp."""
+    return f"{publication.public_number}:{publication.target_port}/{publication.protocol}"
+
+
+def _target(publication: Publication) -> str:
+    return publication.port or publication.service or ""
+
+
+async def _ports(intent: Intent, ports: Iterable[tuple[str | None, str | None]]) -> dict[str, str]:
+    """Names of ports by id."""
+    wanted = {keys.port(network, port) for network, port in ports if network is not None and port is not None}
+    found = await names.read_all(intent.store, sorted(wanted))
+    return {port.id: port.name for port in (decode(Port, item.value) for item in found.values())}

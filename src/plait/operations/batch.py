@@ -1,0 +1,83 @@
+"""Names for commands that take many: from the command line, from a file, or from standard input."""
+
+from collections.abc import Iterator, Sequence
+from io import BufferedReader, BytesIO
+from typing import NamedTuple, NotRequired, TextIO, TypedDict
+
+import click
+
+from plait.input_file import text_of
+from plait.operations.files import File, FileContent
+from plait.operations.results import Result
+
+MOST_LINES = 100_000
+LONGEST_LINE = 255
+
+
+class Names(FileContent):
+    """A file with one name a line."""
+
+    most_bytes = 4 * MOST_LINES * (LONGEST_LINE + 2)
+    """In UTF-32, with the line ends of Windows."""
+
+    def parse(self, files: Sequence[File]) -> TextIO:
+        content = BytesIO(files[0].content)
+        content.name = files[0].name
+        return text_of(BufferedReader(content))
+
+
+from_option = click.option(
+    "--from",
+    "lines",
+    type=Names(),
+    metavar="FILE",
+    help="A file with more of them, one on each line; - is standard input.",
+)
+
+
+def _lines(file: TextIO) -> Iterator[str]:
+    """Read the lines of a file of names. Raises UsageError at the first sign that it is no such file."""
+    number = 0
+    try:
+        while line := file.readline(LONGEST_LINE + 1):
+            number += 1
+            if number > MOST_LINES:
+                raise click.UsageError(f"{file.name} has more than {MOST_LINES:,} lines: give it in parts")
+            if len(line) > LONGEST_LINE:
+                raise click.UsageError(
+                    f"line {number} of {file.name} has more than {LONGEST_LINE} characters: "
+                    "write one name a line"
+                )
+            yield line
+    except UnicodeDecodeError:
+        raise click.UsageError(f"{file.name} is not text: name a file with one name a line") from None
+
+
+class Counts(TypedDict):
+    """The number of members that a group gained or lost."""
+
+    group: str
+    added: NotRequired[int]
+    removed: NotRequired[int]
+
+
+class Members(NamedTuple):
+    """The nouns for the members of a group and for the group, and the error if no member is named."""
+
+    one: str
+    many: str
+    of: str
+    missing: str
+
+    def named(self, given: tuple[str, ...], lines: TextIO | None) -> list[str]:
+        """Return the names from the command line and the file. Raises UsageError if there are none."""
+        wanted = [each.strip() for each in (*given, *(() if lines is None else _lines(lines)))]
+        if not any(wanted):
+            raise click.UsageError(self.missing)
+        return [each for each in wanted if each]
+
+    def counted(self, counts: Counts) -> Result[Counts]:
+        """Return how many members were added to, or removed from, a group."""
+        done, count = ("added", counts["added"]) if "added" in counts else ("removed", counts["removed"])
+        line = f"{count} {self.one if count == 1 else self.many} {done}, {self.of} {counts['group']}"
+        return Result(counts, [line], "group")

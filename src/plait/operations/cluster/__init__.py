@@ -1,0 +1,1 @@
+"""Operations on hosts and on the cluster as a whole."""

@@ -1,0 +1,106 @@
+"""`plait host-uplink`."""
+
+from typing import TypedDict
+
+import click
+
+from plait.intent import Intent, egress
+from plait.intent.lookup.outside import find_host_uplink
+from plait.model.entities import Network
+from plait.model.host_uplink import ABILITY
+from plait.operations.operation import Context, Operations, names_of
+from plait.operations.results import Result, detailed
+
+
+class HostUplinkRow(TypedDict):
+    """Whether the cluster has the host uplink, and the project's networks that have egress through it.
+
+    `hosts_without`: the live hosts that do not support it, because they have no agent or an older one.
+    """
+
+    enabled: bool
+    networks: list[str]
+    hosts_without: list[str]
+
+
+_networks = click.argument("networks", metavar="[NETWORK]...", nargs=-1, shell_complete=names_of("network"))
+
+
+host_uplink = Operations(
+    "host-uplink",
+    "Give networks egress (SNAT) and published ports through each host's own routes and addresses.",
+)
+
+
+@host_uplink.operation(
+    "enable", "plait host-uplink enable", "plait host-uplink enable web", "plait host-uplink enable --all"
+)
+@_networks
+@click.option(
+    "--all",
+    "is_all",
+    is_flag=True,
+    help="Connect all isolated networks of the project, except internal ones.",
+)
+async def enable(context: Context, networks: tuple[str, ...], is_all: bool) -> Result[HostUplinkRow]:
+    """Turn on the host uplink, and give these NETWORKs egress through it.
+
+    From then on the networks that Docker and podman create have egress, except internal ones. Other networks
+    stay isolated until they are named here.
+    """
+    if networks and is_all:
+        raise click.UsageError("--all means every network: leave it out, or name no NETWORK")
+    intent = context.intent
+    chosen = await _isolated(intent) if is_all else [await intent.networks.get(each) for each in networks]
+    for each in chosen:
+        await egress.refuse_unconnectable(intent.store, each, await find_host_uplink(intent.store))
+    uplink = await egress.enable_host_uplink(intent.store)
+    for each in chosen:
+        await egress.connect(intent, each, router=None, external=uplink.id)
+    return detailed(await _row(intent))
+
+
+@host_uplink.operation("disable", "plait host-uplink disable web", "plait host-uplink disable")
+@_networks
+async def disable(context: Context, networks: tuple[str, ...]) -> Result[HostUplinkRow]:
+    """Disconnect these NETWORKs from the host uplink.
+
+    Without a NETWORK, disconnect the networks of all projects, and remove the host uplink from all hosts.
+    """
+    intent = context.intent
+    chosen = [await intent.networks.get(each) for each in networks]
+    if not chosen:
+        await egress.disable_host_uplink(intent.store)
+    elif (uplink := await find_host_uplink(intent.store)) is not None:
+        for each in chosen:
+            await egress.leave_host_uplink(intent, each, uplink)
+    return detailed(await _row(intent))
+
+
+@host_uplink.operation("show", "plait host-uplink show")
+async def show(context: Context) -> Result[HostUplinkRow]:
+    """Show whether the host uplink is on, and which networks of the project use it."""
+    return detailed(await _row(context.intent))
+
+
+async def _isolated(intent: Intent) -> list[Network]:
+    """Return the networks without egress, except internal ones."""
+    found = []
+    for each in await intent.networks.list():
+        routers = await egress.routers_on(intent.store, each.id)
+        if each.physical is None and not each.is_internal and all(at.gateway is None for at in routers):
+            found.append(each)
+    return found
+
+
+async def _row(intent: Intent) -> HostUplinkRow:
+    uplink = await find_host_uplink(intent.store)
+    routers = [] if uplink is None else await egress.routers_to(intent.store, uplink)
+    own = [each for each in routers if each.project == intent.project]
+    networks = {each.name for router in own for each in await egress.networks_of(intent.store, router)}
+    living = [each.live for each in await intent.hosts.list() if each.live is not None]
+    return {
+        "enabled": uplink is not None,
+        "networks": sorted(networks),
+        "hosts_without": sorted(each.name for each in living if ABILITY not in each.abilities),
+    }

@@ -1,0 +1,192 @@
+"""The operations of `plait cluster`, `store` and `controller` that need only the store.
+
+The other commands of these groups change the machine on which they are typed, and belong to the CLI.
+"""
+
+import time
+from collections import Counter
+from collections.abc import Sequence
+from typing import TypedDict
+
+import click
+
+from plait.intent import Intent
+from plait.intent.cluster.host_states import host_states, read_hosts
+from plait.intent.cluster.pool import Pool, read_pool
+from plait.model.codec import decode
+from plait.model.membership import Admission
+from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.operation import Context, agent_socket, names_of, operation
+from plait.operations.results import Columns, Result, tabulated
+from plait.store import keys
+from plait.store.api import Reader
+
+
+class AdmittedRow(TypedDict):
+    """A member of the cluster, with its certificate and its rights in the store."""
+
+    name: str
+    role: str
+    state: str
+    address: str
+    certificate: str
+    rights: str
+
+
+MEMBERS = ListOf(
+    AdmittedRow,
+    Columns(("name", "role", "state", "address", "certificate", "rights")),
+    filters={"state": ("state",), "address": ("address",)},
+    states=("alive", "dead"),
+    key=("name",),
+)
+
+
+@operation("cluster status", "plait cluster status", only_reads_store=True)
+@list_options(MEMBERS)
+async def members(listed: Listing) -> Result[list[AdmittedRow]]:
+    """List the cluster's members, with their roles and the expiry dates of their certificates."""
+
+    async def work(store: Reader, _: str | None) -> list[AdmittedRow]:
+        alive = {each.host.name for each in await host_states(store) if each.alive}
+        found = (await store.snapshot(keys.ADMITTED)).items.values()
+        if not found:
+            listed.context.remark(
+                "this store needs no certificates, so it has no members: 'plait cluster init' creates "
+                "a cluster"
+            )
+        return [_row(decode(Admission, item.value), alive) for item in found]
+
+    async def of_page(intent: Intent, members: Sequence[Admission]) -> list[AdmittedRow]:
+        hosts = await read_hosts(intent.store, [each.host for each in members])
+        alive = {each.host.name for each, _ in hosts if each.alive}
+        return [_row(each, alive) for each in members]
+
+    listed.pages = Pages(lambda walk: walk.records(Admission, keys.ADMITTED), of_page)
+    return await listed.read(work)
+
+
+def _row(admission: Admission, alive: set[str]) -> AdmittedRow:
+    return {
+        "name": admission.host,
+        "role": "manager" if admission.is_manager else "host",
+        "state": "alive" if admission.host in alive else "dead",
+        "address": admission.address,
+        "certificate": time.strftime("until %Y-%m-%d", time.gmtime(admission.expires_at)),
+        "rights": "all" if admission.is_manager else "limited" if admission.is_limited else "not limited",
+    }
+
+
+class EncryptionRow(TypedDict):
+    """Whether a host drops unencrypted tunnels, or why not yet; and the MTU below its tunnels, in bytes."""
+
+    name: str
+    sealed: bool
+    underlay_mtu: int | None
+    reason: str | None
+
+
+@operation("cluster encrypt", "plait cluster encrypt", "plait cluster encrypt --lower-mtu")
+@click.option(
+    "--lower-mtu",
+    is_flag=True,
+    help="Lower the MTU by WireGuard's overhead, which is faster. All hosts must show SEALED first. "
+    "Restart all endpoints afterwards.",
+)
+async def encrypt(context: Context, lower_mtu: bool) -> Result[list[EncryptionRow]]:
+    """Turn on encryption in a running cluster without an outage; run it again to see the progress.
+
+    Each host begins within 12 minutes, or at once after 'systemctl start plait-renew'. Then run 'plait
+    cluster firewall' on it. Firewalls between the hosts must allow the UDP port of the option mesh_port. A
+    host is SEALED once it accepts only encrypted tunnels.
+    """
+    from plait.intent.cluster.encryption import obstacle, switch_on
+    from plait.model.mesh import Encryption
+
+    wanted = Encryption.WIREGUARD if lower_mtu else Encryption.MIGRATE
+    rows = [
+        EncryptionRow(
+            name=each.host.name,
+            sealed=not obstacle(each),
+            underlay_mtu=None if each.live is None else each.live.underlay_mtu_bytes,
+            reason=obstacle(each) or None,
+        )
+        for each in await switch_on(context.store, wanted)
+    ]
+    return tabulated(rows, Columns(("name", "sealed", "underlay_mtu", "reason")))
+
+
+class AcceptingHost(TypedDict):
+    """A host that has been told to accept this store."""
+
+    host: str
+
+
+@operation("store accept", "plait store accept", "plait store accept --all")
+@agent_socket
+@click.argument("hosts", metavar="[HOST]...", nargs=-1, shell_complete=names_of("host"))
+@click.option(
+    "--all",
+    "is_for_all",
+    is_flag=True,
+    help="Apply to all hosts that wait for this command or are unreachable.",
+)
+async def accept(context: Context, hosts: tuple[str, ...], is_for_all: bool) -> Result[list[AcceptingHost]]:
+    """Make hosts accept this store in place of the one that they used before [default: this host].
+
+    A host whose store was replaced, emptied or restored from an older backup keeps its flows and waits for
+    this command ('plait status' shows that). Once it has accepted the store, ports that this store does not
+    have lose their flows.
+    """
+    from plait.intent.cluster import acceptance
+
+    if hosts and is_for_all:
+        raise click.UsageError("HOST and --all exclude each other")
+    here = () if hosts or is_for_all else (await _this_host(context),)
+    # This host may not have found this store yet, if it has just been created.
+    accepted = here or await acceptance.waiting_hosts(context.store, hosts)
+    await acceptance.accept(context.store, accepted)
+    lines = (f"host {host} accepts this store" for host in accepted)
+    return Result([AcceptingHost(host=host) for host in accepted], lines, "host")
+
+
+async def _this_host(context: Context) -> str:
+    from plait.agent.api.calls import CallFailed, call
+
+    try:
+        return str((await call(context.agent_socket, "status"))["host"])
+    except CallFailed as error:
+        raise click.ClickException(f"{error}; or name hosts, or give --all") from None
+
+
+class ControllerRow(TypedDict):
+    """A running controller: how many hosts it drives, how many connect to it, and its targets."""
+
+    name: str
+    drives: int
+    callers: int
+    openflow: str
+    ovsdb: str
+    version: str
+
+
+@operation("controller list", "plait controller list", only_reads_store=True)
+async def controllers(context: Context) -> Result[list[ControllerRow]]:
+    """List the running controllers."""
+    columns = Columns(("name", "drives", "callers", "openflow", "ovsdb"), wide=("version",))
+    return tabulated(_controller_rows(await read_pool(context.store)), columns)
+
+
+def _controller_rows(pool: Pool) -> list[ControllerRow]:
+    loads = Counter(pool.claims.values())
+    return [
+        {
+            "name": name,
+            "drives": loads[name],
+            "callers": len(each.callers),
+            "openflow": each.openflow_target,
+            "ovsdb": each.ovsdb_target,
+            "version": each.version,
+        }
+        for name, each in sorted(pool.controllers.items())
+    ]

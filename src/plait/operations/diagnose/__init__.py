@@ -1,0 +1,1 @@
+"""Operations that answer questions about the network."""

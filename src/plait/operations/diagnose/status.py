@@ -1,0 +1,343 @@
+"""`plait status`: one screen, one exit code."""
+
+import asyncio
+import time
+from collections.abc import Iterator
+from contextlib import aclosing
+from typing import NoReturn, TypedDict
+
+import click
+
+from plait.diagnose.chain_status import ChainOverview
+from plait.diagnose.mesh import PairOfHosts
+from plait.diagnose.problems import ProblemRow, line_of, row_of
+from plait.diagnose.status import NO_HOST, HostOverview, Overview, overview, overviews, settled_overview
+from plait.intent.cluster.silent_hosts import since_text, utc_text
+from plait.intent.errors import counted
+from plait.intent.lookup.rereading import reread
+from plait.model.entities import Problem
+from plait.net.vswitch.types import USERSPACE
+from plait.operations.lists import watch_option
+from plait.operations.operation import Context, operation
+from plait.operations.results import Block, Columns, Result, Table
+from plait.store import keys
+from plait.store.api import Store, StoreUnavailable
+from plait.store.open import without_password
+
+WELL, DEGRADED = 0, 3
+COLUMNS = ("host", "state", "datapath", "components", "up", "down", "error", "silent", "unknown", "fast")
+WIDE = ("underlay", "encryption", "version", "controller")
+SPARE = ("datapath", "fast", "components")
+PAIRS_SHOWN = 10
+PROBLEMS_SHOWN = 10
+"""The number of problems that are printed for each kind of object but hosts."""
+RETRY_S = 0.5
+"""The pause between attempts to reach the store during --wait."""
+
+
+class HostStatus(TypedDict):
+    """A host, with the number of its ports in each state."""
+
+    host: str
+    state: str
+    underlay: str | None
+    tunnel_ports: dict[str, int]
+    datapath: str | None
+    fast_path: str | None
+    budgets: str | None
+    encryption: str | None
+    version: str | None
+    controller: str | None
+    lacks: list[str]
+    components: str | None
+    up: int
+    down: int
+    error: int
+    silent: int
+    unknown: int
+    silent_since: str | None
+    health: dict[str, str]
+    problems: list[str]
+
+
+class StoreStatus(TypedDict):
+    """The store; its URL has no password."""
+
+    url: str
+    reachable: bool
+    problems: list[str]
+
+
+class PairRow(TypedDict):
+    """Two hosts that encrypt, and how they reach each other."""
+
+    hosts: list[str]
+    answers: bool
+    relay: str | None
+    since: str | None
+    slow: str | None
+
+
+class ChainStatus(TypedDict):
+    """A chain. `state` is the worst of its functions' states."""
+
+    name: str
+    project: str
+    state: str
+    problems: list[str]
+
+
+class StatusAnswer(TypedDict):
+    """The state of the cluster, with the numbers of floating IPs and published ports.
+
+    `problems` is the whole verdict: `well` is true when it is empty.
+    """
+
+    well: bool
+    problems: list[ProblemRow]
+    store: StoreStatus
+    hosts: list[HostStatus]
+    floating: int
+    published: int
+    pairs: list[PairRow]
+    chains: list[ChainStatus]
+
+
+@operation("status", "plait status", "plait status --wait 30 -q", "plait status --watch")
+@click.option(
+    "--wait", "wait_s", type=float, metavar="SECONDS", help="Wait until all is well, at most for this time."
+)
+@watch_option
+async def status(context: Context, wait_s: float | None, watch: bool) -> Result[StatusAnswer]:
+    """Show the health of the store, and of all hosts, ports, services and chains.
+
+    All is well when every declared object is in force, and was seen to work as far as Plait can see. A port
+    or service that is not ready gets 3 seconds to come up or to be deleted before it counts as a problem.
+
+    Exit code 0: all is well. 3: something is not, or no host is known. 1: the store gives no answer.
+    """
+    if watch and wait_s is not None:
+        raise click.UsageError("--wait and --watch exclude each other")
+    if wait_s is None:
+        context.refuse_missing_store()
+    if watch:
+        await _follow(context, context.store)
+    seen, answered_ms = await _read(context, context.store, wait_s)
+    if context.bundle is not None:
+        made = context.bundle.header
+        source = f"bundle of {made.made_at} UTC, by Plait {made.version} on {made.machine}"
+    else:
+        # The paths of a cluster's certificates are long, and never change.
+        url = without_password(context.store_url).partition("?")[0]
+        source = f"store {url} answers ({answered_ms:.0f} ms)"
+    return Result(_answer(context, seen), [source, *_text(seen)], code=WELL if seen.is_well else DEGRADED)
+
+
+async def _read(context: Context, store: Store, wait_s: float | None) -> tuple[Overview, float]:
+    """Return the overview, and the milliseconds of the store's first answer or else of the wait."""
+    began = time.monotonic()
+    if wait_s is not None:
+        return await _until_well(context, store, wait_s), (time.monotonic() - began) * 1000
+    await store.get([keys.ROOT])
+    answered_ms = (time.monotonic() - began) * 1000
+    return await (settled_overview if context.bundle is None else overview)(store), answered_ms
+
+
+async def _follow(context: Context, store: Store) -> NoReturn:
+    """Send the status whenever it has changed."""
+    last = None
+    async with aclosing(reread(store, lambda: settled_overview(store))) as states:
+        while True:
+            seen = await anext(states)
+            if (answer := _answer(context, seen)) != last:
+                context.send(Result(answer, _text(seen), is_streamed=True))
+            last = answer
+
+
+async def _until_well(context: Context, store: Store, wait_s: float) -> Overview:
+    """Return the first healthy overview, or the last one at the timeout."""
+    context.activity = "waiting for the store"
+    last: Overview | None = None
+    unavailable: StoreUnavailable | None = None
+    try:
+        async with asyncio.timeout(wait_s):
+            while True:
+                try:
+                    context.refuse_missing_store()
+                    async with aclosing(overviews(store)) as seen:
+                        async for last in seen:
+                            if last.is_well:
+                                return last
+                            context.activity = list(_findings(last))[-1]
+                except StoreUnavailable as error:
+                    last, unavailable = None, error
+                    await asyncio.sleep(RETRY_S)
+    except TimeoutError:
+        if last is not None:
+            return last
+        raise unavailable or StoreUnavailable(f"the store gave no answer within {wait_s:g} s") from None
+
+
+def _answer(context: Context, seen: Overview) -> StatusAnswer:
+    url = without_password(context.store_url)
+    return {
+        "well": seen.is_well,
+        "problems": [row_of(each) for each in seen.verdict],
+        "store": {"url": url, "reachable": True, "problems": list(seen.problems)},
+        "hosts": [_row(host) for host in seen.hosts],
+        "floating": seen.floating,
+        "published": seen.published,
+        "pairs": [_pair_row(pair) for pair in seen.pairs],
+        "chains": [_chain_row(each) for each in seen.chains],
+    }
+
+
+def _text(seen: Overview) -> Iterator[Block]:
+    yield from (*(f"store: {problem}" for problem in seen.problems), "")
+    if not seen.hosts:
+        yield from (*_problems(seen), NO_HOST.text)
+        return
+    has_unknown = any(host.unknown for host in seen.hosts)
+    columns = [each for each in COLUMNS if each != "unknown" or has_unknown]
+    rows = [{**_row(host), "fast": _is_fast(host)} for host in seen.hosts]
+    yield Table(rows, Columns(columns, wide=WIDE, spare=SPARE))
+    yield from ("", *_findings(seen))
+
+
+def _findings(seen: Overview) -> Iterator[str]:
+    """Yield the problems, and the verdict."""
+    for host in seen.hosts:
+        yield from (f"{host.state.host.name}: {problem}" for problem in host.problems)
+    for host in seen.hosts:
+        if host.slower_because:
+            yield f"{host.state.host.name}: slower than it could be, the fast path is {host.slower_because}"
+        if host.unguarded_because:
+            yield (
+                f"{host.state.host.name}: open to floods, the per-port frame limits are "
+                f"{host.unguarded_because}"
+            )
+    yield from _problems(seen)
+    yield from _lacking(seen)
+    yield from _pairs(seen)
+    ports, up = sum(host.ports for host in seen.hosts), sum(host.up for host in seen.hosts)
+    alive = sum(host.state.alive for host in seen.hosts)
+    verdict = "all is well" if seen.is_well else "degraded"
+    yield (
+        f"{verdict}: {alive} of {len(seen.hosts)} hosts alive, {up} of {ports} ports up{_unknown(seen)}"
+        f"{_chains(seen)}{_outside(seen)}"
+    )
+
+
+def _problems(seen: Overview) -> Iterator[str]:
+    """Yield the first problems of each kind; those of the store and of hosts have their own places."""
+    by_kind: dict[str, list[Problem]] = {}
+    for each in (each for each in seen.verdict if each.kind not in ("store", "cluster", "host")):
+        by_kind.setdefault(each.kind, []).append(each)
+    for kind, problems in by_kind.items():
+        yield from map(line_of, problems[:PROBLEMS_SHOWN])
+        if more := len(problems[PROBLEMS_SHOWN:]):
+            yield f"{kind}: {counted(more, 'more problem')} ('plait status -o json' lists all)"
+
+
+def _lacking(seen: Overview) -> Iterator[str]:
+    """Name all that hosts without an agent lack; one line for hosts that lack the same."""
+    lacking: dict[tuple[str, ...], list[str]] = {}
+    for host in seen.hosts:
+        if host.state.agentless is not None:
+            lacking.setdefault(host.state.agentless.lacks, []).append(host.state.host.name)
+    for lacks, hosts in lacking.items():
+        yield f"{', '.join(hosts)}: no agent, so without {'; '.join(lacks)}"
+
+
+def _pairs(seen: Overview) -> Iterator[str]:
+    """Describe the paths between encrypting hosts; in large clusters only those that could be better."""
+    # The verdict has the pairs without an answer.
+    answering = [pair for pair in seen.pairs if pair.answers]
+    shown = [pair for pair in answering if pair.relay or len(seen.pairs) <= PAIRS_SHOWN]
+    for pair in shown:
+        slow = f"; slow: {pair.slow}" if pair.slow else ""
+        yield f"{' and '.join(pair.hosts)}: {pair.way}{since_text(pair.since)}{slow}"
+    if others := len(answering) - len(shown):
+        causes = [pair.slow for pair in seen.pairs if pair.slow and pair.answers and not pair.relay]
+        slow = f"; {len(causes)} of them slow, such as: {causes[0]}" if causes else ""
+        yield f"{counted(others, 'other pair')} of hosts: directly{slow}"
+
+
+def _pair_row(pair: PairOfHosts) -> PairRow:
+    return {
+        "hosts": list(pair.hosts),
+        "answers": pair.answers,
+        "relay": pair.relay or None,
+        "since": utc_text(pair.since),
+        "slow": pair.slow or None,
+    }
+
+
+def _chain_row(seen: ChainOverview) -> ChainStatus:
+    name, project = seen.chain.name, seen.chain.project
+    return {"name": name, "project": project, "state": seen.condition, "problems": list(seen.problems)}
+
+
+def _chains(seen: Overview) -> str:
+    """Like ", 1 of 2 chains passing"; nothing without chains."""
+    passing = sum(each.condition == "passing" for each in seen.chains)
+    return f", {passing} of {counted(len(seen.chains), 'chain')} passing" if seen.chains else ""
+
+
+def _unknown(seen: Overview) -> str:
+    """Like ", 3 unknown"; nothing while all agents run."""
+    unknown = sum(host.unknown for host in seen.hosts)
+    return f", {unknown} unknown" if unknown else ""
+
+
+def _outside(seen: Overview) -> str:
+    """Like ", 2 floating IPs, 1 published port"; counts of zero are left out."""
+    counts = ((seen.floating, "floating IP"), (seen.published, "published port"))
+    return "".join(f", {counted(count, what)}" for count, what in counts if count)
+
+
+def _row(host: HostOverview) -> HostStatus:
+    live = host.state.live
+    return {
+        "host": host.state.host.name,
+        "state": host.condition,
+        "underlay": live.vtep if live is not None else None,
+        "tunnel_ports": live.ports if live is not None else {},
+        "datapath": live.datapath if live is not None else None,
+        "budgets": (live.budgets or None) if live is not None else None,
+        "fast_path": (live.fast_path or None) if live is not None else None,
+        "encryption": (live.encryption or None) if live is not None else None,
+        "version": (live.version or None) if live is not None else None,
+        "controller": host.state.controller,
+        "lacks": list(host.state.agentless.lacks) if host.state.agentless is not None else [],
+        "components": _components(host),
+        "up": host.up,
+        "down": host.down,
+        "error": host.error,
+        "silent": host.silent,
+        "unknown": host.unknown,
+        "silent_since": utc_text(host.state.silent_since),
+        "health": _health(host),
+        "problems": list(host.problems),
+    }
+
+
+def _is_fast(host: HostOverview) -> str | None:
+    """Whether the fast path forwards connections: "on" or "off"; None where the kernel forwards anyway."""
+    live = host.state.live
+    if live is None or live.datapath != USERSPACE or not live.fast_path:
+        return None
+    return live.fast_path.partition(",")[0].partition(":")[0]
+
+
+def _components(host: HostOverview) -> str | None:
+    """Like "5 ok" or "4 of 5 ok"."""
+    health = _health(host)
+    well = sum(state == "ok" for state in health.values())
+    if not health:
+        return None
+    return f"{well} ok" if well == len(health) else f"{well} of {len(health)} ok"
+
+
+def _health(host: HostOverview) -> dict[str, str]:
+    return dict(host.state.health.components) if host.state.health is not None else {}

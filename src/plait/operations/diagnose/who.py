@@ -1,0 +1,192 @@
+"""`plait who`: who may reach a port, and by which rule? Of other projects it shows only addresses."""
+
+from collections.abc import Iterator
+from typing import TypedDict
+
+import click
+
+from plait.diagnose.who import Reachers
+from plait.diagnose.who import who as ask
+from plait.diagnose.who.inside import Source
+from plait.diagnose.who.traffic import ALL_PORTS, Allowed, Only
+from plait.intent.errors import counted
+from plait.intent.lookup.stored_view import Stored
+from plait.model.policy import Protocol
+from plait.model.spelling import KnownProtocol
+from plait.model.topology import span
+from plait.operations.diagnose.why import PROTOCOLS
+from plait.operations.operation import Context, names_of, operation
+from plait.operations.results import Block, Columns, Result, Row, Table
+
+INSIDE = Columns(
+    ("from", "address", "network", "traffic", "rule"), wide=("host", "to_address"), spare=("network",)
+)
+OUTSIDE = Columns(("clients", "to_address", "traffic", "rule"), if_any=("without",))
+
+
+class AllowedRow(TypedDict):
+    """Traffic that passes, and the receiver's rule that lets it in; None: a default does.
+
+    `protocol` may be "any", or "other": all `besides` some. `ports` None means all, and of ICMP a ping.
+    """
+
+    protocol: str
+    ports: str | None
+    besides: list[str]
+    rule: str | None
+    group: str | None
+
+
+class SourceRow(TypedDict):
+    """A sender, by one pair of addresses. A port of another project has only these."""
+
+    name: str | None
+    id: str | None
+    network: str | None
+    host: str | None
+    address: str
+    to_address: str
+    allowed: list[AllowedRow]
+
+
+class ClientsRow(TypedDict):
+    """An external prefix, `without` some parts. `all_hosts`: other hosts forward to the port, too."""
+
+    clients: str
+    without: list[str]
+    to_address: str
+    all_hosts: bool
+    allowed: list[AllowedRow]
+
+
+class WhoAnswer(TypedDict):
+    """All senders that may reach a port. `reason`: why none can, whatever the rules are."""
+
+    port: str
+    port_id: str
+    reason: str | None
+    notes: list[str]
+    sources: list[SourceRow]
+    outside: list[ClientsRow]
+
+
+@operation("who", "plait who db-1", "plait who db-1 --port 5432 -q")
+@click.argument("target", metavar="PORT", shell_complete=names_of("port"))
+@click.option(
+    "--port",
+    "number",
+    type=click.IntRange(0, 65535),
+    metavar="NUMBER",
+    help="Only to this port of the endpoint.",
+)
+@click.option(
+    "--protocol", type=PROTOCOLS, help="Only by this protocol [default: tcp with --port, else all]."
+)
+async def who(
+    context: Context, target: str, number: int | None, protocol: KnownProtocol | None
+) -> Result[WhoAnswer]:
+    """Who may reach a port, and by which rule?
+
+    The command lists the ports and the external clients for which 'plait why' finds that a connection passes:
+    the rules of both ends allow it, and there is a route in both directions. Ports of other projects appear
+    as addresses.
+    """
+    usual = None if number is None else Protocol.TCP
+    only = Only(usual if protocol is None else protocol.protocol, number)
+    if only.protocol is not None and not only.protocol.has_ports and number is not None:
+        raise click.UsageError(
+            f"{only.protocol} has no ports: leave --port out, or choose another --protocol"
+        )
+    answer = _answer(await ask(context.store, context.project, target, only))
+    senders = dict.fromkeys([*_senders(answer), *(each["clients"] for each in answer["outside"])])
+    return Result(answer, _text(answer), named=[{"name": each} for each in senders])
+
+
+# -- for programs
+
+
+def _answer(found: Reachers) -> WhoAnswer:
+    rows = [_source_row(found, each) for each in found.sources]
+    # Names of other projects must not even decide the order.
+    rows.sort(key=lambda row: (row["name"] is None, row["name"] or "", span(row["address"])))
+    return {
+        "port": found.port.name,
+        "port_id": found.port.id,
+        "reason": found.reason or None,
+        "notes": list(found.notes),
+        "sources": rows,
+        "outside": [
+            {
+                "clients": each.prefix,
+                "without": list(each.without),
+                "to_address": each.to_address,
+                "all_hosts": each.is_at_all_hosts,
+                "allowed": [_allowed_row(found.stored, one) for one in each.allowed],
+            }
+            for each in found.outside
+        ],
+    }
+
+
+def _source_row(found: Reachers, source: Source) -> SourceRow:
+    port, is_own = source.port, source.port.project == found.port.project
+    return {
+        "name": port.name if is_own else None,
+        "id": port.id if is_own else None,
+        "network": found.stored.name_of("network", port.network) if is_own else None,
+        "host": port.host if is_own else None,
+        "address": source.address,
+        "to_address": source.to_address,
+        "allowed": [_allowed_row(found.stored, each) for each in source.allowed],
+    }
+
+
+def _allowed_row(stored: Stored, allowed: Allowed) -> AllowedRow:
+    traffic, rule = allowed
+    ports = None if traffic.ports == ALL_PORTS else "-".join(map(str, sorted(set(traffic.ports))))
+    return {
+        "protocol": "other" if traffic.besides else str(traffic.protocol),
+        "ports": ports if traffic.icmp is None else "type {} code {}".format(*traffic.icmp),
+        "besides": [str(each) for each in traffic.besides],
+        "rule": None if rule is None else rule.name,
+        "group": None if rule is None else stored.name_of("group", rule.group),
+    }
+
+
+# -- for people
+
+
+def _text(answer: WhoAnswer) -> Iterator[Block]:
+    count = len(set(_senders(answer)))
+    some = [counted(count, "sender")] if count else []
+    some += ["clients outside"] if answer["outside"] else []
+    yield f"{' and '.join(some) or 'nobody'} may reach {answer['port']}"
+    if answer["reason"]:
+        yield f"  because {answer['reason']}"
+    yield from (f"  note: {note}" for note in answer["notes"])
+    inside = [
+        {**each, "from": each["name"] or "(other project)", **line}
+        for each in answer["sources"]
+        for line in _by_rule(each["allowed"])
+    ]
+    outside = [
+        {**each, "to_address": each["to_address"] + (" (all hosts)" if each["all_hosts"] else ""), **line}
+        for each in answer["outside"]
+        for line in _by_rule(each["allowed"])
+    ]
+    yield Table(inside, INSIDE, "inside")
+    yield Table(outside, OUTSIDE, "outside")
+
+
+def _senders(answer: WhoAnswer) -> list[str]:
+    return [each["name"] or each["address"] for each in answer["sources"]]
+
+
+def _by_rule(allowed: list[AllowedRow]) -> Iterator[Row]:
+    traffic: dict[str, list[str]] = {}
+    for each in allowed:
+        rule = "(by default)" if each["rule"] is None else f"{each['group']}/{each['rule']}"
+        unusual = [name for name in each["besides"] if name not in tuple(Protocol)]
+        detail = f"than {'/'.join(unusual)}" if unusual else each["ports"] or ""
+        traffic.setdefault(rule, []).append(f"{each['protocol']} {detail}".rstrip())
+    return ({"rule": rule, "traffic": ", ".join(texts)} for rule, texts in traffic.items())

@@ -1,0 +1,207 @@
+"""`plait why`: would it pass, and which rule decides? Without a packet, in a moment."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, TypedDict
+
+import click
+
+from plait.model.policy import Protocol
+from plait.model.spelling import KnownProtocol
+from plait.operations.diagnose.why_text import (
+    ends,
+    entering_json,
+    entering_lines,
+    passage_json,
+    passage_lines,
+    served_json,
+    served_lines,
+)
+from plait.operations.operation import Context, agent_socket, names_of, operation
+from plait.operations.parameters import ProtocolName
+from plait.operations.results import Headline, Result
+
+if TYPE_CHECKING:
+    from plait.diagnose.why import Answer, Question
+
+PASSES, DOES_NOT_PASS = 0, 1
+PROTOCOLS = ProtocolName(each for each in Protocol if each is not Protocol.ANY)
+
+
+WhyAnswer = TypedDict(
+    "WhyAnswer",
+    {
+        "passes": bool,
+        "reason": str | None,
+        "way_out": str | None,
+        "from": str | None,
+        "to": str | None,
+        "from_address": str | None,
+        "to_address": str | None,
+        "protocol": str | None,
+        "port": int | None,
+        "notes": list[str],
+        "conditions": list[str],
+        "down": list[str],
+        "passes_when_up": bool,
+        "there": dict[str, Any] | None,
+        "back": dict[str, Any] | None,
+        "service": dict[str, Any] | None,
+        "from_outside": dict[str, Any] | None,
+    },
+)
+
+
+@operation(
+    "why",
+    "plait why web-1 db-1 --port 5432",
+    "plait why --from-outside 198.51.100.7 203.0.113.20:443",
+    "plait why --from-outside 198.51.100.7 db-1 --port 5432",
+)
+@click.argument("source", metavar="FROM", shell_complete=names_of("port"))
+@click.argument("target", metavar="TO", required=False, shell_complete=names_of("port"))
+@click.option("--port", "number", type=click.IntRange(0, 65535), metavar="PORT", help="Destination port.")
+@click.option(
+    "--protocol",
+    type=PROTOCOLS,
+    help="The protocol; others by name or number, like gre or 47 [default: tcp with --port, else icmp: "
+    "a ping].",
+)
+@click.option("--from-address", metavar="ADDRESS", help="Use this one of FROM's addresses.")
+@click.option("--to-address", metavar="ADDRESS", help="Use this one of TO's addresses.")
+@click.option(
+    "--from-outside",
+    "client",
+    metavar="CLIENT",
+    help="Start from this external address, instead of FROM. TO is then a port, a service, an address, "
+    "or like 203.0.113.20:443.",
+)
+@agent_socket
+async def why(
+    context: Context, source: str, target: str | None, client: str | None, number: int | None, **asked: Any
+) -> Result[WhyAnswer]:
+    """Would a connection pass, and which rule decides?
+
+    FROM is a port; TO is a port, a service, an address, or a DNS name as FROM's endpoint would resolve it.
+    The answer comes from the store: security groups and their rules, routers, services, NAT and published
+    ports. If an agent runs here, it includes endpoints in racks and, if FROM is on this host, the gateway
+    host. 'plait trace' follows the flows themselves. Ports that are down are judged as if they were up, and
+    named. "May pass" depends on external routers, which Plait can't see. Exit code 0: it passes, and so does
+    its reply. 1: it does not.
+    """
+    from plait.diagnose.why import why as ask
+    from plait.diagnose.why import why_from_outside
+    from plait.operations.diagnose.agent_knowledge import knowledge_of_agent
+
+    if client is None and target is None:
+        raise click.UsageError("Missing argument 'TO'.")
+    to = source if target is None else target
+    if client is not None:
+        if target is not None or asked["from_address"] is not None:
+            raise click.UsageError("--from-outside replaces FROM and its address")
+        to, own = ends(source)
+        number = _number(own) if own else number
+    question = _question(number, **asked)
+    if client is not None:
+        answer = await why_from_outside(context.store, client, to, question, project=context.project)
+    else:
+        knowledge = await knowledge_of_agent(context, to)
+        answer = await ask(context.store, context.project, source, to, question, knowledge=knowledge)
+    return Result(_as_json(answer), _lines(answer), code=PASSES if answer.passes else DOES_NOT_PASS)
+
+
+def _number(text: str) -> int:
+    if not text.isascii() or not text.isdigit() or int(text) > 65535:
+        raise click.UsageError(f"{text!r} is not a port number: choose 0 to 65535")
+    return int(text)
+
+
+def _question(
+    number: int | None, *, protocol: KnownProtocol | None, from_address: str | None, to_address: str | None
+) -> "Question":
+    from plait.diagnose.why import Question
+
+    usual = Protocol.ICMP if number is None else Protocol.TCP
+    chosen = usual if protocol is None else protocol.protocol
+    if chosen.has_ports and number is None:
+        raise click.UsageError(f"--protocol {chosen} needs --port")
+    if not chosen.has_ports and number is not None:
+        raise click.UsageError(f"{chosen} has no ports: leave --port out, or choose another --protocol")
+    return Question(protocol=chosen, number=number or 0, from_address=from_address, to_address=to_address)
+
+
+# -- for people
+
+
+def _lines(answer: "Answer") -> Iterator[str | Headline]:
+    word, colour = ("passes", "green") if answer.passes else ("does not pass", "red")
+    if answer.passes and answer.conditions:
+        word, colour = "may pass", "yellow"
+    yield Headline(word, colour, _what(answer))
+    if answer.reason:
+        yield f"  because {answer.reason}"
+    for condition in answer.conditions:
+        yield f"  only if {condition}"
+    if answer.way_out:
+        yield f"  remedy: {answer.way_out}"
+    for note in answer.notes:
+        yield f"  note: {note}"
+    for name, passage in (("there", answer.there), ("and back", answer.back)):
+        if passage is not None:
+            yield ""
+            yield name
+            yield from passage_lines(answer.stored, passage)
+    if answer.entering is not None:
+        yield ""
+        yield from entering_lines(answer.stored, answer.entering)
+    elif answer.served is not None:
+        yield ""
+        yield from served_lines(answer.stored, answer.served)
+
+
+def _what(answer: "Answer") -> str:
+    if answer.source is None:
+        return _from_outside(answer)
+    source = f"{answer.source.name}{answer.source.title_aside}"
+    target = None if answer.target is None else f"{answer.target.name}{answer.target.title_aside}"
+    if answer.served is not None:
+        target = answer.served.state.service.name
+    attempt = answer.attempt
+    if attempt is None:
+        return f"{source} to {target}"
+    number = f" {attempt.number}" if attempt.protocol.has_ports else ""
+    ends = f"{attempt.source} to {attempt.target}"
+    names = f"{source} to {target or attempt.target}"
+    return f"{names}, {attempt.protocol}{number} ({ends})"
+
+
+def _from_outside(answer: "Answer") -> str:
+    entering = answer.entering
+    assert entering is not None
+    number = f" {entering.number}" if entering.protocol.has_ports else ""
+    return f"{entering.client} to {entering.address}, {entering.protocol}{number}"
+
+
+# -- for programs
+
+
+def _as_json(answer: "Answer") -> WhyAnswer:
+    attempt, stored = answer.attempt, answer.stored
+    return {
+        "passes": answer.passes,
+        "reason": answer.reason or None,
+        "way_out": answer.way_out or None,
+        "from": None if answer.source is None else answer.source.name,
+        "to": None if answer.target is None else answer.target.name,
+        "from_address": None if attempt is None else attempt.source,
+        "to_address": None if attempt is None else attempt.target,
+        "protocol": None if attempt is None else str(attempt.protocol),
+        "port": None if attempt is None or not attempt.protocol.has_ports else attempt.number,
+        "notes": list(answer.notes),
+        "conditions": list(answer.conditions),
+        "down": list(answer.down),
+        "passes_when_up": answer.passes or answer.is_only_down,
+        "there": None if answer.there is None else passage_json(stored, answer.there),
+        "back": None if answer.back is None else passage_json(stored, answer.back),
+        "service": None if answer.served is None else served_json(stored, answer.served),
+        "from_outside": None if answer.entering is None else entering_json(stored, answer.entering),
+    }

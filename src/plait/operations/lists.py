@@ -1,0 +1,256 @@
+"""The options that all lists share: filters, `--sort`, `--watch`, `--all-projects`.
+
+An operation declares them by `list_options`, and hands its `Listing` a function that reads the rows.
+"""
+
+import re
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import aclosing
+from functools import partial, wraps
+from itertools import groupby
+from operator import attrgetter, itemgetter
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
+
+import click
+
+from plait.operations.operation import Context, Work
+from plait.operations.parameters import OneOf
+from plait.operations.results import ChangedRows, Columns, Result, Row, Table
+
+if TYPE_CHECKING:
+    from plait.intent import Intent
+    from plait.intent.paging import Batches, Entry, Walk
+    from plait.operations.selection import Selection
+    from plait.store.api import Reader
+
+Rows = Sequence[Row]
+R = TypeVar("R", bound=Row)
+
+_FILTERS = {
+    "state": ("STATE", "Only rows in this state"),
+    "host": ("HOST", "Only rows of this host"),
+    "network": ("NETWORK", "Only rows of the network with this name"),
+    "address": ("ADDRESS", "Only rows with this address, or one in this prefix"),
+    "mac": ("MAC", "Only rows with this MAC"),
+    "label": ("KEY[=VALUE]", "Only rows with this label"),
+}
+
+filter_option = click.option(
+    "-f",
+    "--filter",
+    multiple=True,
+    metavar="FIELD[!]=VALUE",
+    help="Only rows with (=) or without (!=) this value in a field of -o json; * matches any text; "
+    "repeatable.",
+)
+sort_option = click.option(
+    "--sort",
+    multiple=True,
+    metavar="[-]FIELD",
+    help="Sort by this field, descending with a leading -; repeatable.",
+)
+watch_option = click.option("-w", "--watch", is_flag=True, help="Keep printing changes until Ctrl-C.")
+
+
+class ListOf(NamedTuple):
+    """The description of a list."""
+
+    row: Any
+    """The TypedDict of its rows. If they have a `project`, the list takes `--all-projects`."""
+    columns: Columns
+    filters: Mapping[str, Sequence[str]] = {}
+    """The fields that each of its filters looks at, by the filter's name in `_FILTERS`."""
+    states: Sequence[str] = ()
+    """The choices of `--state`."""
+    key: Sequence[str] = ("id",)
+    """The fields that identify a row within its project."""
+    name: str = "name"
+    """The fields that `-o name` prints, with spaces between."""
+    in_short: Callable[[Any], Row] = dict
+    """Turns a row into the one for tables."""
+
+
+class Pages(NamedTuple):
+    """How a list reads one page of its rows without reading the others."""
+
+    walk: "Callable[[Walk], Batches]"
+    """Chooses the index."""
+    rows: "Callable[[Intent, Sequence[Any]], Awaitable[Rows]]"
+    """Returns one row for each of some objects of the intent's project."""
+    keeps: Callable[[Any], bool] = lambda thing: True
+    """Whether an object passes those options of the list that have no index."""
+    order: Callable[[Any], Any] = itemgetter("name")
+    """The key by which the rows of one page are sorted."""
+
+
+class Listing:
+    """One call of a list: reads, selects and sorts its rows, once or after every change."""
+
+    def __init__(
+        self, context: Context, of: ListOf, selection: "Selection | None", *, all_projects: bool, watch: bool
+    ) -> None:
+        self.context = context
+        self._of = of
+        self._selection = selection
+        self._watch = watch
+        self._name = f"project {of.name}" if all_projects else of.name
+        self.all_projects = all_projects
+        self.columns = of.columns
+        self.is_polled = False
+        """Whether the rows change without a change of the store."""
+        self.document: Callable[[Rows], Any] = list
+        """Builds the JSON or YAML document from the rows."""
+        self.pages: Pages | None = None
+
+    async def read(self, rows: "Callable[[Reader, str | None], Awaitable[Sequence[R]]]") -> Result[list[R]]:
+        """Return the `rows` of a project, or of all (None). Starts faster than `run`."""
+        project = None if self.all_projects else self.context.project
+        return await self._of_store(lambda intent: rows(intent.store, project))
+
+    async def run(self, rows: "Callable[[Intent], Awaitable[Sequence[R]]]") -> Result[list[R]]:
+        """Return the `rows` of an intent's project; with `--all-projects` it is called for each."""
+        from plait.intent import Intent
+        from plait.intent.lookup.listing import projects
+
+        async def of_all(intent: Intent) -> Rows:
+            intents = [Intent(intent.store, project=each) for each in await projects(intent.store)]
+            return [row for each in intents for row in await rows(each)]
+
+        return await self._of_store(of_all if self.all_projects else rows)
+
+    async def ask(self, rows: Callable[[], Awaitable[Rows]]) -> Result[Any]:
+        """Return `rows` that come from the agent of this host."""
+        from plait.operations.watching import polled
+
+        if self._watch:
+            await self._follow(polled(rows))
+        return self._result(self._selected_rows(await rows()))
+
+    @property
+    def is_plain_table(self) -> bool:
+        """Whether a person reads one project's whole list, once."""
+        return self.context.is_for_people and not (self._watch or self.all_projects or self._selection)
+
+    @property
+    def _is_paged(self) -> bool:
+        return self.context.page is not None and self.pages is not None
+
+    async def _page(self, intent: "Intent") -> Rows:
+        """Return the rows of the caller's page. If filters reject rows, read on until the page is full."""
+        from plait.intent.paging import Walk
+
+        page, pages = self.context.page, self.pages
+        assert page is not None
+        assert pages is not None
+        if not re.fullmatch(r"[\w.:/-]*", page.after, re.ASCII):
+            raise click.UsageError("field 'after' is not the 'next' of a page of this list: begin without it")
+        # One more row shows whether a next page exists.
+        walk = Walk(intent.store, None if self.all_projects else intent.project, page.after, page.size + 1)
+        found: dict[str, Row] = {}
+        async for batch in pages.walk(walk):
+            found |= await self._selected(intent, pages, [each for each in batch if pages.keeps(each.thing)])
+            if len(found) > page.size:
+                break
+        positions = list(found)[: page.size]
+        page.is_cut, page.next = True, positions[-1] if len(found) > page.size else None
+        return sorted((found[each] for each in positions), key=pages.order)
+
+    async def _selected(self, intent: "Intent", pages: Pages, entries: "Sequence[Entry]") -> dict[str, Row]:
+        """Return the rows of those entries that pass the filters, by position."""
+        from plait.intent import Intent
+        from plait.store.api import MAX_COMMIT_OPS
+
+        found: dict[str, Row] = {}
+        # For more objects at once, `rows` would read whole prefixes instead of single keys.
+        for first in range(0, len(entries), MAX_COMMIT_OPS):
+            for project, run in groupby(entries[first : first + MAX_COMMIT_OPS], attrgetter("project")):
+                some = list(run)
+                of_project = Intent(intent.store, project=project or intent.project)
+                rows = await pages.rows(of_project, [each.thing for each in some])
+                found |= {each.position: row for each, row in zip(some, rows, strict=True)}
+        return {at: row for at, row in found.items() if self._selection is None or self._selection.of([row])}
+
+    async def _of_store(self, rows: "Callable[[Intent], Awaitable[Rows]]") -> Result[Any]:
+        read = partial(self._page if self._is_paged else rows, self.context.intent)
+        if self._watch:
+            from plait.intent.lookup.rereading import reread
+            from plait.operations.watching import polled
+
+            self.context.refuse_missing_store()
+            await self._follow(polled(read) if self.is_polled else reread(self.context.store, read))
+        found = await read()
+        if not found and "project" in self._of.row.__annotations__ and not self.all_projects:
+            await self.context.refuse_unknown_project()
+        return self._result(self._selected_rows(found))
+
+    async def _follow(self, states: AsyncGenerator[Rows, None]) -> NoReturn:
+        """Send the first state, and each one that differs from the one before."""
+        from plait.operations.watching import marked
+
+        before: Rows | None = None
+        async with aclosing(states):
+            while True:
+                rows = self._selected_rows(await anext(states))
+                if rows != before:
+                    both, changed = marked(before, rows, self._of.key)
+                    text = [ChangedRows(both, self._columns("change"), changed)]
+                    names = [both[index] for index in changed]
+                    self.context.send(Result(self.document(rows), text, self._name, names, is_streamed=True))
+                before = rows
+
+    def _result(self, rows: Rows) -> Result[Any]:
+        return Result(self.document(rows), [Table(rows, self._columns())], self._name, rows)
+
+    def _columns(self, *first: str) -> Columns:
+        project = ("project",) if self.all_projects else ()
+        return self.columns._replace(always=(*first, *project, *self.columns.always))
+
+    def _selected_rows(self, rows: Rows) -> Rows:
+        if self.all_projects:
+            rows = sorted(rows, key=lambda row: row["project"])
+        if self._selection is not None:
+            rows = self._selection.of(rows)
+        return [self._of.in_short(row) for row in rows] if self.context.is_for_people else rows
+
+
+def list_options(of: ListOf) -> Callable[[Work], Work]:
+    """Add the options of a list to an operation, and pass it a `Listing` in place of its context."""
+
+    def decorate(work: Work) -> Work:
+        @wraps(work)
+        async def call(
+            context: Context, *, all_projects: bool = False, watch: bool = False, **options: Any
+        ) -> Result[Any]:
+            asked = {name: options.pop(name, ()) for name in (*of.filters, "filter", "sort")}
+            selection = None
+            if any(asked.values()):
+                from plait.operations.selection import Selection
+
+                selection = Selection(tuple(of.row.__annotations__), of.filters, asked)
+            return await work(
+                Listing(context, of, selection, all_projects=all_projects, watch=watch), **options
+            )
+
+        decorated: Work = call
+        for option in reversed(list(_options(of))):
+            decorated = option(decorated)
+        return decorated
+
+    return decorate
+
+
+def _options(of: ListOf) -> Iterator[Callable[[Work], Work]]:
+    for name in of.filters:
+        metavar, about = _FILTERS[name]
+        choices = OneOf(of.states) if name == "state" and of.states else None
+        yield click.option(
+            f"--{name}",
+            multiple=True,
+            type=choices,
+            metavar=None if choices else metavar,
+            help=f"{about}; repeatable.",
+        )
+    yield from (filter_option, sort_option)
+    if "project" in of.row.__annotations__:
+        yield click.option("-A", "--all-projects", is_flag=True, help="List the rows of all projects.")
+    yield watch_option

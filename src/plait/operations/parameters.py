@@ -1,0 +1,98 @@
+"""Types of options and arguments: values that people may write in several ways (`plait.model.spelling`)."""
+
+from collections.abc import Callable, Iterable, Sequence
+from enum import StrEnum
+from functools import partial
+from typing import Any
+
+import click
+
+from plait.model import spelling
+from plait.model.checks import Invalid
+from plait.model.policy import Protocol
+
+
+class OneOf(click.Choice[str]):
+    """One of several choices, in upper or lower case."""
+
+    def __init__(self, choices: Iterable[str] | type[StrEnum]) -> None:
+        super().__init__([str(each) for each in choices], case_sensitive=False)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        word = spelling.usual_word(value, self.choices).strip() if isinstance(value, str) else value
+        return super().convert(word, param, ctx)
+
+
+class ProtocolName(OneOf):
+    """A protocol by name or number; its value is a `spelling.KnownProtocol`.
+
+    Help and completion show the usual protocols, which `among` lists. ANY is valid only if it is among them.
+    """
+
+    def __init__(self, among: Iterable[Protocol]) -> None:
+        self._among = tuple(among)
+        super().__init__(self._among)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return _read(self, self._parse, value, param, ctx)
+
+    def _parse(self, text: str) -> spelling.KnownProtocol:
+        known = spelling.protocol(text)
+        return known if known.protocol is not Protocol.ANY else spelling.protocol(text, self._among)
+
+
+class Written(click.ParamType[Any]):
+    """A value that one of the parsers of `plait.model.spelling` reads."""
+
+    def __init__(self, name: str, parse: Callable[[str], Any]) -> None:
+        self.name = name
+        self._parse = parse
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return _read(self, self._parse, value, param, ctx)
+
+
+SECONDS = Written("time", spelling.seconds)
+PORTS = Written("ports", spelling.port_range)
+PORT_LIST = Written("ports", partial(spelling.packets, None))
+
+
+class CommaList(click.Option):
+    """An option with values between commas, which may also be repeated. Its value is one text with commas."""
+
+    collects_values = True
+
+    def add_to_parser(self, parser: Any, ctx: click.Context) -> None:
+        parser.add_option(obj=self, opts=self.opts, dest=self.name, action="append")
+
+    def type_cast_value(self, ctx: click.Context, value: Any) -> str | None:
+        if not isinstance(value, list):
+            return value if isinstance(value, str) else None
+        text = ",".join(value)
+        for each in text.split(","):
+            self.type.convert(each, self, ctx)
+        return text
+
+
+class Clearable(click.Option):
+    """An option whose setting can be removed: by the flag `cleared_by`, or without one by an empty value."""
+
+    def __init__(self, names: Sequence[str], *, cleared_by: click.Option | None, **attributes: Any) -> None:
+        super().__init__(names, **attributes)
+        self.cleared_by = cleared_by
+
+
+def _read(
+    kind: click.ParamType[Any],
+    parse: Callable[[str], Any],
+    value: Any,
+    param: click.Parameter | None,
+    ctx: click.Context | None,
+) -> Any:
+    # click converts defaults, and values that it has converted, once more.
+    if not isinstance(value, str):
+        return value
+    try:
+        return parse(value)
+    except Invalid as error:
+        kind.fail(str(error), param, ctx)

@@ -1,0 +1,1 @@
+"""Operations on the objects of a project."""

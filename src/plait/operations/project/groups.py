@@ -1,0 +1,117 @@
+"""`plait group`: security groups and their members."""
+
+from typing import TextIO
+
+import click
+
+from plait.fields.policy import GroupFields, GroupRow, RuleRow, group_rows, rule_rows
+from plait.intent.errors import some
+from plait.intent.lookup import listing
+from plait.model.policy import Group
+from plait.operations import batch
+from plait.operations.lists import ListOf
+from plait.operations.objects import Collection, Settings, create_flags, set_flags
+from plait.operations.operation import Context, Operations, agent_socket, names_of
+from plait.operations.project.counters import RULE_COLUMNS, counted, counters_option, with_counters
+from plait.operations.project.ports import warn_of_lost_groups
+from plait.operations.results import Block, Columns, Details, Result, Table
+
+LIST = ListOf(GroupRow, Columns(("name", "id", "ingress", "egress"), wide=("isolated", "stateful", "log")))
+
+
+class GroupDetails(GroupRow):
+    """A security group with the names of its ports, and its rules."""
+
+    members: list[str]
+    rules: list[RuleRow]
+
+
+group = Operations("group", "Manage security groups and their members.", "GROUP is a name or an id.")
+GROUPS = Collection(group, Group, lambda intent: intent.groups, group_rows, GroupRow)
+_FLAGS = "isolated ingress egress stateful log"
+
+
+@group.operation("create", "plait group create web", "plait group create db --isolated --egress deny")
+@click.argument("name")
+@create_flags(GroupFields, _FLAGS)
+async def create(context: Context, name: str, settings: Settings) -> Result[GroupRow]:
+    """Create a security group.
+
+    By default, its members can reach each other, and all other incoming traffic is denied.
+    """
+    return await GROUPS.named(context, await context.intent.groups.create(name, **settings))
+
+
+@group.operation("show", "plait group show db --counters")
+@agent_socket
+@counters_option
+@GROUPS.argument
+async def show(context: Context, group: str, counters: bool) -> Result[GroupDetails]:
+    """Show one security group with its members and its rules."""
+    intent = context.intent
+    found = await intent.groups.get(group)
+    members = sorted((await intent.groups.members(found.id)).values())
+    rules, columns = await rule_rows(intent, await intent.rules.list(found.id)), RULE_COLUMNS
+    if counters:
+        rules, columns = await counted(context, rules), with_counters(columns)
+    row = await GROUPS.row(intent, found)
+    text: list[Block] = [
+        Details({**row, "members": some("port", members, shown=20)}),
+        Table(rules, columns, "rules"),
+    ]
+    return Result({**row, "members": members, "rules": rules}, text)
+
+
+@group.operation("set", "plait group set db --egress allow")
+@GROUPS.argument
+@set_flags(GroupFields, _FLAGS)
+async def set_(context: Context, group: str, settings: Settings) -> Result[GroupRow]:
+    """Change a security group."""
+    groups, isolated = context.intent.groups, settings.pop("isolated", None)
+    # Isolating closes, so it takes effect even if another change is refused.
+    if isolated:
+        await groups.set_isolated(group, isolated=True)
+    changed = await groups.set(group, **settings)
+    if isolated is False:
+        await groups.set_isolated(changed.id, isolated=False)
+    return await GROUPS.named(context, changed)
+
+
+GROUPS.plain_list("List the project's security groups.", LIST, "plait group list", read=listing.groups)
+GROUPS.plain_delete(
+    "Delete security groups with their rules, if they have no members and no other rule refers to them.",
+    "plait group delete db",
+)
+
+member = group.part("member", "Add ports to a security group, or remove them.")
+_ports_argument = click.argument("ports", metavar="[PORT...]", nargs=-1, shell_complete=names_of("port"))
+_PORTS = batch.Members(
+    "port", "ports", of="group", missing="no port is named: give names, or a file of them with --from"
+)
+
+
+@member.operation(
+    "add", "plait group member add web web-1 web-2", "plait group member add web --from names.txt"
+)
+@GROUPS.argument
+@_ports_argument
+@batch.from_option
+async def add(
+    context: Context, group: str, ports: tuple[str, ...], lines: TextIO | None
+) -> Result[batch.Counts]:
+    """Add ports to a security group, effective at once."""
+    added = await context.intent.members.add(group, _PORTS.named(ports, lines))
+    warn_of_lost_groups(context, added, [group])
+    return _PORTS.counted({"group": group, "added": len(added)})
+
+
+@member.operation("remove", "plait group member remove web web-2")
+@GROUPS.argument
+@_ports_argument
+@batch.from_option
+async def remove(
+    context: Context, group: str, ports: tuple[str, ...], lines: TextIO | None
+) -> Result[batch.Counts]:
+    """Remove ports from a security group, effective at once."""
+    removed = await context.intent.members.remove(group, _PORTS.named(ports, lines))
+    return _PORTS.counted({"group": group, "removed": len(removed)})

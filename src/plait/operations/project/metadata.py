@@ -1,0 +1,177 @@
+"""`plait metadata`, and the options for a guest's metadata, which `plait port create` has, too."""
+
+import os
+from collections.abc import Sequence
+from functools import wraps
+from pathlib import Path
+from typing import Any
+
+import click
+
+from plait.fields.table import NamedRow
+from plait.input_file import read_text
+from plait.intent import Intent
+from plait.model.metadata import MAX_USER_DATA_BYTES, Metadata, MetadataSettings, ssh_key
+from plait.operations.files import File, FileContent
+from plait.operations.objects import replaces_lists
+from plait.operations.operation import Context, Operations, Work, names_of
+from plait.operations.results import Result, detailed, named
+
+
+class MetadataRow(NamedRow):
+    """A port's metadata; it has only the size of the user data."""
+
+    user_data_bytes: int
+    ssh_keys: list[str]
+    instance: str | None
+    tenant: str | None
+
+
+class UserData(FileContent):
+    """A file of any bytes."""
+
+    most_bytes = MAX_USER_DATA_BYTES
+
+    def parse(self, files: Sequence[File]) -> bytes:
+        name, content = files[0]
+        if not content:
+            raise click.UsageError(
+                f"user data {name!r} is empty: 'plait metadata unset' removes a port's user data"
+            )
+        return content
+
+
+class SshKeys(FileContent):
+    """A file with public keys, or one key itself."""
+
+    def load(self, value: str) -> Sequence[File]:
+        if " " in value.strip() and not os.path.exists(value):
+            return [File(value, ssh_key(value.strip()).encode())]
+        try:
+            return [File(value, read_text(Path(value).expanduser()).encode())]
+        except OSError as error:
+            raise click.UsageError(f"SSH key file {value!r} can't be read: {error.strerror}") from None
+        except UnicodeDecodeError:
+            raise click.UsageError(
+                f"SSH key file {value!r} is not text: name the one that ends with .pub"
+            ) from None
+
+    def parse(self, files: Sequence[File]) -> list[str]:
+        name, text = files[0].name, files[0].content.decode(errors="replace")
+        if "PRIVATE KEY-----" in text:
+            raise click.UsageError(f"{name!r} is a private key, which must not be shared: name {name}.pub")
+        lines = [line.strip() for line in text.splitlines()]
+        keys = [ssh_key(line) for line in lines if line and not line.startswith("#")]
+        if not keys:
+            raise click.UsageError(f"SSH key file {name!r} has no key")
+        return keys
+
+
+def metadata_settings(work: Work) -> Work:
+    """Options that `work` gets as `metadata`: the settings that were given."""
+
+    @wraps(work)
+    async def collect(
+        context: Context, *, user_data: bytes | None, ssh_keys: Sequence[list[str]], **others: Any
+    ) -> Result[Any]:
+        settings = MetadataSettings()
+        if user_data is not None:
+            settings["user_data"] = user_data
+        if ssh_keys:
+            settings["ssh_keys"] = tuple(dict.fromkeys(key for each in ssh_keys for key in each))
+        return await work(context, metadata=settings, **others)
+
+    click.option(
+        "--ssh-key",
+        "ssh_keys",
+        type=SshKeys(),
+        multiple=True,
+        metavar="FILE|KEY",
+        help="A public SSH key, or a file of keys, for logging in to the guest; repeatable.",
+    )(collect)
+    click.option(
+        "--user-data",
+        type=UserData(),
+        metavar="FILE",
+        help="A file that the guest runs at its first boot, such as #cloud-config; - is standard input.",
+    )(collect)
+    return collect
+
+
+metadata = Operations(
+    "metadata",
+    "Manage the metadata that guests read at boot, such as user data and SSH keys for cloud-init.",
+    "PORT is a name or an id.",
+)
+_port_argument = click.argument("port", shell_complete=names_of("port"))
+
+
+async def _lists(intent: Intent, ref: str) -> MetadataRow:
+    return _row((await intent.ports.get(ref)).name, await intent.metadata.get(ref))
+
+
+@replaces_lists(_lists)
+@metadata.operation("set", "plait metadata set vm-1 --user-data cloud-init.yaml")
+@_port_argument
+@metadata_settings
+@click.option(
+    "--instance",
+    metavar="ID",
+    help="The guest's instance id in another system, such as Nova [default: the port's id].",
+)
+@click.option(
+    "--tenant", metavar="ID", help="The id of the guest's owner in that system [default: the project]."
+)
+async def set_(
+    context: Context, port: str, *, metadata: MetadataSettings, instance: str | None, tenant: str | None
+) -> Result[MetadataRow]:
+    """Set or change a port's metadata.
+
+    The port's host serves the metadata over HTTP, as EC2 and OpenStack do, with the guest's name, addresses
+    and SSH keys.
+    """
+    if instance is not None:
+        metadata["instance"] = instance
+    if tenant is not None:
+        metadata["tenant"] = tenant
+    return named(_row(port, await context.intent.metadata.set(port, **metadata)))
+
+
+@metadata.operation(
+    "show", "plait metadata show vm-1", "plait metadata show vm-1 --user-data > cloud-init.yaml"
+)
+@_port_argument
+@click.option("--user-data", is_flag=True, help="Print only the user data, byte for byte.")
+async def show(context: Context, port: str, user_data: bool) -> Result[MetadataRow]:
+    """Show a port's metadata."""
+    found = await context.intent.metadata.get(port)
+    return Result(_row(port, found), found.user_data) if user_data else detailed(_row(port, found))
+
+
+@metadata.operation("unset", "plait metadata unset vm-1 --ssh-keys")
+@_port_argument
+@click.option("--user-data", is_flag=True, help="Remove only the user data.")
+@click.option("--ssh-keys", is_flag=True, help="Remove only the SSH keys.")
+async def unset(context: Context, port: str, user_data: bool, ssh_keys: bool) -> Result[NamedRow]:
+    """Remove a port's metadata: all of it, or only the parts that the options name."""
+    intent = context.intent
+    if not (user_data or ssh_keys):
+        return named(NamedRow(name=port, id=(await intent.metadata.unset(port)).id))
+    await intent.metadata.get(port)
+    settings = MetadataSettings()
+    if user_data:
+        settings["user_data"] = b""
+    if ssh_keys:
+        settings["ssh_keys"] = ()
+    return named(_row(port, await intent.metadata.set(port, **settings)))
+
+
+def _row(port: str, found: Metadata) -> MetadataRow:
+    return {
+        "name": port,
+        "id": found.port,
+        "user_data_bytes": len(found.user_data),
+        "ssh_keys": list(found.ssh_keys),
+        "instance": found.instance,
+        "tenant": found.tenant,
+    }

@@ -1,0 +1,57 @@
+"""`plait mirror`."""
+
+import click
+
+from plait.fields.mirrors import MirrorFields, MirrorRow, mirror_rows
+from plait.model.mirrors import Mirror
+from plait.operations.lists import ListOf
+from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
+from plait.operations.operation import Context, Operations
+from plait.operations.results import Columns, Result
+
+LIST = ListOf(
+    MirrorRow,
+    Columns(
+        ("name", "ports", "networks", "direction", "to", "collector", "enabled"),
+        wide=("vni", "id"),
+    ),
+)
+
+mirror = Operations(
+    "mirror",
+    "Manage port mirrors, which copy the packets of ports to another port or a collector.",
+    "MIRROR is a name or an id.",
+)
+MIRRORS = Collection(mirror, Mirror, lambda intent: intent.mirrors, mirror_rows, MirrorRow)
+
+
+@mirror.operation(
+    "create",
+    "plait mirror create watch --port web-1 --to ids",
+    "plait mirror create audit --network web --direction ingress --collector erspan://192.0.2.9/7",
+)
+@click.argument("name")
+@create_flags(MirrorFields, "port network direction to collector enabled")
+async def create(context: Context, name: str, settings: Settings) -> Result[MirrorRow]:
+    """Create a mirror."""
+    if settings.keys().isdisjoint(("ports", "networks")):
+        raise click.UsageError("the mirror has no source: give --port or --network")
+    if settings.keys().isdisjoint(("to", "collector")):
+        raise click.UsageError("the mirror has no destination: give --to or --collector")
+    return await MIRRORS.named(context, await context.intent.mirrors.create(name, **settings))
+
+
+@replaces_lists(MIRRORS.read)
+@mirror.operation("set", "plait mirror set watch --port web-1 --port web-2")
+@MIRRORS.argument
+@set_flags(MirrorFields, "port network direction to collector enabled no-ports no-networks")
+async def set_(context: Context, mirror: str, settings: Settings) -> Result[MirrorRow]:
+    """Change a mirror. A repeatable option replaces the whole list."""
+    if not settings:
+        raise click.UsageError("nothing to change: give --name or another option")
+    return await MIRRORS.named(context, await context.intent.mirrors.set(mirror, **settings))
+
+
+MIRRORS.plain_list("List the project's mirrors.", LIST, "plait mirror list")
+MIRRORS.plain_show("Show one mirror.", "plait mirror show watch")
+MIRRORS.plain_delete("Delete mirrors.", "plait mirror delete watch")

@@ -1,0 +1,144 @@
+"""`plait network`."""
+
+from collections.abc import Sequence
+
+import click
+
+from plait.fields.networks import NetworkFields, NetworkRow, network_row
+from plait.intent import Intent
+from plait.intent.lookup import listing
+from plait.model.entities import Network
+from plait.model.segments import place_of
+from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
+from plait.operations.operation import Context, Operations
+from plait.operations.results import Columns, Result, Row, Table, detailed, without
+from plait.store.api import Reader
+
+LIST = ListOf(
+    NetworkRow,
+    Columns(
+        ("name", "id", "vni", "transport", "mtu", "subnets"),
+        if_any=("external", "vlan", "other_segments"),
+        wide=("internal", "reach", "enabled", "qos"),
+        spare=("id", "transport", "vni"),
+    ),
+    filters={"address": ("subnets",)},
+)
+_PUBLIC_COLUMNS = Columns(("name", "subnets"))
+
+
+async def _rows(intent: Intent, networks: Sequence[Network]) -> list[NetworkRow]:
+    return await _rows_for(intent.store, networks, intent.project)
+
+
+async def _rows_for(store: Reader, networks: Sequence[Network], project: str | None) -> list[NetworkRow]:
+    """Return rows in which the networks of other projects than `project` are named PROJECT/NAME."""
+    prefixes = await listing.prefixes_of(store, networks)
+    rows = [network_row(each, prefixes[each.id]) for each in networks]
+    for row in rows:
+        if project not in (None, row["project"]):
+            row["name"] = f"{row['project']}/{row['name']}"
+    return rows
+
+
+network = Operations("network", "Manage layer-2 networks.", "NETWORK is a name or an id.")
+NETWORKS = Collection(network, Network, lambda intent: intent.networks, _rows, NetworkRow)
+
+
+@network.operation(
+    "create",
+    "plait network create web --subnet 10.0.0.0/24 --subnet fd00::/64",
+    "plait network create wan --physical public --vlan 100 --subnet 203.0.113.0/24",
+)
+@click.argument("name")
+@click.option(
+    "--subnet",
+    "subnets",
+    multiple=True,
+    metavar="PREFIX",
+    help="Also create a subnet with this prefix; repeatable.",
+)
+@create_flags(NetworkFields, "transport mtu vni physical vlan segment internal reach")
+async def create(
+    context: Context, name: str, subnets: tuple[str, ...], settings: Settings
+) -> Result[NetworkRow]:
+    """Create a network, with its subnets."""
+    if segments := settings.pop("segments", ()):
+        physical, vlan = place_of(segments[0])
+        if (settings.get("physical"), settings.get("vlan")) not in ((None, None), (physical, vlan)):
+            raise click.UsageError("--segment replaces --physical and --vlan: leave these out")
+        settings |= {"physical": physical, "vlan": vlan, "other_segments": segments[1:]}
+    made = await context.intent.networks.create(name, subnets=subnets, **settings)
+    return await NETWORKS.named(context, made)
+
+
+@network.operation(
+    "list",
+    "plait network list",
+    "plait network list --all-projects --address 10.0.0.7",
+    only_reads_store=True,
+)
+@click.option(
+    "--external", is_flag=True, help="List the external networks of all projects, which are public."
+)
+@list_options(LIST)
+async def list_(listed: Listing, external: bool) -> Result[list[NetworkRow]]:
+    """List the project's networks. The table ends with the external networks of other projects."""
+
+    async def work(store: Reader, project: str | None) -> list[NetworkRow]:
+        prefixes: dict[str, list[str]] = {}
+        for subnet in await listing.subnets(store, project):
+            prefixes.setdefault(subnet.network, []).append(subnet.prefix)
+        networks = await listing.networks(store, project)
+        return [network_row(each, prefixes.get(each.id, [])) for each in networks]
+
+    async def public(store: Reader, project: str | None) -> list[NetworkRow]:
+        return await _rows_for(store, await listing.external_networks(store), project)
+
+    context = listed.context
+    if external:
+        own = None if listed.all_projects else context.project
+        listed.pages = Pages(
+            lambda walk: walk.external_networks(),
+            lambda intent, networks: _rows_for(intent.store, networks, own),
+        )
+        return await listed.read(public)
+    listed.pages = Pages(lambda walk: walk.by_name(Network), _rows)
+    result = await listed.read(work)
+    if not listed.is_plain_table:
+        return result
+    foreign = [
+        row for row in await public(context.store, context.project) if row["project"] != context.project
+    ]
+    return result.followed_by(Table(foreign, _PUBLIC_COLUMNS, "external networks of other projects"))
+
+
+@network.operation("show", "plait network show web")
+@NETWORKS.argument
+async def show(context: Context, network: str) -> Result[NetworkRow]:
+    """Show one network. Name an external network of another project as PROJECT/NAME."""
+    for each in await listing.external_networks(context.store):
+        if network in (each.id, f"{each.project}/{each.name}"):
+            return detailed(await NETWORKS.row(context.intent, each))
+    return detailed(await NETWORKS.read(context.intent, network))
+
+
+async def _lists(intent: Intent, ref: str) -> Row:
+    return without(await NETWORKS.read(intent, ref), "other_segments")
+
+
+@replaces_lists(_lists)
+@network.operation("set", "plait network set web --mtu 1400 --title 'Web tier'")
+@NETWORKS.argument
+@set_flags(NetworkFields, "mtu transport import-target export-target segment internal reach enabled")
+async def set_(context: Context, network: str, settings: Settings) -> Result[NetworkRow]:
+    """Change a network."""
+    return await NETWORKS.named(context, await context.intent.networks.set(network, **settings))
+
+
+NETWORKS.plain_delete(
+    "Delete networks that are empty.",
+    "plait network delete web --force",
+    force="Also delete all its ports and subnets.",
+)

@@ -1,0 +1,272 @@
+"""`plait port`."""
+
+import time
+from collections.abc import Iterable, Sequence
+from ipaddress import ip_address
+
+import click
+from msgspec import structs
+
+from plait.diagnose.missing_address import missing_address
+from plait.fields.ports import NO_ADDRESS_CONFLICT, STATES, PortDetails, PortFields, PortRow, port_rows
+from plait.fields.table import NamedRow
+from plait.intent import Intent, PortSpec
+from plait.intent.errors import Ambiguous, NotFound, some
+from plait.intent.lookup import listing
+from plait.intent.lookup.uses import uses_of
+from plait.model.checks import Invalid
+from plait.model.entities import ATTACHED_DEVICE, Port, PortState
+from plait.model.metadata import Metadata, MetadataSettings
+from plait.model.view.autoconfiguration import replaced
+from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
+from plait.operations.operation import Context, Operations, agent_socket, names_of, wait_options
+from plait.operations.project.counters import counts_text, drops_text, port_counters
+from plait.operations.project.metadata import metadata_settings
+from plait.operations.results import Columns, Details, Result, detailed, named
+from plait.store.api import Reader
+
+NUMBER = "{n}"
+_SHARED_FLAGS = "title multicast port-security enabled parent vlan group address-pair hostname alias"
+LIST = ListOf(
+    PortRow,
+    Columns(
+        ("name", "network", "addresses", "mac", "host", "device", "state", "id"),
+        if_any=("reason",),
+        wide=("groups", "mtu", "port_security", "enabled", "aliases"),
+        spare=("id", "device", "mac"),
+    ),
+    filters={"state": ("state",), "address": ("addresses",), "mac": ("mac",)},
+    states=STATES,
+)
+
+
+class PortAddresses(NamedRow):
+    """A port with all its addresses, the newest last."""
+
+    addresses: list[str]
+
+
+async def _rows(intent: Intent, ports: Sequence[Port]) -> list[PortRow]:
+    return await port_rows(intent.store, ports, await listing.network_names(intent.store, ports))
+
+
+port = Operations("port", "Manage the network ports of containers and VMs.", "PORT is a name or an id.")
+PORTS = Collection(port, Port, lambda intent: intent.ports, _rows, PortRow)
+
+
+@port.operation(
+    "create",
+    "plait port create web-1 --network web --host h1 --device veth1 --wait",
+    "plait port create worker --network web --group web --count 20",
+)
+@click.argument("name")
+@create_flags(
+    PortFields,
+    f"network host device address subnet mac count {_SHARED_FLAGS}",
+    click.Option(
+        ["--count"],
+        type=click.IntRange(1, 100_000),
+        metavar="N",
+        help="Number of ports, named NAME-1 to NAME-N.",
+    ),
+)
+@metadata_settings
+@wait_options
+async def create(
+    context: Context,
+    name: str,
+    *,
+    count: int | None,
+    settings: Settings,
+    metadata: MetadataSettings,
+    wait: bool,
+    timeout_s: float,
+) -> Result[PortRow | list[PortRow]]:
+    """Create a port. With --count, either all ports are created or none."""
+    alike = PortSpec(metadata=Metadata(**metadata) if metadata else None, **settings)
+    if count is not None:
+        _check_count(alike)
+    if alike.addresses == () and alike.subnets:
+        raise click.UsageError(NO_ADDRESS_CONFLICT)
+    if wait and alike.host is None and alike.parent is None:
+        raise click.UsageError("--wait needs --host: a port on no host never comes up")
+    names = [name] if count is None else [f"{name}-{n + 1}" for n in range(count)]
+    specs = [
+        structs.replace(alike, name=each, device=alike.device and alike.device.replace(NUMBER, str(number)))
+        for number, each in enumerate(names, 1)
+    ]
+    intent, began = context.intent, time.monotonic()
+    ports = await intent.ports.create_many(specs, on_progress=context.counter("ports created", len(specs)))
+    if wait:
+        up = context.counter("ports up", len(specs))
+        await intent.ports.wait_all_up(ports, timeout_s=timeout_s, on_progress=up)
+    rows = await _rows(intent, ports)
+    if count is None:
+        return named(rows[0])
+    state = f", {sum(row['state'] == PortState.UP for row in rows)} up" if wait else ""
+    took_s = time.monotonic() - began
+    return Result(rows, [f"{count} ports created on network {rows[0]['network']}{state} in {took_s:.2f} s"])
+
+
+def _check_count(spec: PortSpec) -> None:
+    for value, option in ((spec.addresses, "--address"), (spec.mac, "--mac")):
+        if value:
+            raise click.UsageError(f"{option} is for one port, --count creates many: leave one of them out")
+    if spec.device is not None and NUMBER not in spec.device:
+        raise click.UsageError(
+            f"--device {spec.device!r} would be the same for all: write {NUMBER} where its number belongs"
+        )
+
+
+@port.operation(
+    "list",
+    "plait port list --host h1 --state down --watch",
+    "plait port list --group web --sort address -o wide",
+    "plait port list -q --filter 'name=worker-*'",
+    only_reads_store=True,
+)
+@click.option(
+    "--network", metavar="NETWORK", shell_complete=names_of("network"), help="Only ports in this network."
+)
+@click.option("--host", metavar="HOST", shell_complete=names_of("host"), help="Only ports on this host.")
+@click.option(
+    "--group", metavar="GROUP", shell_complete=names_of("group"), help="Only ports in this security group."
+)
+@list_options(LIST)
+async def list_(
+    listed: Listing, network: str | None, host: str | None, group: str | None
+) -> Result[list[PortRow]]:
+    """List ports."""
+
+    async def work(store: Reader, project: str | None) -> list[PortRow]:
+        ports = await listing.ports(store, project, network=network, host=host, group=group)
+        names = {each.id: each.name for each in await listing.networks(store, project)}
+        return await port_rows(store, ports, names)
+
+    listed.pages = Pages(lambda walk: walk.ports(network=network, host=host, group=group), _rows)
+    return await listed.read(work)
+
+
+@port.operation("show", "plait port show web-1")
+@agent_socket
+@PORTS.argument
+async def show(context: Context, port: str) -> Result[PortDetails]:
+    """Show one port; on its own host also which of its packets were dropped, and why.
+
+    PORT may also be the port's IP address.
+    """
+    intent = context.intent
+    found = await _by_name_or_address(intent, port)
+    uses = await uses_of(intent.store, found.id)
+    learned = await intent.ports.learned(found)
+    drops, past = await port_counters(context, found.id)
+    row: PortDetails = {
+        **await PORTS.row(intent, found),
+        "floating": [each.address for each in uses.floating],
+        "published": [f"{each.public_number}/{each.protocol}" for each in uses.publications],
+        "learned": list(learned),
+        "notes": await _notes(intent, found, learned),
+        "dropped": drops,
+        "past_switch": past,
+    }
+    in_words = {"dropped": drops and drops_text(drops), "past_switch": past and counts_text(past)}
+    return Result(row, [Details({**row, **in_words})])
+
+
+async def _by_name_or_address(intent: Intent, ref: str) -> Port:
+    """Raises NotFound, Ambiguous, Invalid."""
+    try:
+        return await intent.ports.get(ref)
+    except (NotFound, Invalid) as error:
+        try:
+            wanted = str(ip_address(ref))
+        except ValueError:
+            raise error from None
+    found = [each for each in await intent.ports.list() if wanted in each.ips]
+    if not found:
+        raise NotFound(
+            f"no port of project {intent.project!r} has the address {wanted}",
+            f"'plait port list -A --address {wanted}' searches all projects",
+        )
+    if len(found) > 1:
+        raise Ambiguous(f"{some('port', [each.name for each in found])} have {wanted}", "name one of them")
+    return found[0]
+
+
+async def _notes(intent: Intent, port: Port, learned: Sequence[str]) -> list[str]:
+    instead = replaced(port.mac, port.ips, learned)
+    subnets = {each.id: each.name for each in await intent.subnets.list(port.network)} if instead else {}
+    return [missing_address(port, address, made, subnets) for address, made in instead.items()]
+
+
+@replaces_lists(PORTS.read)
+@port.operation(
+    "set", "plait port set web-1 --host h2 --wait", "plait port set web-1 --group web --group monitored"
+)
+@PORTS.argument
+@set_flags(PortFields, f"host device address mac {_SHARED_FLAGS}")
+@wait_options
+async def set_(
+    context: Context, port: str, *, settings: Settings, wait: bool, timeout_s: float
+) -> Result[PortRow]:
+    """Change a port, or move it to another host. A repeatable option replaces the whole list."""
+    changed = await context.intent.ports.set(port, **settings)
+    warn_of_lost_groups(context, [changed], settings.get("groups", ()))
+    if wait:
+        context.activity = f"waiting until {changed.name} is up"
+        await context.intent.ports.wait_up(changed, timeout_s=timeout_s)
+    return await PORTS.named(context, changed)
+
+
+@port.operation("delete", "plait port delete web-1 web-2")
+@PORTS.arguments
+async def delete(context: Context, refs: tuple[str, ...]) -> Result[list[PortRow]]:
+    """Delete ports and free their addresses."""
+    found = await PORTS.find(context.intent, refs)
+    rows = await _rows(context.intent, found)
+    await context.intent.ports.delete_all(found)
+    return PORTS.deleted(rows)
+
+
+address = port.part("address", "Add or remove single addresses of a port.")
+
+
+@address.operation(
+    "add", "plait port address add web-1 10.0.0.50", "plait port address add web-1 --subnet front"
+)
+@PORTS.argument
+@click.argument("address", required=False)
+@click.option(
+    "--subnet",
+    metavar="SUBNET",
+    shell_complete=names_of("subnet"),
+    help="Allocate the next free address of this subnet (name, id or prefix).",
+)
+async def add_address(
+    context: Context, port: str, address: str | None, subnet: str | None
+) -> Result[PortAddresses]:
+    """Add an address to a port: ADDRESS, or a free one from --subnet."""
+    if (address is None) == (subnet is None):
+        raise click.UsageError("name either an ADDRESS or a --subnet")
+    after = await context.intent.secondary_addresses.add(port, address=address, subnet=subnet)
+    return Result(PortAddresses(name=after.name, id=after.id, addresses=list(after.ips)), [after.ips[-1]])
+
+
+@address.operation("remove", "plait port address remove web-1 10.0.0.50")
+@PORTS.argument
+@click.argument("address")
+async def remove_address(context: Context, port: str, address: str) -> Result[PortAddresses]:
+    """Remove an address from a port."""
+    after = await context.intent.secondary_addresses.remove(port, address)
+    return detailed(PortAddresses(name=after.name, id=after.id, addresses=list(after.ips)))
+
+
+def warn_of_lost_groups(context: Context, ports: Iterable[Port], groups: Iterable[str]) -> None:
+    """Warn that containers lose the security groups that were given to their ports."""
+    names = [each.name for each in ports if each.namespace and ATTACHED_DEVICE.fullmatch(each.device or "")]
+    if names and (label := ",".join(groups)):
+        context.remark(
+            f"warning: a container gets a new port without these groups when it restarts "
+            f"({some('port', names)}): create it with the label plait.groups={label} to keep them"
+        )

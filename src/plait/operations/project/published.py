@@ -1,0 +1,180 @@
+"""`plait publish`, `plait unpublish` and `plait published`."""
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+import click
+
+from plait.fields.outside import PublishedRow, published_rows
+from plait.intent import Intent
+from plait.intent.external.publishing import parse_numbers
+from plait.intent.lookup.outside import find_host_uplink
+from plait.model.checks import Invalid
+from plait.model.external import Publication
+from plait.model.host_uplink import listen_addresses
+from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.objects import Collection
+from plait.operations.operation import Context, Operations, names_of, operation
+from plait.operations.results import Columns, Result, deleted, named, tabulated
+
+LIST = ListOf(
+    PublishedRow,
+    Columns(
+        ("published", "network", "host", "address", "leads_to", "target_port", "inside", "name", "id"),
+        spare=("id", "name", "inside"),
+    ),
+    filters={"network": ("network", "network_id"), "address": ("address", "inside")},
+)
+
+
+@operation(
+    "publish",
+    "plait publish web-1 8080:80",
+    "plait publish db-1 5432 --host h1 --listen 127.0.0.1",
+    "plait publish web-1 8080:80/tcp --network wan",
+    "plait publish --service shop 443 --address 203.0.113.20",
+)
+@click.argument("target", metavar="[PORT] NUMBER[-LAST][:TARGET[-LAST]][/PROTOCOL]", nargs=-1, required=True)
+@click.option(
+    "--service",
+    metavar="SERVICE",
+    shell_complete=names_of("service"),
+    help="Forward to this load-balanced service, instead of a PORT.",
+)
+@click.option(
+    "--network",
+    metavar="NETWORK",
+    shell_complete=names_of("network"),
+    help="The external network: name, PROJECT/NAME or id [default: the host uplink].",
+)
+@click.option(
+    "--address",
+    metavar="FLOATING",
+    shell_complete=names_of("floating"),
+    help="Publish at this floating IP (address, name or id), instead of the hosts' addresses.",
+)
+@click.option(
+    "--host",
+    metavar="HOST",
+    shell_complete=names_of("host"),
+    help="Publish on this host only [default: on all].",
+)
+@click.option(
+    "--listen",
+    "listens",
+    multiple=True,
+    metavar="ADDRESS",
+    help="On the host uplink: publish at this address of the host [default: at all]; repeatable.",
+)
+@click.option("--name", metavar="NAME", help="A name for the published port [default: the id].")
+@click.option(
+    "--inside",
+    "inside",
+    multiple=True,
+    metavar="ADDRESS",
+    help="The port's address to forward to; one for each IP version [default: its first address that "
+    "has egress].",
+)
+async def publish(
+    context: Context,
+    target: tuple[str, ...],
+    *,
+    service: str | None,
+    network: str | None,
+    address: str | None,
+    host: str | None,
+    listens: tuple[str, ...],
+    name: str | None,
+    inside: tuple[str, ...],
+) -> Result[PublishedRow | list[PublishedRow]]:
+    """Forward a TCP or UDP port of the hosts' external addresses to an endpoint or a service (DNAT).
+
+    Give the endpoint's PORT (name or id) and the port NUMBER, like 'web 8080:80/tcp'.
+
+    A range like 8000-8010:9000-9010 creates one published port for each number. With --service, TARGET is the
+    number of one of the service's ports. With --address, several endpoints can share one floating IP, each
+    with its own port numbers.
+    """
+    if len(target) != (2 if service is None else 1):
+        raise click.UsageError("name a PORT and a NUMBER, like 'web 8080:80/tcp', or --service and a NUMBER")
+    intent = context.intent
+    external = network if network is not None or address is not None else await _host_uplink(intent)
+    numbers = parse_numbers(target[-1])
+    if name is not None and len(numbers) > 1:
+        raise Invalid(f"{target[-1]} are {len(numbers)} ports, which can't have one name: leave out --name")
+    made = await intent.published.publish_all(
+        [replace(each, name=name, listen=listen_addresses(listens)) for each in numbers],
+        network=external,
+        port=target[0] if service is None else None,
+        service=service,
+        host=host,
+        inside=inside,
+        address=address,
+    )
+    rows = await published_rows(intent, made)
+    return named(rows[0], of="published") if len(rows) == 1 else tabulated(rows, LIST.columns)
+
+
+async def _host_uplink(intent: Intent) -> str:
+    """Return the name of the host uplink in every project. Raises UsageError if there is none."""
+    uplink = await find_host_uplink(intent.store)
+    if uplink is None:
+        raise click.UsageError(
+            "name the external network (--network), or a floating IP there (--address), or run "
+            "'plait host-uplink enable NETWORK'"
+        )
+    return f"{uplink.project}/{uplink.name}"
+
+
+@operation("unpublish", "plait unpublish 8080/tcp")
+@click.argument(
+    "published", metavar="PUBLISHED...", nargs=-1, required=True, shell_complete=names_of("publication")
+)
+async def unpublish(context: Context, published: tuple[str, ...]) -> Result[list[PublishedRow]]:
+    """Remove published ports, given by name, by id, or like 8080/tcp or 8000-8010/tcp."""
+    refs = dict.fromkeys(ref for each in published for ref in _each_number(each))
+    found = [await context.intent.published.get(ref) for ref in refs]
+    rows = await published_rows(context.intent, found)
+    await context.intent.published.unpublish_all([each.id for each in found])
+    return deleted("published port", rows, of="published")
+
+
+def _each_number(ref: str) -> Iterable[str]:
+    """Return the numbers of a range like 8000-8010/tcp; `ref` itself if it is not a range."""
+    numbers = parse_numbers(ref) if "/" in ref else ()
+    return [f"{each.number}/{each.protocol}" for each in numbers] or [ref]
+
+
+published = Operations(
+    "published",
+    "Show published ports, which forward external TCP and UDP ports to endpoints and services (DNAT).",
+)
+
+
+@published.operation("list", "plait published list --host h1")
+@click.option(
+    "--host",
+    metavar="HOST",
+    shell_complete=names_of("host"),
+    help="Only ports that are published on this host.",
+)
+@list_options(LIST)
+async def list_(listed: Listing, host: str | None) -> Result[list[PublishedRow]]:
+    """List the project's published ports."""
+
+    def is_shown(publication: Publication) -> bool:
+        return host is None or (publication.floating is None and publication.host in (None, host))
+
+    async def work(intent: Intent) -> list[PublishedRow]:
+        return await published_rows(intent, list(filter(is_shown, await intent.published.list())))
+
+    if host is not None:
+        await listed.context.intent.hosts.get(host)
+    listed.pages = Pages(lambda walk: walk.by_name(Publication), published_rows, is_shown)
+    return await listed.run(work)
+
+
+PUBLISHED = Collection(published, Publication, lambda intent: intent.published, published_rows, PublishedRow)
+PUBLISHED.plain_show(
+    "Show one published port, given by name, by id, or like 8080/tcp.", "plait published show 8080/tcp"
+)

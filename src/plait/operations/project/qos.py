@@ -1,0 +1,125 @@
+"""`plait qos`."""
+
+import click
+from msgspec import UNSET
+
+from plait.fields.table import NamedRow
+from plait.intent.networks.qos import Kind, Limited, QosChange
+from plait.model import spelling
+from plait.model.entities import Network
+from plait.model.qos import Qos
+from plait.operations.operation import Context, Operations, agent_socket, names_of
+from plait.operations.parameters import OneOf
+from plait.operations.project.counters import LimitCounters, limit_counters
+from plait.operations.results import Result, detailed
+
+KINDS = OneOf(Kind)
+
+
+class LimitsRow(NamedRow, LimitCounters):
+    """The rate limits of a port, network or floating IP; rates are like 10mbit."""
+
+    ingress: str | None
+    ingress_burst: str | None
+    egress: str | None
+    egress_burst: str | None
+    dscp: int | None
+
+
+def _name(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    return names_of(ctx.params.get("kind", "port"))(ctx, param, incomplete)
+
+
+qos = Operations("qos", "Manage rate limits and DSCP marks.", "NAME is a name or an id.")
+
+
+@qos.operation(
+    "set",
+    "plait qos set port web-1 --egress 10mbit --ingress 100mbit/2mbit",
+    "plait qos set network voice --dscp ef",
+)
+@click.argument("kind", type=KINDS)
+@click.argument("name", shell_complete=_name)
+@click.option(
+    "--ingress",
+    metavar="RATE[/BURST]",
+    help="The rate limit for traffic that endpoints receive, like 10mbit/2mbit.",
+)
+@click.option("--egress", metavar="RATE[/BURST]", help="The rate limit for traffic that endpoints send.")
+@click.option(
+    "--dscp",
+    metavar="DSCP",
+    help="The DSCP mark for traffic that endpoints send: 0 to 63, or a name like ef or af41.",
+)
+async def set_(
+    context: Context, kind: str, name: str, ingress: str | None, egress: str | None, dscp: str | None
+) -> Result[LimitsRow]:
+    """Set the rate limits or the DSCP mark of a port, a network or a floating IP.
+
+    A network's limits apply to each of its ports that has none of its own. Limits that are not given stay as
+    they are. BURST is the number of bits that may pass at once.
+    """
+    if ingress is None and egress is None and dscp is None:
+        raise click.UsageError("nothing to set: give --ingress, --egress or --dscp")
+    change = QosChange(
+        ingress=UNSET if ingress is None else spelling.rate(ingress),
+        egress=UNSET if egress is None else spelling.rate(egress),
+        dscp=UNSET if dscp is None else spelling.dscp(dscp),
+    )
+    return detailed(_row(await context.intent.limits.set(Kind(kind), name, change)))
+
+
+@qos.operation("unset", "plait qos unset port web-1 --egress")
+@click.argument("kind", type=KINDS)
+@click.argument("name", shell_complete=_name)
+@click.option("--ingress", is_flag=True, help="Remove only the ingress rate limit.")
+@click.option("--egress", is_flag=True, help="Remove only the egress rate limit.")
+@click.option("--dscp", is_flag=True, help="Remove only the DSCP mark.")
+async def unset(
+    context: Context, kind: str, name: str, ingress: bool, egress: bool, dscp: bool
+) -> Result[LimitsRow]:
+    """Remove rate limits and the DSCP mark: all of them, or only those that the options name."""
+    if not (ingress or egress or dscp):
+        return detailed(_row(await context.intent.limits.unset(Kind(kind), name)))
+    change = QosChange(
+        ingress=None if ingress else UNSET, egress=None if egress else UNSET, dscp=None if dscp else UNSET
+    )
+    return detailed(_row(await context.intent.limits.set(Kind(kind), name, change)))
+
+
+@qos.operation("show", "plait qos show port web-1 --counters")
+@agent_socket
+@click.argument("kind", type=KINDS)
+@click.argument("name", shell_complete=_name)
+@click.option(
+    "--counters",
+    is_flag=True,
+    help="Add the packets on this host since the limits changed, and how many were dropped.",
+)
+async def show(context: Context, kind: str, name: str, counters: bool) -> Result[LimitsRow]:
+    """Show the rate limits of a port, a network or a floating IP."""
+    thing = await context.intent.limits.get(Kind(kind), name)
+    if not counters:
+        return detailed(_row(thing))
+    metered = [thing]
+    if isinstance(thing, Network):
+        metered = [port for port in await context.intent.ports.list(network=thing.id) if port.qos is None]
+    row: LimitsRow = {**_row(thing), **await limit_counters(context, metered)}
+    return detailed(row)
+
+
+def _row(thing: Limited) -> LimitsRow:
+    limits = thing.qos or Qos()
+    return {
+        "name": thing.name,
+        "id": thing.id,
+        "ingress": _text(limits.ingress_kbit_s),
+        "ingress_burst": _text(limits.ingress_burst_kbit),
+        "egress": _text(limits.egress_kbit_s),
+        "egress_burst": _text(limits.egress_burst_kbit),
+        "dscp": limits.dscp,
+    }
+
+
+def _text(kbit: int | None) -> str | None:
+    return None if kbit is None else spelling.rate_text(kbit)

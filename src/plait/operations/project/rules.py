@@ -1,0 +1,210 @@
+"""`plait rule`: the traffic that ports of a security group may receive and send."""
+
+from collections.abc import Sequence
+from functools import partial
+
+import click
+
+from plait.fields.policy import RuleRow, rule_rows
+from plait.intent import Intent
+from plait.intent.policy.barriers import wait_in_force
+from plait.intent.policy.labels import effect_text, labels
+from plait.intent.policy.rules import RuleSettings
+from plait.model import spelling
+from plait.model.policy import Action, Direction, Protocol, Rule
+from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.operation import Context, Operations, agent_socket, names_of, wait_options
+from plait.operations.parameters import PORT_LIST, CommaList, OneOf, ProtocolName
+from plait.operations.project.counters import RULE_COLUMNS, counted, counters_option, with_counters
+from plait.operations.results import Remark, Result, deleted
+
+LIST = ListOf(RuleRow, RULE_COLUMNS, filters={"address": ("cidr",)}, key=("group", "id"))
+_wait_options = partial(wait_options, until="the change is in force on all hosts with a port in the group")
+
+
+rule = Operations(
+    "rule",
+    "Manage the firewall rules of security groups.",
+    "The matching rule with the highest priority decides. At equal priority, deny wins.",
+)
+
+
+@rule.operation(
+    "add",
+    "plait rule add db --name postgres --group web --protocol tcp --port 5432",
+    "plait rule add web --protocol tcp --port 80,443",
+    "plait rule add web --egress --deny --cidr 192.168.0.0/16 --priority 10 --log",
+)
+@click.argument("group", shell_complete=names_of("group"))
+@click.option("--name", metavar="NAME", help="Name within the group [default: the id].")
+@click.option("--ingress", "direction", flag_value="ingress", help="Match incoming packets [default].")
+@click.option("--egress", "direction", flag_value="egress", help="Match outgoing packets.")
+@click.option(
+    "--allow/--deny", "is_allowed", default=None, help="Allow or deny matching packets [default: allow]."
+)
+@click.option(
+    "--priority",
+    type=int,
+    default=0,
+    metavar="0-1000",
+    help="The matching rule with the highest priority decides [default: 0].",
+)
+@click.option("--family", type=OneOf(["4", "6"]), help="IP version [default: both].")
+@click.option(
+    "--protocol",
+    cls=CommaList,
+    type=ProtocolName(Protocol),
+    help="Protocol, or several like tcp,udp; others by name or number: vrrp, gre, 47 [default: any].",
+)
+@click.option(
+    "--port",
+    "ports",
+    cls=CommaList,
+    type=PORT_LIST,
+    metavar="PORT[-LAST]",
+    help="Destination ports, or several like 80,443 or 53/udp.",
+)
+@click.option(
+    "--icmp-type",
+    metavar="TYPE",
+    help="The ICMP type: a name like echo-request, which covers both IP versions, or a number with --family.",
+)
+@click.option("--icmp-code", type=int, metavar="CODE", help="Code of that ICMP type.")
+@click.option(
+    "--cidr", metavar="PREFIX", help="The remote prefix: the source of ingress, or the destination of egress."
+)
+@click.option(
+    "--group",
+    "remote",
+    metavar="GROUP",
+    shell_complete=names_of("group"),
+    help="The remote security group.",
+)
+@click.option(
+    "--addresses",
+    metavar="NAME",
+    shell_complete=names_of("address-group"),
+    help="The remote address group.",
+)
+@click.option("--log", is_flag=True, help="Log the first packets of connections, and all denied packets.")
+@_wait_options
+async def add(
+    context: Context,
+    group: str,
+    *,
+    name: str | None,
+    direction: str | None,
+    is_allowed: bool | None,
+    priority: int,
+    family: str | None,
+    protocol: str | None,
+    ports: str | None,
+    icmp_type: str | None,
+    icmp_code: int | None,
+    cidr: str | None,
+    remote: str | None,
+    addresses: str | None,
+    log: bool,
+    wait: bool,
+    timeout_s: float,
+) -> Result[RuleRow | list[RuleRow]]:
+    """Add a firewall rule to a security group.
+
+    Without --cidr, --group or --addresses, the rule matches any remote address. Several ports or protocols
+    create one rule each, named NAME, NAME:2 and so on.
+    """
+    # A direction or an action makes a rule for all packets deliberate.
+    if is_allowed is None and not any((direction, protocol, ports, icmp_type, cidr, remote, addresses)):
+        raise click.UsageError(
+            "this rule would allow all traffic from anywhere: name a protocol or the remote side, "
+            "or write protocol 'any'"
+        )
+    shared = RuleSettings(
+        action=Action.DENY if is_allowed is False else Action.ALLOW,
+        priority=priority,
+        icmp_code=icmp_code,
+        cidr=cidr,
+        remote_group=remote,
+        address_group=addresses,
+        log=log,
+    )
+    wanted = [shared | _packets(each, family, icmp_type, cidr) for each in spelling.packets(protocol, ports)]
+    intent = context.intent
+    made = await intent.rules.add_all(group, Direction(direction or Direction.INGRESS), wanted, name=name)
+    if wait:
+        await wait_in_force(intent.store, context.project, group, timeout_s=timeout_s)
+    names = await labels(intent.store, filter(None, (each.remote_set for each in made)))
+    rows = await rule_rows(intent, made)
+    # Scripts read the names from standard output.
+    effects = [
+        Remark(f"rule {row['name']} of {row['group']} {effect_text(each, names)}")
+        for row, each in zip(rows, made, strict=True)
+    ]
+    return Result(rows if len(rows) > 1 else rows[0], [*(row["name"] for row in rows), *effects])
+
+
+def _packets(
+    packets: spelling.Packets, family: str | None, icmp_type: str | None, cidr: str | None
+) -> RuleSettings:
+    """Return the settings that select the packets of one rule. Raises UsageError, Invalid."""
+    known = packets.known
+    version = known.family if family is None else int(family)
+    if known.family not in (None, version):
+        raise click.UsageError(f"this ICMP is of IPv{known.family}: leave out --family {family}")
+    settings = RuleSettings(protocol=known.protocol, ports=packets.ports, family=version)
+    if icmp_type is None:
+        return settings
+    if version is None and cidr is not None:
+        # The two ICMPs number their types differently, and a prefix decides between them.
+        version = 6 if ":" in cidr else 4
+    icmp = spelling.icmp(icmp_type, version)
+    return settings | RuleSettings(family=icmp.family, icmp_type=icmp.number, icmpv6_type=icmp.v6_number)
+
+
+@rule.operation("remove", "plait rule remove db postgres", "plait rule remove db postgres --wait")
+@click.argument("group", shell_complete=names_of("group"))
+@click.argument("rules", metavar="RULE...", nargs=-1, required=True)
+@_wait_options
+async def remove(
+    context: Context, group: str, rules: tuple[str, ...], *, wait: bool, timeout_s: float
+) -> Result[list[RuleRow]]:
+    """Remove rules by name or id: connections that no other rule allows are cut.
+
+    NAME also removes NAME:2 and so on.
+    """
+    gone = await context.intent.rules.remove_all(group, rules)
+    if wait:
+        await wait_in_force(context.store, context.project, group, timeout_s=timeout_s)
+    return deleted("rule", await rule_rows(context.intent, gone))
+
+
+@rule.operation(
+    "list", "plait rule list db", "plait rule list --filter action=deny --counters --sort -packets"
+)
+@agent_socket
+@counters_option
+@click.argument("group", required=False, shell_complete=names_of("group"))
+@list_options(LIST)
+async def list_(listed: Listing, group: str | None, counters: bool) -> Result[list[RuleRow]]:
+    """List the rules of one security group or of all, in the order in which they are evaluated."""
+    if group is not None and listed.all_projects:
+        raise click.UsageError(f"GROUP belongs to one project: write --filter group={group} instead")
+
+    async def rows(intent: Intent, rules: Sequence[Rule]) -> list[RuleRow]:
+        found = await rule_rows(intent, rules)
+        return await counted(listed.context, found) if counters else found
+
+    async def work(intent: Intent) -> list[RuleRow]:
+        groups = [each.id for each in await intent.groups.list()] if group is None else [group]
+        return await rows(intent, [rule for each in groups for rule in await intent.rules.list(each)])
+
+    if group is None:
+        listed.columns = listed.columns._replace(always=("group", *listed.columns.always))
+    if counters:
+        listed.columns, listed.is_polled = with_counters(listed.columns), True
+    listed.pages = Pages(lambda walk: walk.rules(group), rows, order=_order_of_evaluation)
+    return await listed.run(work)
+
+
+def _order_of_evaluation(row: RuleRow) -> tuple[str, str, int, str, str]:
+    return row["group"], row["direction"], -row["priority"], row["action"], row["name"]
