@@ -179,6 +179,14 @@ def cli() -> None:
     """
 
 
+class _CompletingSession(Session):
+    def names(self, kind: str, incomplete: str) -> list[str]:
+        """Return the names of the objects of a kind that begin like `incomplete`, for the shell."""
+        from plait.cli.complete import names
+
+        return names(self, kind, incomplete)
+
+
 def main() -> None:
     """The entry point of `plait`."""
     interrupts.listen()
@@ -204,7 +212,7 @@ def _report_membership(args: Sequence[str]) -> None:
 
 def run(args: Sequence[str]) -> int:
     """Run one command; returns the exit code. Errors that a user can fix are one line on standard error."""
-    session = Session()
+    session = _CompletingSession()
     try:
         result = _dispatch(args, session)
         sys.stdout.flush()

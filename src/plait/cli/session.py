@@ -123,12 +123,6 @@ class Session(Context):
     def send(self, output: Result[Any] | Remark) -> None:
         self.printer.print(output)
 
-    def names(self, kind: str, incomplete: str) -> list[str]:
-        """Return the names of the objects of a kind that begin like `incomplete`, for the shell."""
-        from plait.cli.complete import names
-
-        return names(self, kind, incomplete)
-
     def perform(self, operation: Operation, values: Mapping[str, Any]) -> int:
         """Run an operation, print its result, and return the exit code."""
         if operation.only_reads_store and not is_endless(values):
