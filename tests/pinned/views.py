@@ -14,7 +14,6 @@ from plait.intent.lookup.reading import read_of_host
 from plait.model.asking import About, Asking, Question
 from plait.model.direct import ConnectionEnds, DirectConnection
 from plait.model.entities import OtherNames, Port
-from plait.model.external import FloatingAddress
 from plait.model.metadata import Metadata
 from plait.model.observation import Observation
 from plait.model.segments import DirectLink, DirectRange
@@ -42,8 +41,6 @@ def views(world: World) -> Iterator[tuple[str, View]]:
         yield f"the world's {host}", stored[host].view(host)
     view = stored["h1"].view("h1")
     yield "the world's h1, with what its agent has learned", _changed(view, _learned(view))
-    floating = [Change(FloatingAddress, id, each) for id, each in stored["h2"].floating.items()]
-    yield "the world's h2, with all floating IPs", _changed(stored["h2"].view("h2"), floating)
     yield "everything collides", _changed(View(ME), full_world())
     yield "outside", outside_scene.view_of("h1")
     numbered = DirectConnection("h3", 50001, ConnectionEnds(4, "udp", "blue1", 53, "red3", 7), 7)

@@ -308,7 +308,7 @@ class Stored(msgspec.Struct, frozen=True):
             if health.service in needed.services:
                 yield Change(BackendHealth, health.id, health)
         for id, floating in self.floating.items():
-            if floating.port_network in needed.networks:
+            if (floating.port_network if floating.router is None else floating.network) in needed.networks:
                 yield Change(FloatingAddress, id, floating)
         for id, publication in self.publications.items():
             if publication.network in needed.networks:
