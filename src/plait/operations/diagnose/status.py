@@ -134,13 +134,14 @@ async def status(context: Context, wait_s: float | None, watch: bool) -> Result[
 
 
 async def _read(context: Context, store: Store, wait_s: float | None) -> tuple[Overview, float]:
-    """Return the overview, and the milliseconds of the store's first answer or else of the wait."""
+    """Return the overview, and the milliseconds that the store takes for one read."""
+    seen = None if wait_s is None else await _until_well(context, store, wait_s)
     began = time.monotonic()
-    if wait_s is not None:
-        return await _until_well(context, store, wait_s), (time.monotonic() - began) * 1000
     await store.get([keys.ROOT])
     answered_ms = (time.monotonic() - began) * 1000
-    return await (settled_overview if context.bundle is None else overview)(store), answered_ms
+    if seen is None:
+        seen = await (settled_overview if context.bundle is None else overview)(store)
+    return seen, answered_ms
 
 
 async def _follow(context: Context, store: Store) -> NoReturn:
