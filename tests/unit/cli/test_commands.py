@@ -3,6 +3,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import click
 import pytest
@@ -13,6 +14,7 @@ from plait.cli.output import table
 from plait.model.codec import encode
 from plait.model.entities import Contact, FixedAddress, Health, Host, LiveHost, PortState, PortStatus
 from plait.model.external import Exit
+from plait.operations.diagnose import status
 from plait.store import keys
 from plait.store.api import Delete, Put
 
@@ -250,6 +252,19 @@ def test_status_waits_until_all_is_well_or_time_is_over(plait) -> None:
     assert plait("status", "--wait", "0.5").code == 3
     live(plait, "h1")
     assert plait.ok("status", "--wait", "20").code == 0
+
+
+def test_status_does_not_count_its_wait_as_the_latency_of_the_store(plait, monkeypatch) -> None:
+    now_s, until_well = [0], status._until_well
+
+    async def slowly(*arguments):
+        now_s[0] += 7
+        return await until_well(*arguments)
+
+    monkeypatch.setattr(status, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
+    monkeypatch.setattr(status, "_until_well", slowly)
+    live(plait, "h1")
+    assert "answers (0 ms)" in plait.ok("status", "--wait", "20").out
 
 
 def test_a_port_is_waited_for_and_its_status_shown(plait) -> None:
