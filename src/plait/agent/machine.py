@@ -1,4 +1,4 @@
-"""What a driver has beyond OVSDB and OpenFlow, if it runs on its host's machine."""
+"""The parts that a driver has beyond OVSDB and OpenFlow, if it runs on its host's machine."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

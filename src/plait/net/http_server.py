@@ -47,7 +47,7 @@ class HttpResponse:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HttpLimits:
-    """What clients may cost; None is no limit."""
+    """The limits for clients; None is no limit."""
 
     body_bytes: int | None
     """The size of a request's body. If None, bodies are not read at all."""

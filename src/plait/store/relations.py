@@ -1,4 +1,4 @@
-"""What belongs to an object in the store, and what it refers to. `kinds.py` assigns these functions to kinds.
+"""The derived records and the references of stored objects. `kinds.py` assigns these functions to kinds.
 
 of_KIND      the claims, copies and indexes that are written with the object, besides its name and title
 KIND_needs   the keys of the records that must exist as long as the object does
