@@ -8,12 +8,15 @@ Rule 2: parts start in the order in which they were added, and are notified in t
 from bisect import insort
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum, auto
+from typing import NamedTuple
 
 from plait.agent.api.calls import Handler
 from plait.agent.punts.dispatch import Punts
 from plait.agent.punts.punted import Onward, Service
 from plait.flows.punt import Punt
-from plait.model.entities import LiveHost
+from plait.model.entities import LiveHost, Port
+from plait.model.view.records import KeyKind
+from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
 from plait.net.vswitch import Underlay, Vswitch
 
@@ -32,6 +35,16 @@ class Turn(IntEnum):
     """Last, because a barrier confirms the work of all other parts."""
 
 
+class SwitchOnly(NamedTuple):
+    """A reason why all packets of some ports must pass the switch's flows, and never the fast path."""
+
+    applies: Callable[[View, Port], bool]
+    kinds: tuple[KeyKind, ...]
+    """The kinds of keys whose change may change the answer for any port."""
+    outlasts_view: bool = False
+    """It holds on until the switch has dropped the flows that it had for that reason."""
+
+
 class Part:
     """A piece of a driver. All methods do nothing by default.
 
@@ -43,6 +56,7 @@ class Part:
     """Parts that are added with this one."""
     abilities: tuple[str, ...] = ()
     """Its entries in `LiveHost.abilities`."""
+    switch_only: Sequence[SwitchOnly] = ()
 
     async def run(self) -> None:
         """Work until cancelled. An exception ends the driver."""
@@ -120,12 +134,13 @@ class Task(Part):
 
 
 class Parts:
-    """The parts of one driver, with all their `handlers` and `punts`. Iteration is in their turns."""
+    """The parts of one driver, with all that they declare. Iteration is in their turns."""
 
     def __init__(self, *parts: Part) -> None:
         self.as_added: list[Part] = []
         self.handlers: dict[str, Handler] = {}
         self.punts = Punts({})
+        self.switch_only: list[SwitchOnly] = []
         self._in_turn: list[Part] = []
         self.add(*parts)
 
@@ -135,6 +150,7 @@ class Parts:
             self.as_added.append(part)
             insort(self._in_turn, part, key=lambda each: each.turn)
             self.handlers |= part.handlers()
+            self.switch_only += part.switch_only
             for reason, service in part.punts().items():
                 self.punts.serve(reason, service)
             self.add(*part.subparts)

@@ -11,7 +11,7 @@ Rule 2: where the kernel has no such programs, all packets pass the switch, and 
 import asyncio
 import socket
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from plait.agent.api.calls import Handler
 from plait.agent.engine import Engine
-from plait.agent.part import Part, Turn
+from plait.agent.part import Part, SwitchOnly, Turn
 from plait.agent.shares.budgets import Budgets
 from plait.agent.switch.junctions import Junctions
 from plait.agent.switch.link import SwitchLink
@@ -57,6 +57,7 @@ class FastPath(Part):
         sockets: SwitchSockets,
         budgets: Budgets,
         *,
+        reasons: Sequence[SwitchOnly],
         is_wanted: bool,
         place: str,
         rundir: str,
@@ -64,7 +65,7 @@ class FastPath(Part):
         self.wires = Wires(engine, on_filter=sockets.check, on_changed=self._forget)
         sockets.filters.append(self.wires.filters)
         self.junctions = Junctions(
-            engine, budgets, place, on_gone=self._forget, on_links=self.wires.links_changed
+            engine, budgets, place, reasons=reasons, on_gone=self._forget, on_links=self.wires.links_changed
         )
         self.openings = Openings(engine, BEHIND_CUTTER)
         self.sizes = PacketSizes()

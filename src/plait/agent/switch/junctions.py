@@ -6,13 +6,12 @@
 Rule 1: the switch sees a junction come and go as it would see the device.
 Rule 2: an endpoint that has a junction keeps it, regardless of the current options: its packets may be larger
 than the switch could take.
-Rule 3: the sources and targets of mirrors learn nothing, until the switch copies for them no more. The
-programs would mistake the path of a copy for that of the packet.
+Rule 3: a port learns nothing while a part has a reason against it (`SwitchOnly`).
 """
 
 import asyncio
 import socket
-from collections.abc import Callable, Iterable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -20,7 +19,7 @@ from functools import partial
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part
+from plait.agent.part import Part, SwitchOnly
 from plait.agent.shares.budgets import Budgets
 from plait.apps.qos import dscp, is_limited
 from plait.model import qos
@@ -31,6 +30,7 @@ from plait.model.view.lens import Lens
 from plait.model.view.metering import FLOATING
 from plait.model.view.mirrored import is_tapped
 from plait.model.view.records import Key, Uplinks
+from plait.model.view.view import View
 from plait.net import links
 from plait.net.fastpath import junction
 from plait.net.fastpath.junction import Indexes, Junction
@@ -43,12 +43,34 @@ from plait.retry import Retry
 log = structlog.get_logger("plait.fastpath")
 
 
+def _is_limited(view: View, port: Port) -> bool:
+    """Whether the switch measures a rate limit of a port, or of its floating IP."""
+    endpoint, floating = view.endpoint(port.id), view.members(*FLOATING).values()
+    if endpoint is not None and any(is_limited(Lens(view), endpoint, way) for way in qos.Way):
+        return True
+    return any(isinstance(each, FloatingAddress) and each.port == port.id for each in floating)
+
+
+def _is_in_chain(view: View, port: Port) -> bool:
+    endpoint = view.endpoint(port.id)
+    is_steered = endpoint is not None and Lens(view).chains_of(endpoint.groups)
+    return bool(is_steered or view.members("steps of port", port.id))
+
+
 class Junctions(Part):
     """The junctions of this host's ports: none until there are programs.
 
     `place` names this agent among those of the machine; `on_gone` is called after a junction was removed.
-    `on_links` gets the names of all devices of this host that came, changed or went.
+    `on_links` gets the names of all devices of this host that came, changed or went. `reasons`: those of all
+    parts.
     """
+
+    switch_only = (
+        SwitchOnly(_is_limited, ("limited",)),
+        SwitchOnly(_is_in_chain, ("chain", "step")),
+        # The programs would mistake the path of a copy for that of the packet.
+        SwitchOnly(is_tapped, ("mirror",), outlasts_view=True),
+    )
 
     def __init__(
         self,
@@ -56,6 +78,7 @@ class Junctions(Part):
         budgets: Budgets,
         place: str,
         *,
+        reasons: Sequence[SwitchOnly],
         on_gone: Callable[[], None],
         on_links: Callable[[Set[str]], None],
     ) -> None:
@@ -72,7 +95,9 @@ class Junctions(Part):
         self._mtus: dict[str, int] = {}
         self._unclaimed: set[str] = set()
         """Devices with a junction of an earlier agent whose ports were not plugged in again yet."""
-        self._mirrored: set[str] = set()
+        self._reasons = reasons
+        self._held_back: set[str] = set()
+        """Ports with a reason that `outlasts_view`, since the flows have last settled."""
         self._woken = asyncio.Event()
         self._alone = asyncio.Lock()
         engine.on_dirty(self._on_dirty, endpoints=False)
@@ -239,39 +264,31 @@ class Junctions(Part):
     def _on_dirty(self, dirty: set[Key]) -> None:
         if self._unclaimed and any(key.kind == "port" for key in dirty):
             self._woken.set()
-        general = ("network", "room", "limited", "uplinks", "chain", "step", "mirror")
+        general = ("network", "room", "uplinks", *(kind for each in self._reasons for kind in each.kinds))
         is_general = any(key.kind in general for key in dirty)
         for port in self._devices.keys() if is_general else {key.id for key in dirty if key.kind == "port"}:
             if port in self._devices:
                 self._set_learning(port)
 
     def flows_settled(self) -> None:
-        """Let ports learn that have left their mirrors: the switch decides by the present view."""
-        mirrored, self._mirrored = self._mirrored, set()
-        for port in mirrored & self._devices.keys():
+        """Let ports learn whose reasons have ended: the switch decides by the present view."""
+        held_back, self._held_back = self._held_back, set()
+        for port in held_back & self._devices.keys():
             self._set_learning(port)
 
     def _set_learning(self, id: str) -> None:
-        """Learn the flows of a port, unless the switch measures its limits, or steers it through a chain."""
+        """Learn the flows of a port, unless a part needs all its packets in the switch."""
         view, indexes = self._engine.view, self._indexes.get(self._devices[id])
         port, endpoint = view.get(Port, id), view.endpoint(id)
         network = None if port is None else view.get(Network, port.network)
-        if port is not None and is_tapped(view, port):
-            self._mirrored.add(id)
+        reasons = [each for each in self._reasons if port is not None and each.applies(view, port)]
+        if any(each.outlasts_view for each in reasons):
+            self._held_back.add(id)
         if self.programs is None or indexes is None or network is None:
             return
         self._budgets.bound(id, indexes.device)
-        lens = Lens(view)
-        is_free = (
-            endpoint is not None
-            and not (lens.chains_of(endpoint.groups) or view.members("steps of port", id))
-            and id not in self._mirrored
-            and not any(is_limited(lens, endpoint, way) for way in qos.Way)
-            and not any(
-                isinstance(of, FloatingAddress) and of.port == id for of in view.members(*FLOATING).values()
-            )
-        )
-        mark = None if endpoint is None else dscp(lens, endpoint)
+        is_free = endpoint is not None and not reasons and id not in self._held_back
+        mark = None if endpoint is None else dscp(Lens(view), endpoint)
         segment = (view.get(Uplinks, "") or Uplinks()).segment(network)
         with suppress(OSError):  # If the map is full, the port learns nothing.
             self.programs.change_port(

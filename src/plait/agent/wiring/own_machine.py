@@ -56,6 +56,7 @@ def own_machine(driver: Driver, *, entered: Entered | None, notifier: Notifier) 
         driver.switch,
         sockets,
         budgets,
+        reasons=driver.parts.switch_only,
         is_wanted=config.fast_path is FastPathMode.AUTO and config.port_io is PortIo.PACKET,
         place=f"{config.ovsdb} {config.bridge} {config.host}",
         rundir=rundir,
