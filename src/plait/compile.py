@@ -21,7 +21,7 @@ from struct import error as StructError  # noqa: N812 - a class of that name
 
 import msgspec
 
-from plait.apps import APPS_BY_KIND, FAR_APPS_BY_KIND, OBSERVING
+from plait.apps.catalogue import APPS_BY_KIND, FAR_APPS_BY_KIND, OBSERVING
 from plait.apps.observing import concerned, taps_wanted
 from plait.apps.taps import Tap, tapped
 from plait.flows.clauses import together

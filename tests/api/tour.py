@@ -8,12 +8,13 @@ from typing import NamedTuple
 
 from tests.api.client import Client, Served
 
-from plait.api.resources import RESOURCES, P, Resource
+from plait.api.resource import P, Resource
+from plait.api.resources import RESOURCES
+from plait.features.mirrors.model import MIRRORS
 from plait.intent import Intent
 from plait.model.chains import CHAINS
 from plait.model.codec import encode
 from plait.model.entities import Host, LiveHost, PortState, PortStatus, Transport
-from plait.model.mirrors import MIRRORS
 from plait.model.routers import ROUTES_MULTICAST
 from plait.model.view.announced import endpoint_of
 from plait.store import keys

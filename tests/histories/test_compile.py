@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
 
-from plait.apps import APPS
+from plait.apps.catalogue import APPS
 from plait.compile import Compiler, Touched, compile_all
 from plait.flows.declared import check
 from plait.flows.flow import Flow

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 from hypothesis import strategies as st
 
+from plait.features.mirrors.model import Copied, Mirroring, Tapped
 from plait.flows.zones import LAST_PORT
 from plait.model.entities import (
     AddressPair,
@@ -17,7 +18,6 @@ from plait.model.entities import (
     Subnet,
     Transport,
 )
-from plait.model.mirrors import Copied, Mirroring, Tapped
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.qos import Qos, Way
 from plait.model.routers import Peering, Router, RouterInterface, StaticRoute

@@ -20,11 +20,11 @@ from tests.releases.answers import READING
 
 from plait.agent.last_view import is_own, to_disk
 from plait.agent.last_view_journal import encode
-from plait.apps import APP_NAMES
+from plait.apps.catalogue import APP_NAMES
 from plait.cli.document import commands
 from plait.cli.main import cli
 from plait.compile import app_of, compile_all
-from plait.model.view.kinds import VIEW_KINDS
+from plait.model.view.kinds import view_kinds
 from plait.model.view.records import Change
 
 Texts = Iterator[tuple[str, str]]
@@ -81,7 +81,7 @@ def store(world: World) -> Texts:
 def state_cache(world: World) -> Texts:
     kinds: dict[str, str] = {}
     for _, view in views(world):
-        for kind in VIEW_KINDS:
+        for kind in view_kinds():
             changes = [Change(kind, id, view.get(kind, id)) for id in sorted(view.ids(kind))]
             for key, value in to_disk(changes):
                 name = key.partition("/")[0]

@@ -15,6 +15,7 @@ from unittest.mock import patch
 from tests.releases.record import WORLD
 
 from plait.cli.main import run
+from plait.features.mirrors.model import MIRRORS
 from plait.intent import Intent
 from plait.model import host_uplink
 from plait.model.chains import CHAINS, MemberHealth
@@ -23,7 +24,6 @@ from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.entities import FixedAddress, Health, LiveHost, PortState, PortStatus
 from plait.model.external import Exit
 from plait.model.mesh import MeshHost
-from plait.model.mirrors import MIRRORS
 from plait.model.pool import AgentlessHost, Controller
 from plait.model.routers import ROUTES_MULTICAST
 from plait.model.services import BackendHealth

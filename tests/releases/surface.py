@@ -58,7 +58,9 @@ def _intent() -> Iterator[str]:
     intent = plait.intent.Intent(MemoryStore())
     for name in dir(intent):
         part = getattr(intent, name)
-        if not name.startswith("_") and type(part).__module__.startswith("plait.intent."):
+        if not name.startswith("_") and type(part).__module__.startswith(
+            ("plait.intent.", "plait.features.")
+        ):
             yield f"python plait.intent.Intent.{name}"
             yield from _members(f"plait.intent.Intent.{name}", type(part))
 

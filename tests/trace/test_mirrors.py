@@ -19,14 +19,15 @@ from tests.trace.scenes.scene import (
 )
 
 from plait.compile import Compiler, compile_all
+from plait.features.mirrors.model import Copied, Mirror, Mirroring, Tapped
 from plait.flows import packet
 from plait.flows.address_numbers import ipv4_number, mac_number, multicast_mac
 from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.trace import Delivered, Sent
+from plait.model.collectors import collector
 from plait.model.entities import LiveHost, Port, Transport
-from plait.model.mirrors import Copied, Mirror, Mirroring, Tapped, collector
 from plait.model.view.needs import needs
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, CollectorPorts

@@ -12,7 +12,7 @@ from time import monotonic
 
 from plait.agent.faults import Components, Faults
 from plait.agent.gate import Gate
-from plait.apps import APPS_BY_KIND
+from plait.apps.catalogue import APPS_BY_KIND
 from plait.compile import Compiler, Touched
 from plait.flows.pipeline import DECIDING
 from plait.model.entities import Port

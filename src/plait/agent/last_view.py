@@ -12,7 +12,7 @@ import structlog
 from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Entity, Network, Port
-from plait.model.view.kinds import VIEW_KINDS
+from plait.model.view.kinds import view_kinds
 from plait.model.view.records import (
     Change,
     ViewRecord,
@@ -23,14 +23,14 @@ from plait.store.identity import Known
 
 log = structlog.get_logger("plait.lastview")
 
-_KINDS = {kind.cached_as: type for type, kind in VIEW_KINDS.items() if kind.cached_as}
+_KINDS = {kind.cached_as: type for type, kind in view_kinds().items() if kind.cached_as}
 _KNOWN_STORE = "known-store/"
 
 
 def to_disk(changes: Iterable[Change]) -> Iterator[tuple[str, bytes | None]]:
     """The records of those changes that are kept."""
     for change in changes:
-        if prefix := VIEW_KINDS[change.type].cached_as:
+        if prefix := view_kinds()[change.type].cached_as:
             yield f"{prefix}/{change.id}", None if change.value is None else _encode(change.value)
 
 
@@ -51,7 +51,7 @@ def from_disk(records: Mapping[str, bytes]) -> Iterator[Change]:
 def is_own(key: str) -> bool:
     """Whether only this host has the record, so that it can't be read from the store again."""
     type = _KINDS.get(key.partition("/")[0])
-    return key == _KNOWN_STORE or (type is not None and VIEW_KINDS[type].is_own)
+    return key == _KNOWN_STORE or (type is not None and view_kinds()[type].is_own)
 
 
 def known_to_disk(known: Known | None) -> Iterator[tuple[str, bytes | None]]:

@@ -1,6 +1,7 @@
 """Prints docs/reference/api-resources.md. A test compares the two, and so notices a renamed field."""
 
-from plait.api.resources import RESOURCES, ROOT, P
+from plait.api.resource import P
+from plait.api.resources import RESOURCES, ROOT
 from plait.api.rest.operations import Operation
 
 HEAD = f"""\

@@ -4,9 +4,10 @@ The placeholders of a path, behind the project, are the operation's first argume
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any
 
+from plait import features
+from plait.api.resource import P, Resource, collection
 from plait.api.token_operations import token
 from plait.operations.cluster.bgp import bgp
 from plait.operations.cluster.gossip import gossip
@@ -22,7 +23,7 @@ from plait.operations.diagnose.status import status
 from plait.operations.diagnose.trace import trace
 from plait.operations.diagnose.who import who
 from plait.operations.diagnose.why import why
-from plait.operations.operation import Operation, Operations
+from plait.operations.operation import Operation
 from plait.operations.project.addresses import addresses
 from plait.operations.project.backends import backend
 from plait.operations.project.chains import chain, function
@@ -31,7 +32,6 @@ from plait.operations.project.floating import floating
 from plait.operations.project.groups import group
 from plait.operations.project.manifests import apply, diff, export
 from plait.operations.project.metadata import metadata
-from plait.operations.project.mirrors import mirror
 from plait.operations.project.networks import network
 from plait.operations.project.ports import port
 from plait.operations.project.projects import project
@@ -43,59 +43,6 @@ from plait.operations.project.services import service
 from plait.operations.project.subnets import subnet
 
 ROOT = "/api/v1"
-P = "/projects/{project}"
-
-
-@dataclass(frozen=True, slots=True)
-class Resource:
-    """An operation at a method and a path."""
-
-    method: str
-    path: str
-    operation: Operation
-    fixed: tuple[str, ...] = ()
-    """The first arguments, and flags, that this resource always has."""
-    without: tuple[str, ...] = ()
-    """Fields that the operation has, and the resource has not."""
-    arguments: tuple[str, ...] = ()
-    """Fields for the parts of an argument that takes several values of different meaning."""
-    only_reads: bool = False
-    """The method is POST only because the question needs a body."""
-    is_secret: bool = False
-    """Only admins may use it."""
-    explains_way: bool = False
-    """The answer shows the rules on a packet's path, so it is refused if the path enters another project."""
-    is_brief: bool = False
-    """It changes one object of a project, unless the request asks for more."""
-
-    @property
-    def command(self) -> str:
-        """The command that is equivalent to the resource."""
-        return " ".join((self.operation.path, *self.fixed))
-
-    @property
-    def is_safe(self) -> bool:
-        return self.method == "GET" or self.only_reads
-
-    @property
-    def is_of_project(self) -> bool:
-        return self.path.startswith(P)
-
-    @property
-    def collection(self) -> str | None:
-        """The attribute of `Intent` that finds the object that the path names first, if that has an ETag."""
-        name, names_one, _ = self.path.removeprefix(P).partition("/{")
-        return name[1:].replace("-", "_") if names_one and name not in ("/connections", "/tokens") else None
-
-
-def _collection(item: str, operations: Operations) -> Iterator[Resource]:
-    collection, is_brief = item.rpartition("/")[0], item.startswith(P)
-    yield Resource("GET", collection, operations["list"])
-    yield Resource("POST", collection, operations["create"], is_brief=is_brief)
-    yield Resource("GET", item, operations["show"])
-    if "set" in operations.commands:
-        yield Resource("PATCH", item, operations["set"], is_brief=is_brief)
-    yield Resource("DELETE", item, operations["delete"], is_brief=is_brief)
 
 
 def _qos(item: str, kind: str) -> Iterator[Resource]:
@@ -111,12 +58,12 @@ _ADDRESSES = P + "/address-groups/{group}"
 _SERVICE = P + "/services/{service}"
 _FLOATING = P + "/floating/{floating}"
 
-RESOURCES = (
+_CORE = (
     Resource("GET", "/projects", project["list"]),
-    *_collection(_NETWORK, network),
+    *collection(_NETWORK, network),
     *_qos(_NETWORK, "network"),
-    *_collection(P + "/subnets/{subnet}", subnet),
-    *_collection(_PORT, port),
+    *collection(P + "/subnets/{subnet}", subnet),
+    *collection(_PORT, port),
     *_qos(_PORT, "port"),
     Resource("POST", _PORT + "/addresses", port["address add"]),
     Resource("DELETE", _PORT + "/addresses/{address}", port["address remove"]),
@@ -124,7 +71,7 @@ RESOURCES = (
     Resource("PATCH", _PORT + "/metadata", metadata["set"]),
     Resource("DELETE", _PORT + "/metadata", metadata["unset"]),
     Resource("GET", _PORT + "/who", who),
-    *_collection(_ROUTER, router),
+    *collection(_ROUTER, router),
     Resource("POST", _ROUTER + "/interfaces", router["interface add"]),
     Resource("DELETE", _ROUTER + "/interfaces/{subnet:path}", router["interface remove"]),
     Resource("POST", _ROUTER + "/routes", router["route add"]),
@@ -134,7 +81,7 @@ RESOURCES = (
     Resource("DELETE", _ROUTER + "/peers/{peer:path}", router["peer remove"]),
     Resource("PUT", _ROUTER + "/gateway", router["set-gateway"]),
     Resource("DELETE", _ROUTER + "/gateway", router["unset-gateway"]),
-    *_collection(_FLOATING, floating),
+    *collection(_FLOATING, floating),
     *_qos(_FLOATING, "floating"),
     Resource("PUT", _FLOATING + "/port", floating["assign"]),
     Resource("DELETE", _FLOATING + "/port", floating["release"]),
@@ -142,27 +89,26 @@ RESOURCES = (
     Resource("POST", P + "/published", publish, arguments=("port", "number")),
     Resource("GET", P + "/published/{published:path}", published["show"]),
     Resource("DELETE", P + "/published/{published:path}", unpublish),
-    *_collection(_GROUP, group),
+    *collection(_GROUP, group),
     Resource("POST", _GROUP + "/members", group["member add"], without=("from",)),
     Resource("DELETE", _GROUP + "/members/{port}", group["member remove"], without=("from",)),
     Resource("GET", P + "/rules", rule["list"]),
     Resource("POST", _GROUP + "/rules", rule["add"]),
     Resource("DELETE", _GROUP + "/rules/{rule}", rule["remove"]),
-    *_collection(_ADDRESSES, addresses),
+    *collection(_ADDRESSES, addresses),
     Resource("POST", _ADDRESSES + "/prefixes", addresses["add"], without=("from",)),
     Resource("DELETE", _ADDRESSES + "/prefixes/{prefix:path}", addresses["remove"], without=("from",)),
     Resource("GET", P + "/connections", connections),
     Resource("PUT", P + "/connections/{one}/{other}", connect),
     Resource("DELETE", P + "/connections/{one}/{other}", disconnect),
-    *_collection(_SERVICE, service),
+    *collection(_SERVICE, service),
     Resource("POST", _SERVICE + "/backends", backend["add"]),
     Resource("PATCH", _SERVICE + "/backends/{port}", backend["set"]),
     Resource("DELETE", _SERVICE + "/backends/{port}", backend["remove"]),
     Resource("PUT", _SERVICE + "/backends/{port}/drain", backend["drain"]),
     Resource("DELETE", _SERVICE + "/backends/{port}/drain", backend["undrain"]),
-    *_collection(P + "/functions/{function}", function),
-    *_collection(P + "/chains/{chain}", chain),
-    *_collection(P + "/mirrors/{mirror}", mirror),
+    *collection(P + "/functions/{function}", function),
+    *collection(P + "/chains/{chain}", chain),
     Resource("GET", P + "/export", export),
     Resource("POST", P + "/diff", diff, without=("more_files",), only_reads=True),
     Resource("POST", P + "/apply", apply, without=("more_files", "yes")),
@@ -171,7 +117,7 @@ RESOURCES = (
     Resource("POST", P + "/trace", trace, ("--live",), explains_way=True),
     Resource("GET", P + "/observations", observe),
     Resource("GET", P + "/events", events),
-    *_collection("/hosts/{host}", host),
+    *collection("/hosts/{host}", host),
     Resource("GET", P + "/host-uplink", host_uplink["show"]),
     Resource("PUT", "/host-uplink", host_uplink["enable"]),
     Resource("DELETE", "/host-uplink", host_uplink["disable"]),
@@ -193,6 +139,11 @@ RESOURCES = (
     Resource("GET", "/tokens", token["list"], is_secret=True),
     Resource("POST", P + "/tokens", token["create"], is_secret=True),
     Resource("DELETE", "/tokens/{token}", token["delete"], is_secret=True),
+)
+RESOURCES = features.merged(
+    _CORE,
+    (features.Placed(resource, each.before) for each in features.API for resource in each.resources),
+    lambda resource: resource.command,
 )
 
 

@@ -9,14 +9,14 @@ Rule 3 is checked on the records of each commit, so it holds for every command a
 
 from collections.abc import Collection, Iterator
 
+from plait import features
 from plait.api.access.edits import Edit
 from plait.api.access.tokens import Caller, Role
 from plait.api.problems import Forbidden
-from plait.api.resources import Resource
+from plait.api.resource import Resource
 from plait.model.chains import Function
 from plait.model.entities import Network, Port, Subnet
 from plait.model.metadata import Metadata
-from plait.model.mirrors import Mirror
 from plait.model.numbers import Space
 from plait.model.routers import Router
 
@@ -57,30 +57,28 @@ def check_edit(project: str, edit: Edit, *, external: Collection[str], vnis: Spa
 
 def _privileges(edit: Edit, external: Collection[str], vnis: Space) -> Iterator[str]:
     """Yield the parts of an edit that only an admin may make."""
-
-    def sets(*fields: str) -> bool:
-        return any(getattr(edit.after, field, None) and edit.changes(field) for field in fields)
-
     match thing := edit.thing:
         case Network() if thing.physical is not None or thing.id in external:
             yield "create, change or delete a network on a physical network"
         case Subnet() if thing.network in external:
             yield "create, change or delete a subnet of a physical network"
-        case Network() | Router() if sets("import_targets", "export_targets"):
+        case Network() | Router() if edit.sets("import_targets", "export_targets"):
             yield "set route targets"
-        case Network() | Router() | Mirror() if sets("vni") and thing.vni not in vnis:
+        case _ if edit.sets("vni") and thing.vni not in vnis:
             yield f"choose a VNI outside of {vnis.first} to {vnis.last}"
-        case Router(gateway=gateway) if sets("gateway") and gateway and (gateway.hosts or not gateway.snat):
+        case Router(gateway=gateway) if (
+            edit.sets("gateway") and gateway and (gateway.hosts or not gateway.snat)
+        ):
             yield "choose gateway hosts or turn SNAT off"
         # A subport is on the host of its parent.
-        case Port() if sets("device") or (sets("host") and thing.parent is None):
+        case Port() if edit.sets("device") or (edit.sets("host") and thing.parent is None):
             yield "put a port on a host or a device"
         case Port() if thing.network in external and edit.after is not None:
-            if sets("address_pairs") or (edit.changes("security") and not thing.security):
+            if edit.sets("address_pairs") or (edit.changes("security") and not thing.security):
                 yield "let a port send from other addresses on a physical network"
-        case Function() if sets("controller") or (thing.controller is not None and sets("members")):
+        case Function() if edit.sets("controller") or (thing.controller is not None and edit.sets("members")):
             yield "connect a host's switch to a controller"
-        case Mirror() if sets("collector"):
-            yield "mirror packets to a collector"
-        case Metadata() if sets("instance", "tenant"):
+        case Metadata() if edit.sets("instance", "tenant"):
             yield "set an OpenStack instance id"
+    for each in features.API:
+        yield from each.privileges(edit)

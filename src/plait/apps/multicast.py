@@ -8,7 +8,7 @@ port has to pass its policy like anything else. Without subscribers there is no 
     COPIES    the copies of one hundred
 
 A meter that drops a copy ends all that is done afterwards. So a copy for a port with a rate limit goes
-through a connection tracker, which has it looked up by itself. So does one that a mirror copies again,
+through a connection tracker, which has it looked up by itself. So does one that a port tap copies again,
 because these actions would not fit beside a hundred others.
 
 A tracker adds expired fragments of others to the packet that passes it (see `tracking.py`). They would join
@@ -18,6 +18,7 @@ all copies that follow, and leave by their tunnels. So copies that pass a tracke
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from plait import features
 from plait.apps.filtering import Filter, filter_of, way_into
 from plait.apps.qos import is_limited
 from plait.apps.tracking import ZONE_OF_RECEIVER
@@ -118,7 +119,8 @@ def _delivered(lens: Lens, endpoint: ResolvedEndpoint, port: int, filter: Filter
         return Copy(way_into(port, filter), changes_packet=False, is_last=True)
     following = Table.UNTRACKED if filter.policy else Table.DELIVER
     actions = filter.marks + OUT_PORT.set(port)
-    if is_limited(lens, endpoint, Way.INGRESS) or lens.mirrors_of(endpoint.id):
+    is_copied = any(tap.has_copies(lens, endpoint.id) for tap in features.PORT_TAPS)
+    if is_limited(lens, endpoint, Way.INGRESS) or is_copied:
         return Copy(actions + ct(zone=ZONE_OF_RECEIVER, table=following), changes_packet=False, is_last=True)
     return Copy(actions + resubmit(following))
 

@@ -10,7 +10,8 @@ anything, and its ARP and ND requests are answered as for every port.
 import ipaddress
 from collections.abc import Iterator
 
-from plait.apps import mirrors, qos
+from plait import features
+from plait.apps import qos
 from plait.apps.assignment import DHCPV6
 from plait.apps.filtering import filter_of
 from plait.flows.address_numbers import (
@@ -26,7 +27,6 @@ from plait.flows.pipeline import COUNTED_PRIORITY, Table
 from plait.flows.punt import Punt, meter_of_asker, punt
 from plait.flows.registers import NAT_ZONE, NETWORK
 from plait.flows.zones import nat_zone
-from plait.model.mirrors import Copied
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import (
@@ -64,7 +64,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     # A tenant's VLAN tag would not survive the tunnel's tables: untagged frames only.
     untagged = {"in_port": port, "vlan_vid": 0}
     bounded = qos.sending(lens, endpoint)
-    copied = mirrors.copies(lens, id, Copied.EGRESS)
+    copied = b"".join(tap.on_send(lens, id) for tap in features.PORT_TAPS)
     sent = copied + NETWORK.set(network.vni) + NAT_ZONE.set(nat_zone(port)) + filter.marks
     yield flow(Table.CLASSIFY, 100, match(**untagged), instructions(bounded, apply(sent), _TO_SECURITY))
     if (dscp := qos.dscp(lens, endpoint)) is not None:

@@ -15,7 +15,7 @@ import msgspec
 from plait.apps.defaults import decision
 from plait.flows.connection import State
 from plait.flows.flow import Flow
-from plait.flows.pipeline import COUNTED_PRIORITY, FIRST, Table
+from plait.flows.pipeline import COUNTED_PRIORITY, FIRST, UNFOLLOWED, Table
 from plait.flows.punt import Punt
 from plait.flows.reasons import asks_for_own_address
 from plait.flows.registers import CAUSE, OVERSIZE, TAP
@@ -116,7 +116,7 @@ def tapped(lens: Lens, owner: Key, flow: Flow, wanted: Tap) -> bytes:
 
 def _classify(lens: Lens, owner: Key, flow: Flow) -> tuple[Tap, Cause] | None:
     # Expired fragments leave a tracker with the registers of any other packet, even another project's.
-    if flow.priority == FIRST or flow.table >= Table.OBSERVE or owner.kind == "mirror":
+    if flow.priority == FIRST or flow.table >= Table.OBSERVE:
         return None
     last = _last_action(flow.instructions)
     if flow.table in _RULES and (cause := _of_policy(lens, owner, flow)) is not None:
@@ -130,7 +130,7 @@ def _classify(lens: Lens, owner: Key, flow: Flow) -> tuple[Tap, Cause] | None:
         return Tap.ALLOW, Cause(Reason.NO_GROUP, Direction.INGRESS)
     if flow.table in (Table.CLASSIFY, Table.DIRECT_JOINED) and isinstance(last, GotoTable):
         # A direct packet counts as received when it has its endpoints' addresses again.
-        return None if last.table == Table.DIRECT_FROM else (Tap.STEP, Cause(Reason.RECEIVED))
+        return None if last.table in (Table.DIRECT_FROM, *UNFOLLOWED) else (Tap.STEP, Cause(Reason.RECEIVED))
     if flow.table == Table.UPLINK or (flow.table in _OF_OUTPUT and isinstance(last, Output | OutputReg)):
         return Tap.STEP, Cause(_OF_OUTPUT[flow.table])
     return None

@@ -12,6 +12,7 @@ import gc
 import os
 import sys
 from collections.abc import Sequence
+from operator import itemgetter
 from pathlib import Path
 
 import click
@@ -20,11 +21,12 @@ from plait.cli import interrupts
 from plait.cli.lazy import LazyGroup
 from plait.cli.output import printable
 from plait.cli.session import CLUSTER_FILE, Session, shared_options
+from plait.features import FEATURES, Placed, merged
 from plait.operations.operation import examples
 
 FAILED, WRONG_USAGE, INTERRUPTED = 1, 2, 130
 
-COMMANDS = {
+_CORE_COMMANDS = {
     "network": (
         "plait.operations.project.networks:network",
         "Layer-2 networks: create, list, show, set, delete.",
@@ -47,7 +49,6 @@ COMMANDS = {
     "unpublish": ("plait.operations.project.published:unpublish", "Remove published ports."),
     "published": ("plait.operations.project.published:published", "List and show published ports."),
     "qos": ("plait.operations.project.qos:qos", "Rate limits and DSCP marks."),
-    "mirror": ("plait.operations.project.mirrors:mirror", "Port mirroring to another port or a collector."),
     "group": ("plait.operations.project.groups:group", "Security groups and their members."),
     "rule": ("plait.operations.project.rules:rule", "Firewall rules of security groups."),
     "addresses": (
@@ -123,14 +124,14 @@ COMMANDS = {
     "lab": ("plait.cli.lab:lab", "Run a cluster on this machine, to try Plait."),
     "completion": ("plait.cli.completion:completion", "Print the completion script of a shell."),
 }
-HEADINGS = {
+_CORE_HEADINGS = {
     "Set up": ("cluster", "docker", "podman", "cni", "lab", "completion"),
     "Check and troubleshoot": (
         *("status", "doctor", "why", "who", "trace", "observe", "events", "connectivity-test", "flows"),
         *("metrics", "audit", "bundle"),
     ),
     "Projects as files": ("apply", "diff", "validate", "export", "schema", "project"),
-    "Networks and endpoints": ("network", "subnet", "port", "router", "metadata", "qos", "mirror"),
+    "Networks and endpoints": ("network", "subnet", "port", "router", "metadata", "qos"),
     "Security groups": (
         "group",
         "rule",
@@ -145,6 +146,26 @@ HEADINGS = {
         *("service", "backend", "publish", "unpublish", "published", "floating", "host-uplink"),
     ),
     "Hosts and daemons": ("host", "store", "config", "api", "agent", "controller", "gossip", "bgp"),
+}
+_OF_FEATURES = {
+    command: (f"plait.features.{feature.name}.operations:{command.name}", command.help)
+    for feature in FEATURES
+    for command in feature.commands
+}
+COMMANDS = dict(
+    merged(
+        _CORE_COMMANDS.items(),
+        (Placed((each.name, target), each.before) for each, target in _OF_FEATURES.items()),
+        itemgetter(0),
+    )
+)
+HEADINGS = {
+    heading: merged(
+        names,
+        (Placed(each.name, each.before_in_heading) for each in _OF_FEATURES if each.heading == heading),
+        str,
+    )
+    for heading, names in _CORE_HEADINGS.items()
 }
 
 

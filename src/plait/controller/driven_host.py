@@ -19,7 +19,7 @@ from plait.controller.far_machine import far_machine
 from plait.controller.memory import SwitchMemory
 from plait.controller.options import Options
 from plait.controller.switchboard import Line
-from plait.features import feature_parts
+from plait.features import PARTS
 from plait.model.checks import Invalid
 from plait.model.pool import AgentlessHost
 from plait.retry import Reconnect
@@ -90,7 +90,7 @@ class DrivenHost:
             last_view=memory,
             boot="",
             machine=far_machine,
-            extensions=[feature_parts, self._frontends],
+            extensions=[*PARTS, self._frontends],
             tenure=self._tenure,
         )
         driver.engine.components.set(flows.COMPONENT, "not compared yet")

@@ -19,7 +19,7 @@ from plait.flows.chain import SIDE_MACS
 from plait.flows.connection import FIRST, State
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
-from plait.flows.pipeline import Table, table_name
+from plait.flows.pipeline import UNFOLLOWED, table_name
 from plait.flows.registers import OUT_PORT, TUNNEL_PORT
 from plait.flows.trace import Answered, Delivered, Dropped, Punted, Sent, Step, Switch, Trace
 from plait.flows.tracker import Ends, Tracker, ends_of
@@ -57,7 +57,7 @@ class Site:
             (Flow(key, entry.instructions) for key, entry in self.compiler.flows.items()),
             (entry.group for entry in self.compiler.groups.values()),
             self._transports,
-            unfollowed=(Table.MIRROR,),
+            unfollowed=UNFOLLOWED,
         )
 
     def from_port(

@@ -12,11 +12,11 @@ from ipaddress import ip_address
 
 import msgspec
 
+from plait import features
 from plait.diagnose import remedy
 from plait.diagnose.agent_knowledge import NOTHING, AgentKnowledge
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.from_outside import Asked, enter
-from plait.diagnose.mirrors import mirror_notes
 from plait.diagnose.passages import MAC_OUTSIDE, Passage, Passages
 from plait.diagnose.path import Departure, Path, Site, address_of
 from plait.diagnose.probe import Kind, Probe
@@ -104,9 +104,11 @@ async def trace(
         asked = Asked(client=own, address=address, protocol=probe.protocol, number=probe.number)
         await enter(store, records, asked)
     unready = await records.unready()
-    mirrored = await mirror_notes(store, sender, resolved.port)
+    notes = [
+        note for each in features.DIAGNOSIS for note in await each.trace_notes(store, sender, resolved.port)
+    ]
     stored = records.reading.stored()
-    return _Tracing(stored, unready, sender, resolved, probe, is_ours_outside=is_ours).verdict(mirrored)
+    return _Tracing(stored, unready, sender, resolved, probe, is_ours_outside=is_ours).verdict(notes)
 
 
 class _Tracing:

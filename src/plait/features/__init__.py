@@ -1,23 +1,127 @@
-"""The optional features, one folder each. The core imports none of them, which `make lint` enforces.
+"""The optional features, one folder each, and the hooks by which they attach to the core.
 
-Rule 1: a feature exists because `FEATURES` names it; importing a module registers nothing.
-Rule 2: no feature can be switched off, because a host without one would ignore a part of the intent.
-
-A feature's `agent.py` has a function `parts(driver)`, which returns its parts (`agent/part.py`).
+Rule 1: the core imports this module, and nothing from a feature's folder; `make lint` enforces that.
+Rule 2: a feature exists because `FEATURES` names it; importing a module registers nothing.
+Rule 3: no feature can be switched off, because a host without one would ignore a part of the intent.
+Rule 4: a feature's module is imported when its hook is first used, so a command loads only what it needs.
+Rule 5: tables, registers and app numbers are declared centrally (`flows/`, `apps/catalogue.py`).
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property
 from importlib import import_module
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NewType, TypeVar, cast
 
 if TYPE_CHECKING:
-    from plait.agent.part import Part
-    from plait.agent.wiring.driver import Driver
+    from plait.agent.wiring.driver import Extension
+    from plait.api.resource import ApiExtension
+    from plait.apps import PortTap
+    from plait.diagnose.extension import Diagnosis
+    from plait.features.mirrors.intent import Mirrors
+    from plait.manifest.kinds.objects import Object
+    from plait.model.numbers import Space
+    from plait.model.view.extension import ViewExtension
+    from plait.store.api import Store
+    from plait.store.kinds import RecordKind
 
-FEATURES = ("metrics",)
+T = TypeVar("T")
+
+FeatureKey = NewType("FeatureKey", str)
+"""A kind of key that a feature adds to views (`model/view/records.py`)."""
 
 
-def feature_parts(driver: "Driver") -> Iterator["Part"]:
-    """Yield the parts of all features, for the driver of an agent or of a controller."""
-    for name in FEATURES:
-        yield from import_module(f"{__name__}.{name}.agent").parts(driver)
+def load(path: str) -> Any:
+    """Return the object at "feature.module:attribute"."""
+    module, _, attribute = path.partition(":")
+    return getattr(import_module(f"{__name__}.{module}"), attribute)
+
+
+class Hook(Generic[T]):
+    """An extension point. Each feature that lists it has a value at "module:attribute" in its folder."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+
+    @cached_property
+    def _values(self) -> list[T]:
+        return [load(f"{feature.name}.{self.path}") for feature in FEATURES if self in feature.hooks]
+
+    def __iter__(self) -> Iterator[T]:
+        """Yield the features' values, in the order of `FEATURES`."""
+        return iter(self._values)
+
+
+class Placed(NamedTuple, Generic[T]):
+    """An entry for an ordered table of the core: `before` the first entry of that name, or else last."""
+
+    entry: T
+    before: str = ""
+
+
+def merged(table: Iterable[T], additions: Iterable[Placed[T]], name_of: Callable[[T], str]) -> tuple[T, ...]:
+    """Return a table with the features' entries. Raises ValueError if one of their places is unknown."""
+    entries = list(table)
+    for entry, before in additions:
+        entries.insert([*map(name_of, entries)].index(before) if before else len(entries), entry)
+    return tuple(entries)
+
+
+RECORDS: "Hook[Sequence[RecordKind]]" = Hook("records:KINDS")
+"""Kinds of records in the store."""
+VIEW: "Hook[ViewExtension]" = Hook("view:EXTENSION")
+"""Kinds of records in a host's view, and all that a host has to follow because of them."""
+PORT_TAPS: "Hook[PortTap]" = Hook("flows:TAP")
+"""Actions within the core's flows of a port. A feature's own apps are in `apps/catalogue.py`."""
+PARTS: "Hook[Extension]" = Hook("agent:parts")
+"""Parts for the driver of an agent or of a controller."""
+API: "Hook[ApiExtension]" = Hook("operations:API")
+"""REST resources, and the changes that only admins may make."""
+MANIFEST: "Hook[Sequence[Placed[type[Object]]]]" = Hook("manifest:KINDS")
+"""Kinds of objects in the files of `plait apply`."""
+DIAGNOSIS: "Hook[Diagnosis]" = Hook("diagnose:DIAGNOSIS")
+"""Contributions to events, `plait status`, `why` and `trace`."""
+
+
+class Command(NamedTuple):
+    """A command of `plait`, which is the attribute `name` of the feature's `operations.py`.
+
+    `before`: the command that follows it in the reference. `heading`: its section of `plait --help`.
+    """
+
+    name: str
+    help: str
+    heading: str
+    before: str = ""
+    before_in_heading: str = ""
+
+
+class Feature(NamedTuple):
+    """A folder of this package, the hooks that it uses, and its commands."""
+
+    name: str
+    hooks: tuple[Hook[Any], ...]
+    commands: tuple[Command, ...] = ()
+
+
+_ENDPOINTS = "Networks and endpoints"
+
+FEATURES = (
+    Feature(
+        "mirrors",
+        (RECORDS, VIEW, PORT_TAPS, PARTS, API, MANIFEST, DIAGNOSIS),
+        (Command("mirror", "Port mirroring to another port or a collector.", _ENDPOINTS, before="group"),),
+    ),
+    Feature("metrics", (PARTS,)),
+)
+
+
+class FeatureIntents:
+    """The features' attributes of `plait.intent.Intent`."""
+
+    store: "Store"
+    project: str
+    _vnis: "Space"
+
+    @cached_property
+    def mirrors(self) -> "Mirrors":
+        return cast("type[Mirrors]", load("mirrors.intent:Mirrors"))(self.store, self.project, self._vnis)

@@ -62,7 +62,7 @@ A packet goes down only, so no loop is possible. Fragments alone come back, once
 they waited for their datagram, and to CLASSIFY or ENTER once their port is known. Gaps between the numbers
 are reserved for future tables.
 The tables from OBSERVE to MIRROR see only copies, and are empty unless the host is observed
-(`apps/observing.py`) or takes part in a mirror (`apps/mirrors.py`).
+(`apps/observing.py`) or takes part in a mirror (`features/mirrors/flows.py`).
 Where endpoints are asked for, a packet may wait in ASK, and then meets its table once more (`apps/ask.py`).
 Packets for the agent pass SHARE, which is empty unless a port floods (`apps/restraints.py`).
 """
@@ -140,6 +140,9 @@ class Table(IntEnum):
     ASK = 100
     SHARE = 110
 
+
+UNFOLLOWED: Final = (Table.MIRROR,)
+"""The tables of copies that neither traces nor observations follow."""
 
 DECIDING: Final = frozenset(
     (

@@ -1,7 +1,7 @@
 """Every register bit that a packet carries through the pipeline, by name.
 
-reg0           NETWORK      VNI of the network that the packet is in; routing changes it; in a mirror's
-                            copy, the mirror's
+reg0           NETWORK      VNI of the network that the packet is in; routing changes it; a copy of a
+                            packet has a VNI of its own
 reg1           OUT_PORT     OpenFlow port that DELIVER puts it out of
 reg2 bit 0     FROM_TUNNEL  it came from another host, so it must not leave for one
 reg2 bit 1     OVERSIZE     it is larger than the network's MTU

@@ -7,6 +7,7 @@ to import than the command takes to answer.
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from plait.features import FeatureIntents
 from plait.model import checks, numbers
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.numbers import Space
@@ -18,7 +19,6 @@ if TYPE_CHECKING:
     from plait.intent.cluster.hosts import Hosts
     from plait.intent.external.floating import FloatingAddresses
     from plait.intent.external.publishing import PublishedPorts
-    from plait.intent.mirrors import Mirrors
     from plait.intent.networks.networks import Networks
     from plait.intent.networks.qos import Limits
     from plait.intent.networks.subnets import Subnets
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from plait.intent.services.services import Services
 
 
-class Intent:
+class Intent(FeatureIntents):
     """The networks, ports, routers, groups, services and so on of one project; the hosts of the cluster.
 
     Every method raises `IntentError` (refused in the current state), `Invalid` (a value that can't be) or
@@ -68,7 +68,7 @@ class Intent:
 
         An upgrade replaces the files under a running agent, which must not import some of the new ones.
         """
-        for name, part in vars(Intent).items():
+        for name, part in (vars(Intent) | vars(FeatureIntents)).items():
             if isinstance(part, cached_property):
                 getattr(self, name)
 
@@ -209,12 +209,6 @@ class Intent:
         from plait.intent.chains.chains import Chains
 
         return Chains(self.store, self.project)
-
-    @cached_property
-    def mirrors(self) -> "Mirrors":
-        from plait.intent.mirrors import Mirrors
-
-        return Mirrors(self.store, self.project, self._vnis)
 
     @cached_property
     def hosts(self) -> "Hosts":

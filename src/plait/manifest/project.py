@@ -7,7 +7,7 @@ import re
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
-from plait.manifest.kinds import KINDS
+from plait.manifest.kinds.catalogue import KINDS
 from plait.manifest.kinds.chains import FunctionObject
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.networks import NetworkObject, SubnetObject

@@ -13,8 +13,8 @@ Counters could name the flows in use, too, but would have to be read all the tim
 host's services or for a physical network, wait for the last flow.
 """
 
-from plait.apps import WAYS_TO_ENDPOINTS
 from plait.apps.assignment import DISCOVERY_BYTES
+from plait.apps.catalogue import WAYS_TO_ENDPOINTS
 from plait.apps.resolve import OWNER_PRIORITY, REQUEST, SOLICITATION
 from plait.compile import app_of
 from plait.flows.flow import flow

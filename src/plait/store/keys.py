@@ -6,7 +6,6 @@ Ports are not below their network: an agent follows whole networks, but only the
     net/<n>/info, subnet/<s>, router/<r>/<s>   a network; its subnets; routers' interfaces on it (copies)
     net/<n>/service/<s>, floating/<f>          names of its services; floating IPs of its ports (copies)
     net/<n>/publication/<p>                    published ports of an external network (copies)
-    net/<n>/mirror/<m>                         mirrors, as far as they concern a network (copies)
     port/<n>/<p>                               a port
     bound/<host>/<p>                           a copy of the port below its host
     metadata/<p>/info                          metadata of the guest at a port, which only its host reads
@@ -18,7 +17,6 @@ Ports are not below their network: an agent follows whole networks, but only the
     chain/<c>/info, step/<f>, health/<f>/<p>   a chain; its functions (copies); their members' health
     net/<n>/chain/<c>/<f>                      chains that have a function in a network
     floating/<f>, publication/<p>              floating IPs; published ports
-    mirror/<m>/info                            a mirror
     external/<physical>/<n>                    external networks, by physical network
     exit/<host>/<n>                            a host's SNAT addresses on external networks
     gateway/<n>/<r>                            routers, by the external network of their gateway
@@ -479,18 +477,6 @@ def gateway_host_prefix(host: str) -> str:
 def gateway_host(host: str, router: str) -> str:
     """The router's name; written with the router."""
     return f"{GATEWAY_HOSTS}{host}/{router}"
-
-
-MIRRORS = ROOT + "mirror/"
-
-
-def mirror(mirror: str) -> str:
-    return f"{MIRRORS}{mirror}/info"
-
-
-def mirroring(network: str, mirror: str) -> str:
-    """The part of a mirror that concerns a network, for agents that follow the network."""
-    return f"{NETWORKS}{network}/mirror/{mirror}"
 
 
 DOCKER = ROOT + "docker/"

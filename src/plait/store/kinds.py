@@ -1,17 +1,17 @@
-"""One declaration for each kind of record in the store. All code that handles every kind reads this table.
+"""One declaration for each kind of record in the store. All code that handles every kind reads these.
 
 Rule 1: `records_of` returns all records of an object. Creating writes them, changing writes the difference,
 deleting removes them, and the audit compares them with the store's. So all four agree on the claims.
 Rule 2: an object without a declaration has no records, so it can't be stored past the API's checks.
 """
 
-from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass
 from enum import Flag, auto
-from functools import cached_property
+from functools import cache, cached_property, lru_cache
 from typing import TYPE_CHECKING, Any
 
+from plait import features
 from plait.model.chains import Chain, Function, MemberHealth, Step
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork
@@ -19,12 +19,12 @@ from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, 
 from plait.model.external import Exit, FloatingAddress, Publication
 from plait.model.mesh import MeshHost
 from plait.model.metadata import Metadata
-from plait.model.mirrors import Mirror, Mirroring
 from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
 from plait.model.pool import AgentlessHost, Controller
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys, relations
+from plait.store.api import Revision, Write
 from plait.store.identity import HeldHost
 
 if TYPE_CHECKING:
@@ -69,6 +69,8 @@ class RecordKind:
     derived: Callable[[Any], Iterable[tuple[str, str | Entity]]] = lambda _: ()
     needs: Callable[[Any], Iterable[str]] = lambda _: ()
     """See `relations.py`."""
+    release: Callable[[Any, str, Revision], Sequence[Write]] | None = None
+    """Returns the writes that take a deleted port or network (its id) out of an object that uses it."""
     names: str = ""
     """The kind's word in the claims of names, if the objects have names in their project."""
     has_name: Callable[[Any], bool] = lambda _: True
@@ -120,7 +122,7 @@ class RecordKind:
 
 # A type's own record comes before its copies, and a key belongs to the first pattern that matches it.
 # fmt: off
-KINDS = (
+_CORE = (
     # -- Objects of projects
     RecordKind(keys.network("{id}"), INTENT | BUNDLED, Network, names="network",
                derived=relations.of_network, view_id="{id}"),
@@ -166,8 +168,6 @@ KINDS = (
     RecordKind(keys.publication("{id}"), INTENT | BUNDLED, Publication,
                names=relations.PUBLICATION, command="published",
                derived=relations.of_publication, needs=relations.publication_needs),
-    RecordKind(keys.mirror("{id}"), INTENT | BUNDLED, Mirror, names="mirror",
-               derived=relations.of_mirror, needs=relations.mirror_needs),
     RecordKind(keys.docker("{host}", "{id}"), INTENT | BUNDLED, DockerNetwork,
                derived=relations.of_docker, needs=relations.docker_needs),
 
@@ -189,8 +189,6 @@ KINDS = (
                view_id="{id}", view_set="floating of network"),
     RecordKind(keys.publication_on_network("{network}", "{id}"), COPY | BUNDLED, Publication,
                view_id="{id}", view_set="publications"),
-    RecordKind(keys.mirroring("{network}", "{mirror}"), COPY | BUNDLED, Mirroring,
-               view_id="{network}/{mirror}", view_set="mirrors on"),
     RecordKind(keys.step("{chain}", "{function}"), COPY | BUNDLED, Step,
                view_id="{chain}/{function}", view_set="steps"),
     RecordKind(keys.external("{physical}", "{network}"), COPY | BUNDLED),
@@ -243,26 +241,40 @@ def folder_of(key: str) -> str:
     return key.removeprefix(keys.ROOT).partition("/")[0]
 
 
-_OF_TYPE = {kind.type: kind for kind in reversed(KINDS)}
-_IN_FOLDER = defaultdict[str, list[RecordKind]](list)
-for _kind in KINDS:
-    _IN_FOLDER[_kind.folder].append(_kind)
+def all_kinds() -> Iterator[RecordKind]:
+    """Yield the core's kinds, and then the features', which are imported only if the caller gets that far."""
+    yield from _CORE
+    for kinds in features.RECORDS:
+        yield from kinds
+
+
+_OF_TYPE = {kind.type: kind for kind in reversed(_CORE)}
+
+
+@cache
+def _all_by_type() -> dict[type[Entity] | None, RecordKind]:
+    return {kind.type: kind for kind in reversed([*all_kinds()])}
+
+
+@lru_cache(maxsize=256)
+def _in_folder(folder: str) -> list[RecordKind]:
+    return [kind for kind in all_kinds() if kind.folder == folder]
 
 
 def kinds_with(traits: Trait) -> list[RecordKind]:
     """Return the kinds that have any of these traits."""
-    return [kind for kind in KINDS if kind.traits & traits]
+    return [kind for kind in all_kinds() if kind.traits & traits]
 
 
 def kind_of(type: type[Entity]) -> RecordKind:
     """Return the kind of a type's own records. Raises KeyError if it has no declaration."""
-    return _OF_TYPE[type]
+    return _OF_TYPE.get(type) or _all_by_type()[type]
 
 
 def kind_at(key: str) -> RecordKind | None:
     """Return the kind of the record at a key; None if this version knows none."""
     segments = key.split("/")
-    return next((kind for kind in _IN_FOLDER.get(folder_of(key), ()) if kind.matches(segments)), None)
+    return next((kind for kind in _in_folder(folder_of(key)) if kind.matches(segments)), None)
 
 
 def has_trait(key: str, traits: Trait) -> bool:
@@ -282,13 +294,13 @@ def object_at(key: str) -> type[Entity] | None:
 
 def key_of(thing: Entity) -> str:
     """Return the key of an object's own record."""
-    kind = _OF_TYPE[type(thing)]
+    kind = kind_of(type(thing))
     return kind.key(*(getattr(thing, field) for field in kind.fields))
 
 
 def records_of(thing: Any) -> Records:
     """Return all records of an object: its own first, then its claims, copies and indexes."""
-    kind, own = _OF_TYPE[type(thing)], encode(thing)
+    kind, own = kind_of(type(thing)), encode(thing)
     records = {key_of(thing): own}
     if kind.names and kind.has_name(thing):
         records[keys.name(kind.names, thing.project, thing.name)] = thing.id.encode()

@@ -14,7 +14,6 @@ from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, FixedAddress, Network, Port, Subnet
 from plait.model.external import Exit, FloatingAddress, Publication
 from plait.model.mesh import MeshHost
-from plait.model.mirrors import Mirror
 from plait.model.policy import PERSONAL, AddressEntry, Group, Rule
 from plait.model.pool import AgentlessHost
 from plait.model.routers import Peering, Router, RouterInterface
@@ -261,21 +260,6 @@ def of_exit(exit: Exit) -> Derived:
 
 def exit_needs(exit: Exit) -> Iterator[str]:
     return _subnets_in(exit.network, exit.addresses)
-
-
-# -- mirrors
-
-
-def of_mirror(mirror: Mirror) -> Derived:
-    """Its VNI, its parts below their networks, and its uses of ports and networks."""
-    yield keys.vni(mirror.vni), mirror.id
-    yield from ((keys.mirroring(each.network, mirror.id), each) for each in mirror.mirrorings())
-    yield from ((keys.used(each.id, Mirror.kind, mirror.id), mirror.id) for each in mirror.tapped)
-
-
-def mirror_needs(mirror: Mirror) -> Iterator[str]:
-    for each in mirror.tapped:
-        yield keys.port(each.network, each.port) if each.port else keys.network(each.network)
 
 
 # -- hosts

@@ -19,6 +19,7 @@ from tests.lab.routing.conftest import Routed, wait_reaches
 from tests.lab.routing.test_trace_and_why import plait
 from tests.lab.test_trunks import Nest, nest
 
+from plait.features.mirrors.model import Mirror
 from plait.flows.pipeline import Table
 from plait.lab import fabric, netns
 from plait.lab.endpoint import Endpoint
@@ -28,7 +29,6 @@ from plait.lab.traffic import crafted
 from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.entities import Transport
-from plait.model.mirrors import Mirror
 
 __all__ = ("nest",)
 

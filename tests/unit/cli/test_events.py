@@ -8,8 +8,7 @@ import sys
 
 import pytest
 
-from plait.diagnose.live.model import Model, visible_events
-from plait.diagnose.live.summaries import KINDS
+from plait.diagnose.live.model import KINDS, Model, visible_events
 from plait.model.codec import encode
 from plait.model.entities import Health, LiveHost, PortState, PortStatus
 from plait.store import keys

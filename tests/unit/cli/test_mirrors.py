@@ -4,10 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from plait.features.mirrors.model import MAX_NETWORKS, MAX_SOURCES
 from plait.model.checks import Invalid
 from plait.model.codec import encode
+from plait.model.collectors import collector, collector_of
 from plait.model.entities import LiveHost
-from plait.model.mirrors import MAX_NETWORKS, MAX_SOURCES, collector, collector_of
 from plait.store import keys
 from plait.store.api import Put
 

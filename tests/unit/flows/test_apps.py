@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 import plait.apps
-from plait.apps import APPS
+from plait.apps.catalogue import APPS
 from plait.apps.tracking import switch
 from plait.flows.pipeline import FIRST, Table
 from plait.model.view.lens import Lens

@@ -9,9 +9,9 @@ from plait.model.policy import AddressEntry
 from plait.store import keys
 from plait.store.kinds import (
     BUNDLED,
-    KINDS,
     OBJECT,
     RecordKind,
+    all_kinds,
     key_of,
     kind_at,
     kinds_with,
@@ -32,7 +32,7 @@ def test_every_key_of_the_layout_has_a_kind() -> None:
     assert [key for key in records if kind_at(key) is None] == []
 
 
-@pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.pattern.removeprefix(keys.ROOT))
+@pytest.mark.parametrize("kind", list(all_kinds()), ids=lambda kind: kind.pattern.removeprefix(keys.ROOT))
 def test_no_earlier_pattern_takes_the_keys_of_a_kind(kind: RecordKind) -> None:
     assert kind_at(kind.key("1", "2", "3")) is kind
 
@@ -43,7 +43,7 @@ def test_the_placeholders_of_an_object_are_its_fields() -> None:
 
 def test_the_kinds_of_one_folder_are_all_in_bundles_or_all_not() -> None:
     bundled = {kind.folder for kind in kinds_with(BUNDLED)}
-    assert [kind for kind in KINDS if kind.folder in bundled and BUNDLED not in kind.traits] == []
+    assert [kind for kind in all_kinds() if kind.folder in bundled and BUNDLED not in kind.traits] == []
 
 
 def test_an_object_without_a_declaration_has_no_records() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 from plait.agent.engine import Engine
 from plait.agent.switch.flows import actual
-from plait.apps import DEFAULTS, RULES
+from plait.apps.catalogue import DEFAULTS, RULES
 from plait.apps.l2 import unknown_destination
 from plait.apps.port_security import refused, without_ipv6
 from plait.apps.restraints import no_new_connections

@@ -14,7 +14,7 @@ from plait.agent.report.ports import Reporting
 from plait.agent.shares.restraints import restrained
 from plait.agent.switch.flows import FlowProgramming, actual
 from plait.agent.switch.link import SwitchLink
-from plait.apps import APP_NAMES, RULES
+from plait.apps.catalogue import APP_NAMES, RULES
 from plait.compile import Compiler, EntryKey, FlowEntry, app_of, compile_all, cookies_of
 from plait.flows.connection import FIRST, state_text
 from plait.flows.flow import Flow, Group, Meter

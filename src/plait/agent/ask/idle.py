@@ -15,7 +15,7 @@ from plait.agent.ask.inquiries import Inquiries
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.switch.link import SwitchLink
-from plait.apps import SERVICES, SPARING
+from plait.apps.catalogue import SERVICES, SPARING
 from plait.compile import cookies_of
 from plait.flows.flow import flow_key
 from plait.flows.pipeline import Table

@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, IPv6Address
 
 from plait.agent.ask.inquiries import Inquiries
 from plait.agent.engine import Engine
-from plait.apps import ASKED_SERVICES, OPEN_QUESTIONS, SERVICES
+from plait.apps.catalogue import ASKED_SERVICES, OPEN_QUESTIONS, SERVICES
 from plait.compile import cookie, cookies_of
 from plait.flows.flow import flow_key
 from plait.flows.pipeline import Table

@@ -7,19 +7,18 @@ from plait.model.asking import About, Asking, Question
 from plait.model.chains import Step
 from plait.model.entities import Network, Port, ReachMode
 from plait.model.external import Publication
-from plait.model.mirrors import Mirroring
 from plait.model.routers import Router
 from plait.model.services import Service
+from plait.model.view.kinds import view_kinds
 from plait.model.view.needs import published_here
 from plait.model.view.records import KeyKind, LearnedAddresses
 from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import View
 from plait.reach.api import Place
 
-DECIDING: frozenset[KeyKind] = frozenset(
-    {"asking", "port", "holders", "publication", "service", "routes", "step", "mirroring"}
-)
+DECIDING: set[KeyKind] = {"asking", "port", "holders", "publication", "service", "routes", "step"}
 """The kinds of keys whose change may change `standing`."""
+DECIDING.update(kind.key for kind in view_kinds().values() if kind.key and kind.ports)
 
 
 class Standing(NamedTuple):
@@ -41,7 +40,7 @@ def asked_networks(view: View) -> frozenset[str]:
 
 
 def standing(view: View) -> Standing:
-    """Return own ports, targets of mirrors and published ports, members of chains, next hops, and rivals."""
+    """Return own ports, targets of features and published ports, members of chains, next hops, and rivals."""
     asked = {each.network for each in view.all(Asking) if view.get(Network, each.network) is not None}
     if not asked:
         return Standing()
@@ -55,7 +54,9 @@ def standing(view: View) -> Standing:
 
 def _ports(view: View) -> Iterator[Place]:
     yield from ((port.network, port.id) for port in view.all(Port))
-    yield from ((each.target.network, each.target.port) for each in view.all(Mirroring) if each.target)
+    for type, kind in view_kinds().items():
+        if kind.ports is not None:
+            yield from (place for each in view.all(type) for place in kind.ports(each))
     for function in (step.function for step in view.all(Step)):
         for member in function.members:
             yield from zip(function.networks, member.ports, strict=False)

@@ -17,7 +17,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.punted import Punted, Service
 from plait.agent.punts.router_advertisements import Send
-from plait.apps import DIRECT_CONNECTIONS
+from plait.apps.catalogue import DIRECT_CONNECTIONS
 from plait.apps.direct import here_of
 from plait.apps.direct_connections import ways_of
 from plait.compile import cookie, cookies_of

@@ -1,8 +1,8 @@
 """The kinds of sources that an agent follows in the store: each has a prefix there, and records in the view.
 
     ports of this host   bound/<host>/           Port
-    network              net/<n>/                Network, Subnet, FloatingAddress, Publication, Mirroring;
-                                                 and which routers, services and chains are there
+    network              net/<n>/                Network, Subnet, FloatingAddress, Publication, the records of
+                                                 features; and which routers, services and chains are there
     router               router/<r>/             Router, RouterInterface, Peering
     group                group/<g>/              Group, Rule
     address group        addresses/<a>/entry/    AddressEntry
@@ -41,7 +41,7 @@ from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import View
 from plait.store import keys
 from plait.store.api import Store
-from plait.store.kinds import KINDS, kind_at
+from plait.store.kinds import all_kinds, kind_at
 
 Items = Mapping[str, bytes | None]
 """Values by their keys without the prefix; None: removed."""
@@ -146,7 +146,7 @@ class Source:
 def _records_below(prefix_of: Callable[[str], str]) -> list[tuple[type[Entity], KeyKind | None]]:
     """Return the types that a source brings into the view, with their sets; None for the object itself."""
     folder = prefix_of("{").partition("{")[0]
-    kinds = (kind for kind in KINDS if kind.view_id and kind.prefix == folder)
+    kinds = (kind for kind in all_kinds() if kind.view_id and kind.prefix == folder)
     return [(kind.type, kind.view_set) for kind in kinds if kind.type is not None]
 
 

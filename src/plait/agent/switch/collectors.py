@@ -1,6 +1,6 @@
 """The switch's ports into tunnels to collectors; `tunnel_ports.py` makes them together with its own.
 
-    mirrors of this host's ports --> collectors --ovsdb--> their ports --> CollectorPorts, for the flows
+    the features in the view --> collectors --ovsdb--> their ports --> CollectorPorts, for the flows
 
 Rule 1: a host that encrypts its tunnels has none, because copies would be sent unencrypted.
 Rule 2: the userspace datapath hands all GRE that arrives to one kind of port, the one that it had first. So
@@ -9,9 +9,9 @@ it has ports for ERSPAN or the one for networks in GRE, never both; a network th
 
 from collections.abc import Collection, Iterable
 
+from plait.model.collectors import Collector, Encapsulation, collector_of
 from plait.model.entities import LiveHost, Network, Transport
-from plait.model.mirrors import Collector, Encapsulation, Mirroring, collector_of
-from plait.model.view.mirrored import collectors
+from plait.model.view.needs import collectors
 from plait.model.view.records import Change, CollectorPorts, Key
 from plait.model.view.view import View
 from plait.net.vswitch import Vswitch
@@ -26,20 +26,19 @@ class Collectors:
 
     def __init__(self, view: View) -> None:
         self._view = view
+        self._needed: set[Collector] = set()
         self.wanted: set[Collector] = set()
         self.refused: dict[Collector, str] = {}
 
     def may_differ(self, dirty: Iterable[Key]) -> bool:
         """Whether other ports may be needed after a change of these keys."""
-        kinds = ("mirror", "network", "ports of network") if self._view.count(Mirroring) else ("mirror",)
-        return any(key.kind in kinds for key in dirty)
+        needed = collectors(self._view)
+        return needed != self._needed or (bool(needed) and any(key.kind == "network" for key in dirty))
 
     def choose(self, vswitch: Vswitch, *, is_userspace: bool, is_view_complete: bool) -> None:
         """Choose by the view; until it is complete, keep those that the switch has."""
-        self.wanted, self.refused = (
-            collectors(self._view) if is_view_complete else existing_collectors(vswitch),
-            {},
-        )
+        self._needed = collectors(self._view)
+        self.wanted, self.refused = self._needed if is_view_complete else existing_collectors(vswitch), {}
         here = self._view.get(LiveHost, self._view.host)
         if here is not None and here.encryption:
             self._refuse(self.wanted, _ENCRYPTS)

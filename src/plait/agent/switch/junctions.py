@@ -28,7 +28,6 @@ from plait.model.external import FloatingAddress
 from plait.model.segments import place_of
 from plait.model.view.lens import Lens
 from plait.model.view.metering import FLOATING
-from plait.model.view.mirrored import is_tapped
 from plait.model.view.records import Key, Uplinks
 from plait.model.view.view import View
 from plait.net import links
@@ -68,8 +67,6 @@ class Junctions(Part):
     switch_only = (
         SwitchOnly(_is_limited, ("limited",)),
         SwitchOnly(_is_in_chain, ("chain", "step")),
-        # The programs would mistake the path of a copy for that of the packet.
-        SwitchOnly(is_tapped, ("mirror",), outlasts_view=True),
     )
 
     def __init__(

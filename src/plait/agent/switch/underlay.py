@@ -19,7 +19,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.model.entities import LiveHost
-from plait.model.view.mirrored import collectors
+from plait.model.view.needs import collectors
 from plait.model.view.records import Key, RemotePrefix
 from plait.net.netlink import device_with_address
 from plait.net.source_address import ANY_HOST, source_towards

@@ -56,7 +56,6 @@ from plait.agent.wiring.recall import LastView, RecalledView
 from plait.intent.errors import some
 from plait.model.chains import CHAINS
 from plait.model.entities import CONFIRMS, DISABLES, LiveHost, Port
-from plait.model.mirrors import MIRRORS
 from plait.model.observation import OBSERVES
 from plait.model.routers import ROUTES_MULTICAST
 from plait.model.tunnels import ANSWERS_PROBES, RETURNS_ECHOES
@@ -70,7 +69,7 @@ from plait.store.open import open_store
 
 log = structlog.get_logger("plait.agent")
 
-_ABILITIES = DISABLES, CONFIRMS, OBSERVES, CHAINS, ROUTES_MULTICAST, MIRRORS, ANSWERS_PROBES, RETURNS_ECHOES
+_ABILITIES = DISABLES, CONFIRMS, OBSERVES, CHAINS, ROUTES_MULTICAST, ANSWERS_PROBES, RETURNS_ECHOES
 
 Extension = Callable[["Driver"], Iterable[Part]]
 """Returns further parts for a driver whose own parts exist: those of features and frontends."""

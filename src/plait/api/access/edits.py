@@ -30,6 +30,10 @@ class Edit(msgspec.Struct, frozen=True):
     def changes(self, field: str) -> bool:
         return getattr(self.before, field, None) != getattr(self.after, field, None)
 
+    def sets(self, *fields: str) -> bool:
+        """Return whether one of these fields gets a new value that is not empty."""
+        return any(getattr(self.after, field, None) and self.changes(field) for field in fields)
+
 
 async def edits_of(store: Reader, writes: Sequence[Write]) -> list[Edit]:
     """Return the objects that `writes` would change, by one read.

@@ -2,8 +2,7 @@
 
 import msgspec
 
-from plait.diagnose.live.model import Event
-from plait.diagnose.live.summaries import Summary
+from plait.diagnose.live.model import AnySummary, Event
 
 
 class StoreState(msgspec.Struct, frozen=True):
@@ -18,7 +17,7 @@ class Topology(msgspec.Struct, frozen=True):
 
     revision: int
     store: StoreState
-    rows: list[Summary]
+    rows: list[AnySummary]
 
 
 class Events(msgspec.Struct, frozen=True):

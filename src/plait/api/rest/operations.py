@@ -10,7 +10,7 @@ import click
 from click.core import ParameterSource
 
 from plait.api.problems import Malformed
-from plait.api.resources import P, Resource
+from plait.api.resource import P, Resource
 from plait.api.rest import fields, pages
 from plait.api.rest.synonyms import synonyms_of, translated
 from plait.model.checks import Invalid

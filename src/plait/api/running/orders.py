@@ -9,7 +9,7 @@ import structlog
 from plait.api.access.tokens import Caller
 from plait.api.problems import EXPECTED, Problem, problem_of, reworded
 from plait.api.protocol import Call, Exit, Output
-from plait.api.resources import Resource
+from plait.api.resource import Resource
 from plait.api.running.etags import Subject
 from plait.operations.files import File
 from plait.operations.operation import Operation, Page

@@ -68,10 +68,10 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
 
 def _extensions(config: Config, load_again: Callable[[], Config]) -> "list[Extension]":
     """Return what is built on the agent: features, frontends, and the doctor's checks."""
-    from plait.features import feature_parts
+    from plait.features import PARTS
     from plait.frontends.all import frontends
 
-    extensions: list[Extension] = [feature_parts, lambda driver: frontends(driver.site)]
+    extensions: list[Extension] = [*PARTS, lambda driver: frontends(driver.site)]
     if config.self_checks:
         from plait.doctor.self_checks import SelfChecks
 

@@ -1,9 +1,8 @@
 """The summary of one object, as a function of records."""
 
-from typing import TypedDict
-
+from plait import features
 from plait.diagnose.live import summaries
-from plait.diagnose.live.records import Lens
+from plait.diagnose.live.records import Lens, identity, port_key
 from plait.diagnose.status import HostOverview
 from plait.intent.chains.member_state import condition_of, states_of
 from plait.intent.cluster.host_states import HostState
@@ -21,23 +20,15 @@ from plait.model.entities import (
     Network,
     Port,
     PortStatus,
-    ProjectObject,
     Subnet,
 )
 from plait.model.external import FloatingAddress, Publication
 from plait.model.metadata import Metadata
-from plait.model.mirrors import Mirror, Tapped
 from plait.model.policy import CLOSED, PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.identity import HeldHost
-
-
-class _Identity(TypedDict):
-    id: str
-    name: str
-    project: str
 
 
 def describe(lens: Lens, key: str) -> summaries.Summary | None:
@@ -47,13 +38,13 @@ def describe(lens: Lens, key: str) -> summaries.Summary | None:
     match record := lens.get(Entity, key):
         case Port():
             return _port(lens, record)
-        case Metadata() if port := lens.get(Port, _port_key(record.port)):
-            return summaries.MetadataSummary(**_identity(port))
+        case Metadata() if port := lens.get(Port, port_key(record.port)):
+            return summaries.MetadataSummary(**identity(port))
         case Network():
             return _network(record)
         case Subnet():
-            network = _name(lens, keys.network(record.network), record.project)
-            return summaries.SubnetSummary(**_identity(record), network=network, prefix=record.prefix)
+            network = lens.name(keys.network(record.network), record.project)
+            return summaries.SubnetSummary(**identity(record), network=network, prefix=record.prefix)
         case Router():
             return _router(lens, record)
         case RouterInterface():
@@ -65,7 +56,7 @@ def describe(lens: Lens, key: str) -> summaries.Summary | None:
         case Rule() if group := lens.get(Group, keys.group(record.group)):
             return _rule(lens, record, group)
         case AddressGroup():
-            return summaries.AddressGroupSummary(**_identity(record), title=record.title or None)
+            return summaries.AddressGroupSummary(**identity(record), title=record.title or None)
         case AddressEntry() if owner := lens.get(AddressGroup, keys.address_group(record.group)):
             return summaries.AddressSummary(
                 id=record.id, name=record.prefix, project=owner.project, address_group=owner.name
@@ -82,27 +73,9 @@ def describe(lens: Lens, key: str) -> summaries.Summary | None:
             return _floating(lens, record)
         case Publication():
             return _published(lens, record)
-        case Mirror():
-            return _mirror(lens, record)
+        case Entity():
+            return next(filter(None, (each.describe(lens, record) for each in features.DIAGNOSIS)), None)
     return None
-
-
-def _identity(record: ProjectObject, *, unnamed: str | None = None) -> _Identity:
-    """`unnamed` is the name of a record whose own name is only its id."""
-    name = unnamed if unnamed and record.name == record.id else record.name
-    return {"id": record.id, "name": name, "project": record.project}
-
-
-def _name(lens: Lens, key: str, project: str) -> str:
-    """Return the name by which `project` refers to the object at a key; its id if it is gone."""
-    record = lens.get(Entity, key)
-    if not isinstance(record, ProjectObject):
-        return key.removesuffix("/info").rpartition("/")[2]
-    return record.name if record.project == project else f"{record.project}/{record.name}"
-
-
-def _port_key(id: str) -> str:
-    return names.record_key(Port, id) or id
 
 
 def _group_key(id: str) -> str:
@@ -130,19 +103,19 @@ def _host(lens: Lens, name: str) -> summaries.HostSummary | None:
 
 def _network(network: Network) -> summaries.NetworkSummary:
     return summaries.NetworkSummary(
-        **_identity(network), title=network.title or None, external=network.physical, enabled=network.enabled
+        **identity(network), title=network.title or None, external=network.physical, enabled=network.enabled
     )
 
 
 def _port(lens: Lens, port: Port) -> summaries.PortSummary:
-    groups = [_name(lens, keys.group(id), port.project) for id in port.groups if not id.startswith(PERSONAL)]
+    groups = [lens.name(keys.group(id), port.project) for id in port.groups if not id.startswith(PERSONAL)]
     state, reason = _condition(lens, port)
     if CLOSED in groups and reason is None:
         reason = "closed, because its container's labels can't be followed: 'plait status' shows why"
     return summaries.PortSummary(
-        **_identity(port),
+        **identity(port),
         title=port.title or None,
-        network=_name(lens, keys.network(port.network), port.project),
+        network=lens.name(keys.network(port.network), port.project),
         addresses=port.ips,
         mac=port.mac,
         host=port.host,
@@ -171,9 +144,9 @@ def _condition(lens: Lens, port: Port) -> tuple[summaries.PortCondition, str | N
 def _router(lens: Lens, router: Router) -> summaries.RouterSummary:
     gateway = router.gateway
     return summaries.RouterSummary(
-        **_identity(router),
+        **identity(router),
         title=router.title or None,
-        gateway=_name(lens, keys.network(gateway.network), router.project) if gateway else None,
+        gateway=lens.name(keys.network(gateway.network), router.project) if gateway else None,
         routes=tuple(route.destination for route in router.routes),
         enabled=router.enabled,
     )
@@ -184,19 +157,19 @@ def _interface(lens: Lens, interface: RouterInterface) -> summaries.InterfaceSum
         id=interface.id,
         name=interface.address,
         project=interface.project,
-        router=_name(lens, keys.router(interface.router), interface.project),
-        network=_name(lens, keys.network(interface.network), interface.project),
+        router=lens.name(keys.router(interface.router), interface.project),
+        network=lens.name(keys.network(interface.network), interface.project),
         address=interface.address,
     )
 
 
 def _peering(lens: Lens, peering: Peering) -> summaries.PeeringSummary:
-    peer = _name(lens, keys.router(peering.peer), peering.project)
+    peer = lens.name(keys.router(peering.peer), peering.project)
     return summaries.PeeringSummary(
         id=peering.id,
         name=peer,
         project=peering.project,
-        router=_name(lens, keys.router(peering.router), peering.project),
+        router=lens.name(keys.router(peering.router), peering.project),
         peer=peer,
         state="joined" if lens.get(Peering, keys.peering(peering.peer, peering.router)) else "waiting",
     )
@@ -204,7 +177,7 @@ def _peering(lens: Lens, peering: Peering) -> summaries.PeeringSummary:
 
 def _group(group: Group) -> summaries.GroupSummary:
     return summaries.GroupSummary(
-        **_identity(group),
+        **identity(group),
         title=group.title or None,
         ingress=str(group.ingress),
         egress=str(group.egress),
@@ -214,8 +187,8 @@ def _group(group: Group) -> summaries.GroupSummary:
 
 def _rule(lens: Lens, rule: Rule, group: Group) -> summaries.RuleSummary:
     key_of = keys.address_group if rule.address_group else _group_key
-    remote = {id: _name(lens, key_of(id), group.project) for id in (rule.remote_set,) if id}
-    owner = _name(lens, _group_key(group.id), group.project)
+    remote = {id: lens.name(key_of(id), group.project) for id in (rule.remote_set,) if id}
+    owner = lens.name(_group_key(group.id), group.project)
     return summaries.RuleSummary(
         id=f"{group.id}/{rule.id}",
         name=rule.name,
@@ -234,8 +207,8 @@ def _rule(lens: Lens, rule: Rule, group: Group) -> summaries.RuleSummary:
 
 def _service(lens: Lens, service: Service) -> summaries.ServiceSummary:
     return summaries.ServiceSummary(
-        **_identity(service),
-        network=_name(lens, keys.network(service.network), service.project),
+        **identity(service),
+        network=lens.name(keys.network(service.network), service.project),
         addresses=service.ips,
         ports=tuple(f"{each.number}/{each.protocol}" for each in service.ports),
     )
@@ -250,7 +223,7 @@ def _backend(lens: Lens, backend: Backend, service: Service) -> summaries.Backen
         reason = health.reason or "its health check fails"
     return summaries.BackendSummary(
         id=backend.id,
-        name=_name(lens, key, service.project),
+        name=lens.name(key, service.project),
         project=service.project,
         service=service.name,
         weight=backend.weight,
@@ -270,7 +243,7 @@ def _function(lens: Lens, function: Function) -> summaries.FunctionSummary:
     healths = [health for key in function_healths(function) if (health := lens.get(MemberHealth, key))]
     states = states_of(function, healths, ports, {id: _not_ready(lens, port) for id, port in ports.items()})
     return summaries.FunctionSummary(
-        **_identity(function),
+        **identity(function),
         state=condition_of(function, states),
         alive=tuple(":".join(each.names) for each in states if not each.reason),
         dead=tuple(":".join(each.names) for each in states if each.reason),
@@ -280,43 +253,30 @@ def _function(lens: Lens, function: Function) -> summaries.FunctionSummary:
 
 def _chain(lens: Lens, chain: Chain) -> summaries.ChainSummary:
     return summaries.ChainSummary(
-        **_identity(chain),
-        sources=tuple(_name(lens, keys.group(id), chain.project) for id in chain.sources),
-        targets=tuple(_name(lens, keys.group(id), chain.project) for id in chain.targets),
+        **identity(chain),
+        sources=tuple(lens.name(keys.group(id), chain.project) for id in chain.sources),
+        targets=tuple(lens.name(keys.group(id), chain.project) for id in chain.targets),
         ports=tuple(map(str, chain.ports)),
-        through=tuple(_name(lens, keys.function(id), chain.project) for id in chain.functions),
+        through=tuple(lens.name(keys.function(id), chain.project) for id in chain.functions),
     )
 
 
 def _floating(lens: Lens, floating: FloatingAddress) -> summaries.FloatingSummary:
     return summaries.FloatingSummary(
-        **_identity(floating, unnamed=floating.address),
-        network=_name(lens, keys.network(floating.network), floating.project),
+        **identity(floating, unnamed=floating.address),
+        network=lens.name(keys.network(floating.network), floating.project),
         address=floating.address,
-        port=floating.port and _name(lens, _port_key(floating.port), floating.project),
+        port=floating.port and lens.name(port_key(floating.port), floating.project),
     )
 
 
 def _published(lens: Lens, publication: Publication) -> summaries.PublishedSummary:
     project, published = publication.project, f"{publication.public_number}/{publication.protocol}"
     return summaries.PublishedSummary(
-        **_identity(publication, unnamed=published),
-        network=_name(lens, keys.network(publication.network), project),
+        **identity(publication, unnamed=published),
+        network=lens.name(keys.network(publication.network), project),
         published=published,
-        port=publication.port and _name(lens, _port_key(publication.port), project),
-        service=publication.service and _name(lens, keys.service(publication.service), project),
+        port=publication.port and lens.name(port_key(publication.port), project),
+        service=publication.service and lens.name(keys.service(publication.service), project),
         target_port=publication.target_port,
-    )
-
-
-def _mirror(lens: Lens, mirror: Mirror) -> summaries.MirrorSummary:
-    def name(of: Tapped) -> str:
-        return _name(lens, _port_key(of.port) if of.port else keys.network(of.network), mirror.project)
-
-    return summaries.MirrorSummary(
-        **_identity(mirror),
-        sources=tuple(sorted(map(name, mirror.sources))),
-        direction=str(mirror.direction),
-        to=mirror.collector if mirror.target is None else name(mirror.target),
-        enabled=mirror.enabled,
     )

@@ -7,13 +7,14 @@ Rule 3: a record that can't be decoded counts as absent; `plait audit` names it.
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import Literal
+from typing import TYPE_CHECKING, Literal, Union
 
 import msgspec
 
+from plait import features
 from plait.diagnose.live.describe import describe
 from plait.diagnose.live.records import Lens, decoded, subject_of, summarised_at
-from plait.diagnose.live.summaries import KINDS, Summary, visible
+from plait.diagnose.live.summaries import CORE_SUMMARIES, Summary, kind_of, visible
 from plait.model.checks import Invalid
 from plait.model.entities import Entity, LiveHost
 from plait.model.losses import Losses
@@ -21,6 +22,17 @@ from plait.store import keys
 from plait.store.api import Change
 
 EventAction = Literal["created", "changed", "deleted", "present"]
+
+_SUMMARIES = features.merged(
+    CORE_SUMMARIES, (each for feature in features.DIAGNOSIS for each in feature.summaries), kind_of
+)
+KINDS = tuple(map(kind_of, _SUMMARIES))
+"""All kinds of summaries, each after those that it refers to."""
+
+if TYPE_CHECKING:
+    AnySummary = Summary
+else:
+    AnySummary = Union[_SUMMARIES]  # noqa: UP007 - OpenAPI lists each kind
 
 _BOOKKEEPING = frozenset(
     {"sequence", "slots", "port_network", "has_metadata", "silent_since", "ended_on_purpose", "extra"}
@@ -41,7 +53,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     project: str | None
     changed: tuple[str, ...]
-    row: Summary
+    row: AnySummary
 
 
 def event_of(row: Summary, action: EventAction, *, revision: int, changed: Iterable[str] = ()) -> Event:

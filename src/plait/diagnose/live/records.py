@@ -2,12 +2,13 @@
 
 import hashlib
 from collections.abc import Mapping
-from typing import TypeVar
+from typing import TypedDict, TypeVar
 
 import msgspec
 
+from plait.intent.lookup import names
 from plait.model.codec import decode
-from plait.model.entities import Entity, LiveHost
+from plait.model.entities import Entity, LiveHost, Port, ProjectObject
 from plait.model.losses import Losses
 from plait.model.metadata import Metadata
 from plait.store import keys
@@ -36,6 +37,23 @@ def decoded(kind: type[Entity], value: bytes) -> Entity:
     return record
 
 
+class _Identity(TypedDict):
+    id: str
+    name: str
+    project: str
+
+
+def identity(record: ProjectObject, *, unnamed: str | None = None) -> _Identity:
+    """Return the fields of every summary. `unnamed` is the name of a record whose own name is only its id."""
+    name = unnamed if unnamed and record.name == record.id else record.name
+    return {"id": record.id, "name": name, "project": record.project}
+
+
+def port_key(id: str) -> str:
+    """Return the key of a port's record."""
+    return names.record_key(Port, id) or id
+
+
 class Lens:
     """Access to records that notes the keys that were `read`, also absent ones."""
 
@@ -48,6 +66,13 @@ class Lens:
         self.read.add(key)
         record = self._records.get(key)
         return record if isinstance(record, kind) else None
+
+    def name(self, key: str, project: str) -> str:
+        """Return the name by which `project` refers to the object at a key; its id if it is gone."""
+        record = self.get(Entity, key)
+        if not isinstance(record, ProjectObject):
+            return key.removesuffix("/info").rpartition("/")[2]
+        return record.name if record.project == project else f"{record.project}/{record.name}"
 
     def lost_by(self, host: str) -> tuple[str, ...]:
         """See `Losses.lost_by`; the verdict counts as a part of the host's record."""

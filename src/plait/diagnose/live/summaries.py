@@ -3,7 +3,7 @@
 A summary refers to objects of its own project by NAME, and to others by PROJECT/NAME, as commands do.
 """
 
-from typing import Literal, get_args
+from typing import Literal
 
 import msgspec
 
@@ -14,14 +14,19 @@ HostCondition = Literal["ok", "degraded", "held", "dead"]
 PortCondition = Literal["up", "down", "error", "silent", "unknown"]
 
 
-class _Summary(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
+class Summary(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
     id: str
     name: str
     project: str | None
 
     @property
     def kind(self) -> str:
-        return str(self.__struct_config__.tag)
+        return kind_of(type(self))
+
+
+def kind_of(summary: type[Summary]) -> str:
+    """Return the name of a kind of summary."""
+    return str(summary.__struct_config__.tag)
 
 
 class HostDetails(msgspec.Struct, frozen=True, kw_only=True):
@@ -35,14 +40,14 @@ class HostDetails(msgspec.Struct, frozen=True, kw_only=True):
     version: str | None
 
 
-class HostSummary(_Summary, frozen=True, kw_only=True, tag="host"):
+class HostSummary(Summary, frozen=True, kw_only=True, tag="host"):
     """A host. It belongs to no project, and a project sees no `details`."""
 
     state: HostCondition
     details: HostDetails | None
 
 
-class NetworkSummary(_Summary, frozen=True, kw_only=True, tag="network"):
+class NetworkSummary(Summary, frozen=True, kw_only=True, tag="network"):
     """A network; `external` is the physical network that it is on."""
 
     title: str | None
@@ -50,14 +55,14 @@ class NetworkSummary(_Summary, frozen=True, kw_only=True, tag="network"):
     enabled: bool
 
 
-class SubnetSummary(_Summary, frozen=True, kw_only=True, tag="subnet"):
+class SubnetSummary(Summary, frozen=True, kw_only=True, tag="subnet"):
     """A prefix of a network."""
 
     network: str
     prefix: str
 
 
-class PortSummary(_Summary, frozen=True, kw_only=True, tag="port"):
+class PortSummary(Summary, frozen=True, kw_only=True, tag="port"):
     """A port. `silent`: its host has not reported it; `unknown`: its host's agent does not run."""
 
     title: str | None
@@ -72,11 +77,11 @@ class PortSummary(_Summary, frozen=True, kw_only=True, tag="port"):
     reason: str | None
 
 
-class MetadataSummary(_Summary, frozen=True, kw_only=True, tag="metadata"):
+class MetadataSummary(Summary, frozen=True, kw_only=True, tag="metadata"):
     """The metadata of the port with this name. Its content may be secret, and is left out."""
 
 
-class RouterSummary(_Summary, frozen=True, kw_only=True, tag="router"):
+class RouterSummary(Summary, frozen=True, kw_only=True, tag="router"):
     """A router, the external network of its `gateway`, and the destinations of its static `routes`."""
 
     title: str | None
@@ -85,7 +90,7 @@ class RouterSummary(_Summary, frozen=True, kw_only=True, tag="router"):
     enabled: bool
 
 
-class InterfaceSummary(_Summary, frozen=True, kw_only=True, tag="interface"):
+class InterfaceSummary(Summary, frozen=True, kw_only=True, tag="interface"):
     """A router's place on a network."""
 
     router: str
@@ -93,7 +98,7 @@ class InterfaceSummary(_Summary, frozen=True, kw_only=True, tag="interface"):
     address: str
 
 
-class PeeringSummary(_Summary, frozen=True, kw_only=True, tag="peering"):
+class PeeringSummary(Summary, frozen=True, kw_only=True, tag="peering"):
     """The request of a router to be joined to `peer`."""
 
     router: str
@@ -101,7 +106,7 @@ class PeeringSummary(_Summary, frozen=True, kw_only=True, tag="peering"):
     state: Literal["joined", "waiting"]
 
 
-class GroupSummary(_Summary, frozen=True, kw_only=True, tag="group"):
+class GroupSummary(Summary, frozen=True, kw_only=True, tag="group"):
     """A security group and its defaults."""
 
     title: str | None
@@ -110,7 +115,7 @@ class GroupSummary(_Summary, frozen=True, kw_only=True, tag="group"):
     stateful: bool
 
 
-class RuleSummary(_Summary, frozen=True, kw_only=True, tag="rule"):
+class RuleSummary(Summary, frozen=True, kw_only=True, tag="rule"):
     """A rule. Its `group` is `port:NAME` if a pair policy names a single port."""
 
     group: str
@@ -124,19 +129,19 @@ class RuleSummary(_Summary, frozen=True, kw_only=True, tag="rule"):
     log: bool
 
 
-class AddressGroupSummary(_Summary, frozen=True, kw_only=True, tag="address-group"):
+class AddressGroupSummary(Summary, frozen=True, kw_only=True, tag="address-group"):
     """A named set of prefixes."""
 
     title: str | None
 
 
-class AddressSummary(_Summary, frozen=True, kw_only=True, tag="address"):
+class AddressSummary(Summary, frozen=True, kw_only=True, tag="address"):
     """One prefix of an address group; the prefix is its name."""
 
     address_group: str
 
 
-class ServiceSummary(_Summary, frozen=True, kw_only=True, tag="service"):
+class ServiceSummary(Summary, frozen=True, kw_only=True, tag="service"):
     """A service, with `ports` like `80/tcp`."""
 
     network: str
@@ -144,7 +149,7 @@ class ServiceSummary(_Summary, frozen=True, kw_only=True, tag="service"):
     ports: tuple[str, ...]
 
 
-class BackendSummary(_Summary, frozen=True, kw_only=True, tag="backend"):
+class BackendSummary(Summary, frozen=True, kw_only=True, tag="backend"):
     """The port with this name as a backend of a service."""
 
     service: str
@@ -153,7 +158,7 @@ class BackendSummary(_Summary, frozen=True, kw_only=True, tag="backend"):
     reason: str | None
 
 
-class FunctionSummary(_Summary, frozen=True, kw_only=True, tag="function"):
+class FunctionSummary(Summary, frozen=True, kw_only=True, tag="function"):
     """A function of a chain, with its members as INGRESS:EGRESS, and why the first dead one is dead."""
 
     state: FunctionCondition
@@ -162,7 +167,7 @@ class FunctionSummary(_Summary, frozen=True, kw_only=True, tag="function"):
     reason: str | None
 
 
-class ChainSummary(_Summary, frozen=True, kw_only=True, tag="chain"):
+class ChainSummary(Summary, frozen=True, kw_only=True, tag="chain"):
     """A service chain between security groups."""
 
     sources: tuple[str, ...]
@@ -171,7 +176,7 @@ class ChainSummary(_Summary, frozen=True, kw_only=True, tag="chain"):
     through: tuple[str, ...]
 
 
-class FloatingSummary(_Summary, frozen=True, kw_only=True, tag="floating"):
+class FloatingSummary(Summary, frozen=True, kw_only=True, tag="floating"):
     """A floating IP, and the port to which it is assigned."""
 
     network: str
@@ -179,7 +184,7 @@ class FloatingSummary(_Summary, frozen=True, kw_only=True, tag="floating"):
     port: str | None
 
 
-class PublishedSummary(_Summary, frozen=True, kw_only=True, tag="published"):
+class PublishedSummary(Summary, frozen=True, kw_only=True, tag="published"):
     """A published port like `8080/tcp`, and the port or service to which it is forwarded."""
 
     network: str
@@ -189,39 +194,27 @@ class PublishedSummary(_Summary, frozen=True, kw_only=True, tag="published"):
     target_port: int
 
 
-class MirrorSummary(_Summary, frozen=True, kw_only=True, tag="mirror"):
-    """A mirror: the ports and networks that it copies, and the port or collector that gets the copies."""
-
-    sources: tuple[str, ...]
-    direction: str
-    to: str | None
-    enabled: bool
-
-
-Summary = (
-    HostSummary
-    | NetworkSummary
-    | SubnetSummary
-    | RouterSummary
-    | InterfaceSummary
-    | PeeringSummary
-    | AddressGroupSummary
-    | AddressSummary
-    | GroupSummary
-    | RuleSummary
-    | PortSummary
-    | MetadataSummary
-    | ServiceSummary
-    | BackendSummary
-    | FunctionSummary
-    | ChainSummary
-    | MirrorSummary
-    | FloatingSummary
-    | PublishedSummary
+CORE_SUMMARIES: tuple[type[Summary], ...] = (
+    HostSummary,
+    NetworkSummary,
+    SubnetSummary,
+    RouterSummary,
+    InterfaceSummary,
+    PeeringSummary,
+    AddressGroupSummary,
+    AddressSummary,
+    GroupSummary,
+    RuleSummary,
+    PortSummary,
+    MetadataSummary,
+    ServiceSummary,
+    BackendSummary,
+    FunctionSummary,
+    ChainSummary,
+    FloatingSummary,
+    PublishedSummary,
 )
-
-KINDS: tuple[str, ...] = tuple(each.__struct_config__.tag for each in get_args(Summary))
-"""All kinds, each after those that it refers to."""
+"""Each comes after those that it refers to."""
 
 
 def visible(row: Summary, project: str | None) -> Summary | None:

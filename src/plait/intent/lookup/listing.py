@@ -118,9 +118,9 @@ async def things(store: Reader, kind: "type[Named]", prefix: str, project: str |
 def counted_kinds() -> list[str]:
     """Return the kinds by whose names (`keys.names`) a project exists; subnets count with their networks."""
     # The table imports every kind of object, which most listings don't need.
-    from plait.store.kinds import KINDS
+    from plait.store.kinds import all_kinds
 
-    return [kind.names for kind in KINDS if kind.names and kind.type is not Subnet]
+    return [kind.names for kind in all_kinds() if kind.names and kind.type is not Subnet]
 
 
 async def projects(store: Reader) -> dict[str, Counter[str]]:

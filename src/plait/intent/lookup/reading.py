@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TypeVar
 
+from plait import features
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored
 from plait.model.chains import Chain, Function, MemberHealth, Step
@@ -27,17 +28,18 @@ from plait.model.entities import (
 )
 from plait.model.external import Exit, FloatingAddress, Publication
 from plait.model.losses import not_lost
-from plait.model.mirrors import Mirroring
 from plait.model.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.topology import span
 from plait.model.view.announced import endpoint_of
+from plait.model.view.kinds import view_kinds
 from plait.model.view.needs import Place, needs
 from plait.model.view.records import Change, PeerStates, RemotePrefix
 from plait.model.view.view import View
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Item, Store
+from plait.store.kinds import kind_at
 
 E = TypeVar("E", bound=Entity)
 _AT_ONCE = 32
@@ -74,7 +76,7 @@ class Reading:
         self._floating: dict[str, FloatingAddress] = {}
         self._publications: dict[str, Publication] = {}
         self._exits: dict[str, Exit] = {}
-        self._mirrorings: dict[str, Mirroring] = {}
+        self._of_features: dict[str, list[Change]] = {}
         self.services_called: dict[str, dict[str, str]] = {}
         """Ids of the services of each network that was read, by the names that resolve to them."""
         self._read: set[str] = set()
@@ -106,7 +108,7 @@ class Reading:
             floating=self._floating,
             publications=self._publications,
             exits=tuple(self._exits.values()),
-            mirrorings=tuple(self._mirrorings.values()),
+            of_features=self._of_features,
             peers=self.peers,
             learned=self.learned,
         )
@@ -239,8 +241,7 @@ class Reading:
         self._floating |= {each.id: each for each in floating}
         publications = decoded(Publication, below(found, keys.publication_on_network(id, "")))
         self._publications |= {each.id: each for each in publications}
-        mirrorings = decoded(Mirroring, below(found, keys.mirroring(id, "")))
-        self._mirrorings |= {each.id: each for each in mirrorings}
+        self._of_features[keys.network_prefix(id)] = list(_of_features(found))
         return changes
 
     async def _router(self, id: str) -> list[Change]:
@@ -344,6 +345,21 @@ def port_keys(functions: Iterable[Function]) -> list[str]:
     return [key for networks, ports in pairs for key in map(keys.port, networks, ports)]
 
 
+def _of_features(items: Mapping[str, Item]) -> Iterator[Change]:
+    """Yield the features' records among these, with their ids in a view."""
+    types = {type for each in features.VIEW for type in each.kinds}
+    for key, item in items.items():
+        if (kind := kind_at(key)) and kind.type and kind.type in types and (id := kind.id_in_view(key)):
+            yield from (Change(kind.type, id, each) for each in decoded(kind.type, {key: item}))
+
+
+def _ports_named(changes: Iterable[Change]) -> Iterator[tuple[str, str]]:
+    """Yield network and id of the ports that these records send packets to."""
+    for change in changes:
+        if (ports := view_kinds()[change.type].ports) is not None:
+            yield from ports(change.value)
+
+
 def _only(items: Mapping[str, Item], key: str) -> Mapping[str, Item]:
     return {key: items[key]} if key in items else {}
 
@@ -376,7 +392,8 @@ async def read_of_host(store: Store, host: str) -> Stored:
     target_networks.update(each.network for each in reading.stored().backends)
     await reading.groups({group for port in own for group in port.groups})
     target_networks.update(port.network for port in await reading.chains(own))
-    target_networks.update(each.target.network for each in reading.stored().mirrorings if each.target)
+    for changes in reading.stored().of_features.values():
+        target_networks.update(network for network, _ in _ports_named(changes))
     await reading.networks(target_networks)
     await reading.endpoints(joined | target_networks)
     return reading.stored()

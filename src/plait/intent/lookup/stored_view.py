@@ -4,7 +4,7 @@ A port counts as plugged in once its host has announced it, since the host does 
 place. Port and tunnel numbers are local to the switch and not in the store, so made-up numbers replace them.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import count
 from typing import Final
 
@@ -14,13 +14,11 @@ from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.model.chains import Chain, Function, MemberHealth, Step
 from plait.model.entities import Endpoint, LiveHost, Network, Port, Subnet, Titled, Transport
 from plait.model.external import Exit, FloatingAddress, Publication
-from plait.model.mirrors import Mirroring
 from plait.model.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.view.autoconfiguration import replaced
-from plait.model.view.mirrored import collectors
-from plait.model.view.needs import Needs, Place, needs
+from plait.model.view.needs import Needs, Place, collectors, needs
 from plait.model.view.numbering import renumber
 from plait.model.view.records import (
     Attachment,
@@ -43,6 +41,7 @@ from plait.model.view.records import (
 from plait.model.view.router_peers import gateway_hosts, peers
 from plait.model.view.view import DIRECT, View
 from plait.reach.records import Records
+from plait.store import keys
 
 FIRST_TUNNEL: Final = 0xFE01
 """The number of the first tunnel port; own ports count from 1."""
@@ -86,7 +85,8 @@ class Stored(msgspec.Struct, frozen=True):
     floating: Mapping[str, FloatingAddress] = {}
     publications: Mapping[str, Publication] = {}
     exits: tuple[Exit, ...] = ()
-    mirrorings: tuple[Mirroring, ...] = ()
+    of_features: Mapping[str, Sequence[Change]] = {}
+    """The features' records, by the prefix of the store that they were read from."""
     neighbours: tuple[Neighbour, ...] = ()
     """SNAT addresses with placeholders for their MACs, which hosts resolve themselves."""
     learned: tuple[RemotePrefix, ...] = ()
@@ -290,11 +290,8 @@ class Stored(msgspec.Struct, frozen=True):
                 Change(Peering, each.id, each) for each in self.peerings if each.router in needed.routers
             ]
             changes += self._translated(needed)
-            changes += [
-                Change(Mirroring, each.id, each)
-                for each in self.mirrorings
-                if each.network in needed.networks
-            ]
+            for id in needed.networks:
+                changes += self.of_features.get(keys.network_prefix(id), ())
             dirty |= view.apply(changes)
 
     def _translated(self, needed: Needs) -> Iterator[Change]:

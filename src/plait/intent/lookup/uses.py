@@ -1,4 +1,4 @@
-"""Uses of a port or service: the floating IPs, published ports, backends, functions and mirrors.
+"""Uses of a port or service: the floating IPs, published ports, backends, and objects of features.
 
 Each use has a key below its target (`keys.used`), by which it is found.
 Rule 1: adding a use of a port compares the port's record, and that its uses are as they were read.
@@ -9,6 +9,7 @@ So no object refers to a missing port.
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import TypeVar
 
 import msgspec
 
@@ -17,9 +18,8 @@ from plait.intent.errors import InUse, counted, some
 from plait.intent.lookup import names
 from plait.model.chains import Function
 from plait.model.codec import decode, encode
-from plait.model.entities import Port
+from plait.model.entities import Entity, Port
 from plait.model.external import FloatingAddress, Publication
-from plait.model.mirrors import Mirror
 from plait.model.services import Backend, Service
 from plait.store import keys
 from plait.store.api import (
@@ -34,23 +34,23 @@ from plait.store.api import (
     Store,
     Write,
 )
-from plait.store.kinds import kind_of, records_of
+from plait.store.kinds import all_kinds, kind_of, records_of
 from plait.store.relations import FLOATING, PUBLICATION, SUBPORT
 
-_User = FloatingAddress | Publication | Backend | Function | Mirror
+E = TypeVar("E", bound=Entity)
 
 
 class Use(msgspec.Struct, frozen=True):
     """One object that uses a port or service; `key` is its main record, read at `revision`."""
 
-    thing: _User
+    thing: Entity
     key: str
     revision: Revision
     of: str
-    """The id of the port or service; for a mirror also of a network."""
+    """The id of the port or service; a feature's object may also use a network."""
 
     def release(self) -> Sequence[Write]:
-        """Return the writes that release a floating IP, a function or a mirror, or remove the use."""
+        """Return the writes that release a floating IP or a feature's object, or remove the use."""
         match self.thing:
             case FloatingAddress() as before:
                 after = records_of(released(before))
@@ -63,8 +63,9 @@ class Use(msgspec.Struct, frozen=True):
                 return [Delete(key) for key in (*records_of(backend), health)]
             case Function() as function:
                 return function_changed(function, function.without(self.of), self.revision)[1]
-            case Mirror() as mirror:
-                return updated(mirror, mirror.without(self.of), self.revision)[1]
+        release = kind_of(type(self.thing)).release
+        assert release is not None
+        return release(self.thing, self.of, self.revision)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,9 +91,9 @@ class Uses:
     def backends(self) -> tuple[Backend, ...]:
         return tuple(each.thing for each in self.found if isinstance(each.thing, Backend))
 
-    @property
-    def mirrors(self) -> tuple[Mirror, ...]:
-        return tuple(each.thing for each in self.found if isinstance(each.thing, Mirror))
+    def by(self, kind: type[E]) -> tuple[E, ...]:
+        """Return the users of one type."""
+        return tuple(each.thing for each in self.found if isinstance(each.thing, kind))
 
     @property
     def compares(self) -> tuple[Compare, ...]:
@@ -180,12 +181,12 @@ def _refuse_lost(uses: Uses, port: Port, after: Port) -> None:
         )
 
 
-def _records_of(id: str, found: Snapshot) -> Iterable[tuple[str, str]]:
+def _records_of(id: str, found: Snapshot) -> Iterable[tuple[str, type[Entity]]]:
     """Yield the keys of the objects that use a port or service, each with its kind."""
     for key in found.items:
-        kind, _, used_by = key.removeprefix(keys.used_prefix(id)).partition("/")
-        if kind in _USERS:
-            yield kind_of(_USERS[kind]).key(used_by, id), kind
+        word, _, used_by = key.removeprefix(keys.used_prefix(id)).partition("/")
+        if (user := _user(word)) is not None:
+            yield kind_of(user).key(used_by, id), user
 
 
 def _subports(id: str, found: Snapshot) -> dict[int, str]:
@@ -194,14 +195,19 @@ def _subports(id: str, found: Snapshot) -> dict[int, str]:
     return {int(vlan): item.value.decode() for vlan, item in tagged}
 
 
-_USERS: Mapping[str, type[_User]] = {
+_USERS: Mapping[str, type[Entity]] = {
     FLOATING: FloatingAddress,
     PUBLICATION: Publication,
     Service.kind: Backend,
     Function.kind: Function,
-    Mirror.kind: Mirror,
 }
 
 
-def _use(kind: str, key: str, item: Item, of: str) -> Use:
-    return Use(decode(_USERS[kind], item.value), key, item.revision, of)
+def _user(word: str) -> type[Entity] | None:
+    """Return the type of the objects whose uses have this word in their keys."""
+    of_features = (kind.type for kind in all_kinds() if kind.release and kind.names == word)
+    return _USERS.get(word) or next(of_features, None)
+
+
+def _use(kind: type[Entity], key: str, item: Item, of: str) -> Use:
+    return Use(decode(kind, item.value), key, item.revision, of)

@@ -173,16 +173,16 @@ class Networks:
             network, revision = await names.resolve(self.store, Network, self.project, ref)
             unused = await self._unused_outside(network) if network.physical is not None else ()
             at = await self._emptied(network, cascade=cascade)
-            mirrors = await uses_of(self.store, network.id)
+            uses = await uses_of(self.store, network.id)
             compares: tuple[Compare, ...] = (
                 KeyAt(keys.network(network.id), revision),
                 PrefixUnchanged(keys.subnet_prefix(network.id), at),
                 PrefixUnchanged(keys.port_prefix(network.id), at),
                 PrefixUnchanged(keys.docked_prefix(network.id), at),
                 *unused,
-                *mirrors.compares,
+                *uses.compares,
             )
-            released = (write for use in mirrors.found for write in use.release())
+            released = (write for use in uses.found for write in use.release())
             return Plan(network, compares, (*released, *gone(records_of(network))))
 
         network = await carry_out(self.store, make, f"network {ref!r}")

@@ -35,9 +35,9 @@ class FunctionObject(FunctionFields, NamedObject):
     def canonical(self, world: World) -> Self:
         return replace(self, members=tuple(sorted(self.members)))
 
-    def without(self, port: str) -> Self:
-        """Return the function as the deletion of a port leaves it."""
-        return replace(self, members=tuple(":".join(pair) for pair in self._pairs() if port not in pair))
+    def without(self, deleted: Key, *, returns: bool) -> Self:
+        kept = (pair for pair in self._pairs() if deleted.name not in pair)
+        return replace(self, members=tuple(map(":".join, kept)))
 
     async def create(self, intent: Intent) -> None:
         await intent.functions.create(self.name, self._pairs(), **settings_of(self))

@@ -45,6 +45,8 @@ class Object:
     """Whether the section is one object, and no list."""
     is_whole: ClassVar[bool] = False
     """Whether fields that are left out have their defaults, because they only have a meaning together."""
+    exposes: ClassVar[bool] = False
+    """Whether the object passes an endpoint's traffic to others, so it is created last and deleted first."""
 
     owner: str = ""
     id: str = field(default="", compare=False)
@@ -80,6 +82,18 @@ class Object:
     def claims(self) -> Iterable[tuple[str, str]]:
         """Return the addresses that it asks for, each behind its network; a VNI is behind ""."""
         return ()
+
+    @property
+    def opens(self) -> str | None:
+        """The traffic that a feature's object lets pass, as a sentence without a subject."""
+        return None
+
+    def without(self, deleted: Key, *, returns: bool) -> Self | None:
+        """Return the object as the deletion of one that it needs leaves it; None if that is of no concern.
+
+        `returns`: the deleted object is going to be created again.
+        """
+        return None
 
     # -- from the store and from files
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any, Literal, NotRequired, TypedDict
 
 from plait.fields.table import fields_of, plain, stated
-from plait.manifest.kinds import RANK
+from plait.manifest.kinds.catalogue import RANK
 from plait.manifest.kinds.objects import Key, Object, Objects, World
 from plait.manifest.kinds.policy import RuleObject
 from plait.manifest.kinds.ports import PortObject

@@ -13,7 +13,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from plait.fields.table import Field, fields_of
-from plait.manifest.kinds import KINDS, PARTS, RANK
+from plait.manifest.kinds.catalogue import KINDS, PARTS, RANK
 from plait.manifest.kinds.objects import Key, Object, Objects, World
 from plait.manifest.project import Project
 from plait.manifest.text.reading import Blank, Statement, suggestion

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from plait.manifest.kinds.chains import ChainObject, FunctionObject
-from plait.manifest.kinds.mirrors import MirrorObject
 from plait.manifest.kinds.networks import NetworkObject
 from plait.manifest.kinds.objects import Key, Object, World
 from plait.manifest.kinds.outside import FloatingObject, PublishedObject
@@ -92,7 +91,7 @@ class _State:
                 self.denying.update(each.needs)
 
     def facts(self, thing: Object) -> Iterator[_Fact]:
-        if not getattr(thing, "enabled", True) and not isinstance(thing, MirrorObject):
+        if not getattr(thing, "enabled", True) and not thing.exposes:
             yield _Fact(False, "drops all packets")
         yield from self._filters(thing)
         if (way := self._way(thing)) is not None:
@@ -152,7 +151,4 @@ class _State:
                 return "receives connections from outside"
             case FunctionObject(on_failure=OnFailure.BYPASS):
                 return "lets packets bypass it while no member is alive"
-            case MirrorObject(enabled=True):
-                sources = ", ".join((*thing.ports, *thing.networks)) or "nothing"
-                return f"copies the packets of {sources} to {thing.to or thing.collector}"
-        return None
+        return thing.opens

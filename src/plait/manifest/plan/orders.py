@@ -10,11 +10,9 @@ from dataclasses import replace
 from enum import Enum, auto
 from typing import NamedTuple
 
-from plait.manifest.kinds import RANK
-from plait.manifest.kinds.mirrors import MirrorObject
+from plait.manifest.kinds.catalogue import RANK
 from plait.manifest.kinds.networks import SubnetObject
 from plait.manifest.kinds.objects import Key, Object, Objects
-from plait.manifest.kinds.outside import FloatingObject, PublishedObject
 from plait.manifest.kinds.policy import ConnectionObject, GroupObject, PrefixObject, RuleObject
 from plait.manifest.kinds.ports import PortObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, PeerObject, RouteObject
@@ -68,7 +66,6 @@ _ORDERS = (
 PAUSES = (Stage.JOIN, Stage.OPEN, _REGROUPING[-1])
 """The stages of `regrouping_order` after which hosts have to catch up."""
 _LINKS = (InterfaceObject, PeerObject, GatewayObject, RouteObject)
-_WAYS_IN = (FloatingObject, PublishedObject)
 _ENDPOINTS = (PortObject, ServiceObject, BackendObject)
 
 Order = dict[Stage, list[Step]]
@@ -133,7 +130,7 @@ def _strictness(group: GroupObject) -> int:
 
 
 def _structural_stage(thing: Object, before: Object | None, after: Object | None) -> Stage:
-    if isinstance(thing, (*_WAYS_IN, MirrorObject)):
+    if thing.exposes:
         return Stage.HIDE if after is None else Stage.EXPOSE
     if isinstance(thing, _LINKS):
         return Stage.UNLINK if after is None else Stage.LINK

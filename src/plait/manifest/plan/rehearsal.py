@@ -10,9 +10,8 @@ from collections import defaultdict
 from dataclasses import replace
 
 from plait.intent import Clash, Full, Intent, IntentError, InUse, Taken
-from plait.manifest.kinds import RANK
-from plait.manifest.kinds.chains import ChainObject, FunctionObject
-from plait.manifest.kinds.mirrors import MirrorObject
+from plait.manifest.kinds.catalogue import RANK
+from plait.manifest.kinds.chains import ChainObject
 from plait.manifest.kinds.networks import SubnetObject
 from plait.manifest.kinds.objects import Key, Object, Objects
 from plait.manifest.kinds.outside import FloatingObject, PublishedObject
@@ -30,8 +29,6 @@ _BOUND_TO_ADDRESSES = (InterfaceObject, RouteObject, FloatingObject, PublishedOb
 _LIFTABLE = (*_BOUND_TO_ADDRESSES, BackendObject, ConnectionObject)
 _CARRIERS = (SubnetObject, InterfaceObject, PortObject, ServiceObject, FloatingObject)
 """The kinds that liftable objects rest on."""
-_SHRINKING = (FunctionObject.kind, MirrorObject.kind)
-"""The kinds that stay when an object that they name is deleted, and lose it."""
 
 
 class Rehearsal:
@@ -167,7 +164,7 @@ class Rehearsal:
             each: None
             for each in self._earlier
             if each in self._desired.objects
-            if each not in self._present or (each != key and each.kind in _SHRINKING)
+            if each not in self._present or each != key
         }
         return None
 
@@ -195,11 +192,10 @@ class Rehearsal:
         await self._lift_from(thing, _LIFTABLE)
         await thing.delete(self._intent)
         self._set(thing.key, None)
-        for user in map(self._present.get, self._users[thing.key]):
-            if isinstance(user, FunctionObject) and thing.key in user.needs:
-                self._set(user.key, user.without(thing.key.name))
-            elif isinstance(user, MirrorObject) and thing.key in user.needs.keys() & self._desired.objects:
-                self._set(user.key, user.without(thing.key))
+        returns = thing.key in self._desired.objects
+        for user in filter(None, map(self._present.get, self._users[thing.key])):
+            if thing.key in user.needs and (rest := user.without(thing.key, returns=returns)) is not None:
+                self._set(user.key, rest)
 
     async def _lift_from(self, thing: Object, kinds: tuple[type[Object], ...]) -> None:
         """Delete the objects of these kinds that rest on `thing`, unless they could never come back."""

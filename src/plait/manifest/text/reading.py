@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import Any, NamedTuple
 
 from plait.fields.table import REQUIRED, TRUTHS, Field, fields_of
-from plait.manifest.kinds import PARTS
+from plait.manifest.kinds.catalogue import PARTS
 from plait.manifest.kinds.objects import Key, NamedObject, Object
 from plait.manifest.text import answers
 from plait.manifest.text.nodes import Misstated, Node, Parser, Place

@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import Any
 
 from plait.fields.table import REQUIRED, Field, fields_of, plain
-from plait.manifest.kinds import PARTS
+from plait.manifest.kinds.catalogue import PARTS
 from plait.manifest.kinds.objects import NamedObject, Object
 from plait.manifest.text.reading import IGNORED
 

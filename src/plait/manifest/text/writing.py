@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from plait.fields.table import stated
-from plait.manifest.kinds import PARTS
+from plait.manifest.kinds.catalogue import PARTS
 from plait.manifest.kinds.objects import NamedObject, Object, World
 
 

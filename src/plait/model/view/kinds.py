@@ -1,19 +1,20 @@
 """One declaration for each kind of record in a view: its key, its sets, and its name in the state cache."""
 
-from collections.abc import Callable, Iterator, Mapping
-from typing import NamedTuple
+from collections.abc import Iterator, Mapping
+from functools import cache
 
+from plait import features
 from plait.model.asking import Asking, Question
 from plait.model.chains import Chain, MemberHealth, Step
 from plait.model.direct import DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Subnet
 from plait.model.external import FIRST_SHARED_PORT, Exit, FloatingAddress, Publication
 from plait.model.metadata import Metadata
-from plait.model.mirrors import Mirroring
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.slots import slots_of
+from plait.model.view.extension import ViewKind
 from plait.model.view.indexes import number_outside, twins
 from plait.model.view.records import (
     Attachment,
@@ -22,7 +23,6 @@ from plait.model.view.records import (
     DirectHere,
     HostServices,
     Key,
-    KeyKind,
     LearnedAddresses,
     Neighbour,
     Number,
@@ -37,22 +37,6 @@ from plait.model.view.records import (
     ViewRecord,
     Withheld,
 )
-
-
-class ViewKind(NamedTuple):
-    """How a view, and the agent's state cache, keep the records of a type."""
-
-    key: KeyKind | None
-    """The kind of the key that a change marks as dirty; None if apps read only the resolved endpoint."""
-    cached_as: str = ""
-    """The name in the state cache, which must never change; "" if the record is not saved."""
-    sets: Callable[..., Iterator[Key]] | None = None
-    """Yields the sets that a record is in (`indexes.py`)."""
-    owns_flows: bool = False
-    is_of_endpoint: bool = False
-    """The record is a part of a `ResolvedEndpoint`, and has its port's id."""
-    is_own: bool = False
-    """Only this host has the record, so it can't be read from the store again."""
 
 
 def _of_port(port: Port) -> Iterator[Key]:
@@ -153,14 +137,6 @@ def _of_service(service: Service) -> Iterator[Key]:
         yield Key("services of version", f"{service.network}/{version}")
 
 
-def _of_mirroring(mirroring: Mirroring) -> Iterator[Key]:
-    yield Key("mirror", mirroring.mirror)
-    yield Key("mirrors on", mirroring.network)
-    yield from (Key("mirrors of", each.id) for each in mirroring.sources)
-    if mirroring.target is not None:
-        yield Key("mirrors to", mirroring.target.port)
-
-
 def _of_number(number: Number) -> Iterator[Key]:
     yield Key("numbers", number.space)
 
@@ -196,7 +172,7 @@ def _of_member_health(health: MemberHealth) -> Iterator[Key]:
     yield Key("member healths", health.chain)
 
 
-VIEW_KINDS: Mapping[type[ViewRecord], ViewKind] = {
+_CORE: Mapping[type[ViewRecord], ViewKind] = {
     # Owners of flows, in the order of `View.owners`.
     LiveHost: ViewKind("host", "host", owns_flows=True),
     Network: ViewKind("network", "network", _of_network, owns_flows=True),
@@ -230,7 +206,6 @@ VIEW_KINDS: Mapping[type[ViewRecord], ViewKind] = {
     Metadata: ViewKind("metadata", "metadata"),
     Step: ViewKind("step", "step", _of_step),
     MemberHealth: ViewKind("member health", "member-health", _of_member_health),
-    Mirroring: ViewKind("mirroring", "mirroring", _of_mirroring),
     # The agent's own state.
     Number: ViewKind("number", "number", _of_number, is_own=True),
     DirectHere: ViewKind("direct here", "direct", is_own=True),
@@ -245,3 +220,9 @@ VIEW_KINDS: Mapping[type[ViewRecord], ViewKind] = {
     PeerStates: ViewKind("peer states"),
     HostServices: ViewKind("host services"),
 }
+
+
+@cache
+def view_kinds() -> Mapping[type[ViewRecord], ViewKind]:
+    """Return the core's kinds, and the features'."""
+    return {**_CORE, **{type: kind for each in features.VIEW for type, kind in each.kinds.items()}}

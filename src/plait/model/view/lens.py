@@ -6,17 +6,17 @@ from typing import NamedTuple, TypeVar, cast
 
 from plait.model.asking import About, Asking, Question
 from plait.model.chains import Chain, Function, Member, MemberHealth, Step
+from plait.model.collectors import Collector
 from plait.model.direct import DirectConnection
 from plait.model.entities import LiveHost, Network, Port, Subnet, Transport
 from plait.model.external import Exit, FloatingAddress, Publication, snat_ports
-from plait.model.mirrors import Collector, Mirroring
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Router, RouterInterface
 from plait.model.segments import DirectLink
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.topology import Route
-from plait.model.view import mirrored
-from plait.model.view.indexes import holders, twins
+from plait.model.view.indexes import Members, holders, twins
+from plait.model.view.kinds import view_kinds
 from plait.model.view.records import (
     LAST_OFPORT,
     Attachment,
@@ -24,6 +24,7 @@ from plait.model.view.records import (
     DirectHere,
     HostServices,
     Key,
+    KeyKind,
     Neighbour,
     Number,
     Observed,
@@ -34,6 +35,7 @@ from plait.model.view.records import (
     Restraint,
     Tunnels,
     Uplinks,
+    ViewRecord,
     Withheld,
 )
 from plait.model.view.view import (
@@ -50,6 +52,7 @@ from plait.model.view.view import (
 )
 
 T = TypeVar("T")
+R = TypeVar("R", bound=ViewRecord)
 
 _ASKS = Key("asks", "")
 _common_key = lru_cache(maxsize=8192)(Key)
@@ -72,6 +75,20 @@ class Lens:
         self._view = view
         self._last_endpoint: str | None = None
         self.reads: set[Key] = set()
+
+    # -- any record or set, for features
+
+    def get(self, record: type[R], id: str) -> R | None:
+        """A record whose kind has a key."""
+        kind = view_kinds()[record].key
+        assert kind is not None
+        self.reads.add(Key(kind, id))
+        return self._view.get(record, id)
+
+    def members(self, kind: KeyKind, id: str) -> Members:
+        """The members of a set, by id."""
+        self.reads.add(Key(kind, id))
+        return self._view.members(kind, id)
 
     # -- endpoints and networks
 
@@ -544,26 +561,6 @@ class Lens:
         """The switch's port to the untagged frames of a physical network."""
         self.reads.add(Key("uplinks", ""))
         return dict((self._view.get(Uplinks, "") or Uplinks()).ofports).get(physical)
-
-    # -- mirrors
-
-    def mirrors_of(self, port: str) -> list[Mirroring]:
-        """The mirrors that copy the packets of a port of this host."""
-        found = self.port(port)
-        if found is None:
-            return []
-        self.reads.add(Key("mirrors on", found.network))
-        return mirrored.copying(self._view, found)
-
-    def mirrorings(self, mirror: str) -> list[Mirroring]:
-        """The parts of a mirror that this host knows, sorted."""
-        self.reads.add(Key("mirror", mirror))
-        return mirrored.mirrorings(self._view, "mirror", mirror)
-
-    def has_source_here(self, mirroring: Mirroring) -> bool:
-        """See `mirrored.has_source_here`."""
-        self.reads.add(Key("ports of network", mirroring.network))
-        return mirrored.has_source_here(self._view, mirroring)
 
     def collector_ports(self) -> dict[Collector, int]:
         """The switch's tunnel ports to collectors."""

@@ -7,7 +7,7 @@
     uplinks --> external networks --published ports--> their target networks and services
     chains --> the networks of their functions
     own routers (this is their gateway host) --> the networks that they are on
-    own ports --mirrors--> the networks of their targets
+    features --> the networks that they send packets to
 
 A newly read object may make others necessary: read what is needed, and repeat until nothing changes.
 
@@ -20,11 +20,12 @@ from typing import NamedTuple
 
 import msgspec
 
+from plait import features
+from plait.model.collectors import Collector
 from plait.model.external import AT_FLOATING
 from plait.model.routers import Peering, Router, StaticRoute
 from plait.model.services import Backend
 from plait.model.topology import Span, span
-from plait.model.view.mirrored import target_networks
 from plait.model.view.view import View
 
 
@@ -39,7 +40,7 @@ class Needs(msgspec.Struct, frozen=True):
     """The ids of the objects that a host needs.
 
     `joined` are the networks that local endpoints can exchange packets with, that are published at this host,
-    whose egress passes through it, or that its mirrors send copies to. `networks` are those and a few more.
+    whose egress passes through it, or that a feature sends packets to. `networks` are those and a few more.
     """
 
     routers: frozenset[str]
@@ -73,7 +74,8 @@ def needs(
     wanted = published.union(*(services(network) for network in joined))
     backends = _backends(view, published)
     leaving = {interface.network for id in gateways for interface in view.topology.interfaces(id)}
-    joined |= targets | backends | leaving | {*view.sets("steps of network"), *target_networks(view)}
+    joined |= targets | backends | leaving | {*view.sets("steps of network")}
+    joined = joined.union(*(each.networks(view) for each in features.VIEW))
     return Needs(frozenset(search.routers), joined, joined | search.networks | outside, wanted)
 
 
@@ -156,3 +158,8 @@ class _Search:
                 others = self._places(interface.network)
                 return [place.router for place in others if place.address == address]
         return []
+
+
+def collectors(view: View) -> set[Collector]:
+    """Return the collectors that this host sends copies to."""
+    return {collector for each in features.VIEW for collector in each.collectors(view)}

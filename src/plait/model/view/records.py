@@ -8,12 +8,13 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from plait.features import FeatureKey
+from plait.model.collectors import Collector
 from plait.model.entities import Network, Transport
-from plait.model.mirrors import Collector
 from plait.model.observation import Cause, Observation
 from plait.model.segments import DirectLink
 
-KeyKind = Literal[
+_CoreKey = Literal[
     # Single things.
     "address entry",
     "asking",
@@ -32,7 +33,6 @@ KeyKind = Literal[
     "interface",
     "member health",
     "metadata",
-    "mirroring",
     "neighbour",
     "network",
     "number",
@@ -76,10 +76,6 @@ KeyKind = Literal[
     "limited",
     "logging",
     "member healths",
-    "mirror",
-    "mirrors of",
-    "mirrors on",
-    "mirrors to",
     "numbers",
     "ofport",
     "peerings",
@@ -126,6 +122,7 @@ KeyKind = Literal[
     "scopes",
     "serves",
 ]
+KeyKind = _CoreKey | FeatureKey
 """All kinds of keys. Cookies of flows and numbers on disk depend on these texts: add, never rename."""
 
 

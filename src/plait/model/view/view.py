@@ -15,6 +15,7 @@ Rule 3: the view allocates no numbers; they arrive as records (`Number`).
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TypeVar
 
+from plait import features
 from plait.model.dns_names import names_of_port
 from plait.model.entities import (
     MAX_MTU_BYTES,
@@ -33,7 +34,7 @@ from plait.model.topology import Route
 from plait.model.view.direct import usable_links
 from plait.model.view.indexes import Indexes, Members, holders, of_endpoint
 from plait.model.view.islands import Islands, joined_by, network_key
-from plait.model.view.kinds import VIEW_KINDS
+from plait.model.view.kinds import view_kinds
 from plait.model.view.records import (
     LAST_OFPORT,
     Attachment,
@@ -65,13 +66,17 @@ class View:
 
     `leads` rises when the host may have to watch other prefixes of the store: a network or security group
     gets its first local port or loses its last one, and likewise for the targets of rules and published
-    ports; a port gets metadata or loses it; a source of a mirror changes.
+    ports; a port gets metadata or loses it; a port in one of a feature's `port_sets` changes.
     """
 
     def __init__(self, host: str) -> None:
         self.host = host
         self.leads = 0
-        self._records: dict[type[ViewRecord], dict[str, ViewRecord]] = {type: {} for type in VIEW_KINDS}
+        self._kinds = view_kinds()
+        self._owners = {kind.key: type for type, kind in self._kinds.items() if kind.owns_flows and kind.key}
+        self._owning_sets = (*_OWNING_SETS, *(kind for each in features.VIEW for kind in each.owning_sets))
+        self._port_sets = [kind for each in features.VIEW for kind in each.port_sets]
+        self._records: dict[type[ViewRecord], dict[str, ViewRecord]] = {type: {} for type in self._kinds}
         self._indexes = Indexes()
         self.topology = Islands(self._records[Router], self._indexes)
         self._room: dict[Transport, int | None] = dict.fromkeys(Transport)
@@ -95,7 +100,7 @@ class View:
         rejoined: set[Key] = set()
         renamed: set[Key] = set()
         for change in changes:
-            if VIEW_KINDS[change.type].is_of_endpoint:
+            if self._kinds[change.type].is_of_endpoint:
                 self._apply_to_endpoint(change, dirty)
                 continue
             before = self._records[change.type].get(change.id)
@@ -134,7 +139,7 @@ class View:
             del records[change.id]
         else:
             records[change.id] = change.value
-        kind = VIEW_KINDS[change.type]
+        kind = self._kinds[change.type]
         if kind.key is not None:
             dirty.add(Key(kind.key, change.id))
         if kind.sets is not None:
@@ -179,7 +184,7 @@ class View:
 
     def _apply_to_endpoint(self, change: Change, dirty: set[Key]) -> None:
         before = self.endpoint(change.id)
-        self.leads += change.type is Port and bool(self.members("mirrors of", change.id))
+        self.leads += change.type is Port and any(self.members(kind, change.id) for kind in self._port_sets)
         self._set(change, dirty)
         self._endpoint_changed(change.id, before, dirty)
 
@@ -421,10 +426,10 @@ class View:
     def owners(self) -> Iterator[Key]:
         """Yield everything that owns flows, in a stable order."""
         yield SWITCH
-        for kind, type in _OWNERS.items():
+        for kind, type in self._owners.items():
             for id in self._records[type]:
                 yield Key(kind, id)
-        for kind in _OWNING_SETS:
+        for kind in self._owning_sets:
             for id in self._indexes.of_kind(kind):
                 yield Key(kind, id)
         for id in {**self._records[Port], **self._records[Endpoint]}:
@@ -432,11 +437,11 @@ class View:
 
     def is_owner(self, key: Key) -> bool:
         """Whether `key` is one of `owners`."""
-        if key.kind in _OWNING_SETS:
+        if key.kind in self._owning_sets:
             return bool(self.members(key.kind, key.id))
         if key.kind == "station":
             return key.id in self._records[Port] or key.id in self._records[Endpoint]
-        return key == SWITCH or (key.kind in _OWNERS and key.id in self._records[_OWNERS[key.kind]])
+        return key == SWITCH or (key.kind in self._owners and key.id in self._records[self._owners[key.kind]])
 
     def derived(self, key: Key) -> object | None:
         """Return a value derived from the topology: see `Lens.routes`, `domain` and `scopes`."""
@@ -510,8 +515,7 @@ def _addresses(endpoint: ResolvedEndpoint | None) -> set[str]:
     return set() if endpoint is None else {f"{endpoint.network}/{address}" for address in endpoint.ips}
 
 
-_OWNERS = {kind.key: type for type, kind in VIEW_KINDS.items() if kind.owns_flows and kind.key}
-_OWNING_SETS: tuple[KeyKind, ...] = ("slot", "policy", "prefix", "backends", "backends of port", "mirror")
+_OWNING_SETS: tuple[KeyKind, ...] = ("slot", "policy", "prefix", "backends", "backends of port")
 
 
 def _next_hops(derived: object) -> set[str]:

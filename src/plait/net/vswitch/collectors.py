@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Collection, Iterator
 from typing import Any
 
-from plait.model.mirrors import Collector, Encapsulation
+from plait.model.collectors import Collector, Encapsulation
 from plait.model.numbers import Space
 from plait.net.vswitch.index import COLLECTOR, SwitchIndex
 from plait.net.vswitch.plan import OWNED_IDS, correction, moved_ports, new_ports

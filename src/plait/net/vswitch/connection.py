@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Seque
 
 from msgspec import UNSET, UnsetType
 
-from plait.model.mirrors import Collector
+from plait.model.collectors import Collector
 from plait.model.tunnels import Tunnel
 from plait.net import netlink
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection

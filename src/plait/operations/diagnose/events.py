@@ -10,8 +10,8 @@ from typing import Any
 import click
 import msgspec
 
-from plait.diagnose.live.model import Event, Model, event_of, visible_events
-from plait.diagnose.live.summaries import KINDS, HostSummary
+from plait.diagnose.live.model import KINDS, Event, Model, event_of, visible_events
+from plait.diagnose.live.summaries import HostSummary
 from plait.operations.operation import Context, operation
 from plait.operations.results import Result
 from plait.store import keys

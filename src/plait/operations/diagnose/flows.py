@@ -190,7 +190,7 @@ def _of_fast_path(ways: list[FastRow]) -> Result[list[FastRow]]:
 
 def _compiled(stored: "Stored", host: str) -> list[SwitchFlowRow]:
     """Return the flows of a fresh compile of the store's view."""
-    from plait.apps import APP_NAMES
+    from plait.apps.catalogue import APP_NAMES
     from plait.compile import app_of
     from plait.diagnose.path import Site
     from plait.flows.flow import Flow

@@ -3,7 +3,7 @@
 from functools import partial
 
 from plait.agent.api.calls import CallFailed, call
-from plait.apps import SPARING
+from plait.apps.catalogue import SPARING
 from plait.compile import app_of
 from plait.diagnose.passages import Passage
 from plait.diagnose.path import Site

@@ -33,7 +33,7 @@ TraceAnswer = TypedDict(
 
 def step_row(verdict: "Verdict", leg: "Leg", index: int) -> dict[str, Any]:
     """A step with the app and the owner of its flow."""
-    from plait.apps import APP_NAMES
+    from plait.apps.catalogue import APP_NAMES
     from plait.compile import app_of
     from plait.flows.pipeline import table_name
 

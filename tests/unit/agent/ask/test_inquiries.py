@@ -24,13 +24,13 @@ from plait.agent.punts.punted import Punted
 from plait.agent.switch.link import SwitchLink
 from plait.apps.ask import HINT_HEADER, hint_to
 from plait.dns.asking import Ask as AskOfResolver
+from plait.features.mirrors.model import Mirroring, Tapped
 from plait.intent import Intent, PortSpec
 from plait.intent.errors import IntentError
 from plait.model import codec
 from plait.model.asking import About, Asking, Question
 from plait.model.checks import Invalid
 from plait.model.entities import ASKS, Endpoint, Host, LiveHost, Network, Port, ReachMode, TransportChoice
-from plait.model.mirrors import Mirroring, Tapped
 from plait.model.view.announced import endpoint_of
 from plait.model.view.records import Attachment, Change, Key, LearnedAddresses, Subscription
 from plait.reach.api import Interest

@@ -1,6 +1,6 @@
 """Mirrors of a project. Their sources and their target are ports and networks of that project only.
 
-A mirror is a use of each of them (`lookup/uses.py`): one that is deleted leaves the mirror, which stays.
+A mirror is a use of each of them (`intent/lookup/uses.py`): a deleted one leaves the mirror, which stays.
 """
 
 from collections.abc import Sequence
@@ -10,15 +10,16 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from plait.features.mirrors.model import MIRRORS, Copied, Mirror, Tapped
+from plait.features.mirrors.records import MIRROR
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, updated
 from plait.intent.commit.vnis import VniChoice
 from plait.intent.errors import Full
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.abilities import refuse_older_agents
 from plait.intent.lookup.uses import uses_of_all
-from plait.model import mirrors
+from plait.model import collectors
 from plait.model.entities import Network, Port
-from plait.model.mirrors import MIRRORS, Copied, Mirror, Tapped
 from plait.model.numbers import Space
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, Revision, Store
@@ -83,7 +84,7 @@ class Mirrors:
 
     async def list(self) -> list[Mirror]:
         """All of the project, by name."""
-        return await listing.things(self.store, Mirror, keys.MIRRORS, self.project)
+        return await listing.things(self.store, Mirror, MIRROR.prefix, self.project)
 
     async def set(
         self,
@@ -129,7 +130,7 @@ class Mirrors:
 
         async def make(failed: Failed) -> Plan[Mirror]:
             mirror, revision = await names.resolve(self.store, Mirror, self.project, ref)
-            unchanged = KeyAt(keys.mirror(mirror.id), revision)
+            unchanged = KeyAt(MIRROR.key(mirror.id), revision)
             return Plan(mirror, (unchanged,), tuple(gone(records_of(mirror))))
 
         return await carry_out(self.store, make, f"mirror {ref!r}")
@@ -148,7 +149,7 @@ class Mirrors:
         uses = await uses_of_all(self.store, [each.id for each in new]) if new else {}
         compares: list[Compare] = []
         for each, (thing, revision) in new.items():
-            if len(uses[each.id].mirrors) >= MAX_MIRRORS:
+            if len(uses[each.id].by(Mirror)) >= MAX_MIRRORS:
                 raise Full(
                     f"{thing.kind} {thing.name!r} is in {MAX_MIRRORS} mirrors, which is the limit",
                     "delete one, or let one mirror have several sources",
@@ -160,4 +161,4 @@ class Mirrors:
 
 def _canonical(collector: str | None) -> str | None:
     """Raises Invalid."""
-    return None if collector is None else mirrors.collector(collector).url
+    return None if collector is None else collectors.collector(collector).url

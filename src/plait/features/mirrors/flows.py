@@ -19,14 +19,16 @@ target's port. A mirror has a VNI, so its copies can't enter a network.
 
 from collections.abc import Iterator
 
-from plait.apps import qos
+from plait.apps import PortTap, qos
+from plait.features.mirrors.model import Copied, Mirroring
+from plait.features.mirrors.view import has_source_here, mirrors_of, parts_of
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OUT_PORT
 from plait.flows.vtep import tunnel_to
+from plait.model.collectors import Collector
 from plait.model.entities import LiveHost, Network, Transport
-from plait.model.mirrors import Collector, Copied, Mirroring
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_GRE, PROTO_UDP
@@ -50,12 +52,18 @@ _AS_NEW = FROM_TUNNEL.set(0) + load("in_port", 0, 16, 0)
 
 def copies(lens: Lens, port: str, direction: Copied) -> bytes:
     """Return the actions that copy a packet of a port of this host, one copy for each of its mirrors."""
-    mirrors = (each for each in lens.mirrors_of(port) if each.direction in (direction, Copied.BOTH))
+    mirrors = (each for each in mirrors_of(lens, port) if each.direction in (direction, Copied.BOTH))
     return b"".join(clone(NETWORK.set(each.vni), _AS_NEW, resubmit(Table.MIRROR)) for each in mirrors)
 
 
+TAP = PortTap(
+    on_send=lambda lens, port: copies(lens, port, Copied.EGRESS),
+    has_copies=lambda lens, port: bool(mirrors_of(lens, port)),
+)
+
+
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows for a source's ingress; `port_security.py` has its egress."""
+    """Yield the flows for a source's ingress; `TAP` has its egress."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None or not (copied := copies(lens, id, Copied.INGRESS)):
         return
@@ -68,10 +76,10 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
 
 def mirror(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a mirror's copies, on the hosts of its sources and of its target."""
-    parts, here = lens.mirrorings(id), lens.here()
+    parts, here = parts_of(lens, id), lens.here()
     if not parts or here is None:
         return
-    first, is_sending = parts[0], any(map(lens.has_source_here, parts))
+    first, is_sending = parts[0], any(has_source_here(lens, each) for each in parts)
     if first.tunnel is not None and is_sending:
         yield from _to_collector(lens, first.vni, first.tunnel, here)
     target = None if first.target is None else lens.endpoint(first.target.port)

@@ -2,38 +2,35 @@
 
 Mirror      its sources, the direction, and where copies go
 Mirroring   the part of a mirror that concerns one network, for the agents that follow the network
-Collector   a machine on the underlay that receives copies in a tunnel
 """
 
-import re
 from collections.abc import Iterator
 from enum import StrEnum
-from typing import ClassVar, NamedTuple
+from typing import ClassVar
 
 import msgspec
 
+from plait.features import FeatureKey
 from plait.model import checks
 from plait.model.checks import Invalid
+from plait.model.collectors import Collector, collector
 from plait.model.entities import (
     DEFAULT_PROJECT,
-    MAX_UDP_PORT,
     MAX_VNI,
     Entity,
     Port,
     ProjectObject,
-    Transport,
 )
 
 MIRRORS = "mirrors"
 """The ability of an agent to copy packets."""
 
+MIRRORS_ON = FeatureKey("mirrors on")
+"""A view's sets of the mirrors that concern each network."""
+
 MAX_SOURCES = 24
 MAX_NETWORKS = 8
 """The networks that the sources of one mirror may be in. Each has a record, and all are in one commit."""
-MAX_SESSION = 1023
-
-_COLLECTOR = re.compile(r"(\w+)://(?:\[([^\]]+)\]|([^:/\[\]]+))(?::([0-9]{1,9}))?(?:/([0-9]{1,9}))?")
-_FORMS = "gre://ADDRESS, erspan://ADDRESS/SESSION or vxlan://ADDRESS:PORT, with IPv6 in brackets"
 
 
 class Copied(StrEnum):
@@ -42,72 +39,6 @@ class Copied(StrEnum):
     BOTH = "both"
     INGRESS = "ingress"
     EGRESS = "egress"
-
-
-class Encapsulation(StrEnum):
-    """The protocols of collectors: RFC 2890 around Ethernet, ERSPAN type II, RFC 7348."""
-
-    GRE = "gre"
-    ERSPAN = "erspan"
-    VXLAN = "vxlan"
-
-
-class Collector(NamedTuple):
-    """A collector. `port`: its UDP port, of VXLAN only. `key`: the VNI, GRE's key or ERSPAN's session."""
-
-    encapsulation: Encapsulation
-    address: str
-    port: int = 0
-    key: int = 0
-
-    @property
-    def url(self) -> str:
-        """The canonical text, which has the key only for ERSPAN: the others have their mirror's VNI."""
-        address = f"[{self.address}]" if ":" in self.address else self.address
-        rest = {Encapsulation.VXLAN: f":{self.port}", Encapsulation.ERSPAN: f"/{self.key}"}
-        return f"{self.encapsulation}://{address}{rest.get(self.encapsulation, '')}"
-
-    @property
-    def id(self) -> str:
-        return f"{self.url}#{self.key}"
-
-    @property
-    def overhead_bytes(self) -> int:
-        """The bytes that its tunnel takes from the underlay's MTU. ERSPAN takes as many as VXLAN."""
-        like = Transport.GRE if self.encapsulation is Encapsulation.GRE else Transport.VXLAN
-        return like.overhead_bytes(underlay_v6=":" in self.address)
-
-
-def collector(url: str, vni: int = 0) -> Collector:
-    """Return the collector that a text names, for a mirror with that VNI. Raises Invalid."""
-    found = _COLLECTOR.fullmatch(url)
-    if found is None or found[1] not in tuple(Encapsulation):
-        raise Invalid(f"collector {url!r} can't be read: write {_FORMS}")
-    kind, ip = Encapsulation(found[1]), checks.ip(found[2] or found[3], "collector")
-    port, session = found[4], found[5]
-    if ip.is_multicast or ip.is_unspecified or ip.is_loopback or ip.is_link_local or ip.is_reserved:
-        raise Invalid(
-            f"collector {ip} is not the address of another machine: choose one that the hosts can reach"
-        )
-    if (port and kind is not Encapsulation.VXLAN) or (session and kind is not Encapsulation.ERSPAN):
-        raise Invalid(f"collector {url!r} has a number that {kind} does not take: write {_FORMS}")
-    if port and not 1 <= int(port) <= MAX_UDP_PORT:
-        raise Invalid(f"UDP port {port} is out of range: choose 1 to {MAX_UDP_PORT}")
-    if session and int(session) > MAX_SESSION:
-        raise Invalid(f"ERSPAN session {session} is out of range: choose 0 to {MAX_SESSION}")
-    if kind is Encapsulation.ERSPAN:
-        return Collector(kind, str(ip), key=int(session or 1))
-    usual = Transport.VXLAN.standard_port if kind is Encapsulation.VXLAN else 0
-    return Collector(kind, str(ip), int(port or usual), vni)
-
-
-def collector_of(id: str) -> Collector | None:
-    """Return the collector that has this `Collector.id`; None if the text is no such id."""
-    url, _, key = id.partition("#")
-    try:
-        return collector(url, int(key))
-    except ValueError:
-        return None
 
 
 class Tapped(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, order=True):

@@ -4,13 +4,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypedDict
 
+from plait.features.mirrors.model import Copied, Mirror
 from plait.fields import table
 from plait.fields.table import Flag, option, row_of
 from plait.intent import Intent
 from plait.intent.lookup import names
 from plait.model.codec import decode
+from plait.model.collectors import collector
 from plait.model.entities import Port
-from plait.model.mirrors import Copied, Mirror, collector
 from plait.store import keys
 
 

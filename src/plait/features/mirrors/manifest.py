@@ -1,16 +1,17 @@
-"""Mirrors."""
+"""Mirrors in the files of `plait apply`."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Self
 
-from plait.fields.mirrors import MirrorFields
+from plait.features import Placed
+from plait.features.mirrors.fields import MirrorFields
+from plait.features.mirrors.model import Mirror
 from plait.fields.table import settings_of, values_of
 from plait.intent import Intent
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.objects import Key, NamedObject, World
 from plait.model.entities import Network, Port
-from plait.model.mirrors import Mirror
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -18,6 +19,7 @@ class MirrorObject(MirrorFields, NamedObject):
     """Copies of the packets of ports, for another port or a collector."""
 
     kind, section = "mirror", "mirrors"
+    exposes = True
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.vni is None else (("", str(self.vni)),)
@@ -38,8 +40,14 @@ class MirrorObject(MirrorFields, NamedObject):
     def canonical(self, world: World) -> Self:
         return replace(self, ports=tuple(sorted(set(self.ports))), networks=tuple(sorted(set(self.networks))))
 
-    def without(self, deleted: Key) -> Self:
-        """Return the mirror as the store has it after a port or a network was deleted."""
+    @property
+    def opens(self) -> str | None:
+        sources = ", ".join((*self.ports, *self.networks)) or "nothing"
+        return f"copies the packets of {sources} to {self.to or self.collector}" if self.enabled else None
+
+    def without(self, deleted: Key, *, returns: bool) -> Self | None:
+        if not returns:
+            return None
         return replace(
             self,
             ports=tuple(each for each in self.ports if Key("port", each) != deleted),
@@ -58,3 +66,6 @@ class MirrorObject(MirrorFields, NamedObject):
 
     async def delete(self, intent: Intent) -> None:
         await intent.mirrors.delete(self.name)
+
+
+KINDS = [Placed(MirrorObject)]

@@ -1,13 +1,20 @@
-"""`plait mirror`."""
+"""`plait mirror`, and its REST resources."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 import click
 
-from plait.fields.mirrors import MirrorFields, MirrorRow, mirror_rows
-from plait.model.mirrors import Mirror
+from plait.api.resource import ApiExtension, P, collection
+from plait.features.mirrors.fields import MirrorFields, MirrorRow, mirror_rows
+from plait.features.mirrors.model import Mirror
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations
 from plait.operations.results import Columns, Result
+
+if TYPE_CHECKING:
+    from plait.api.access.edits import Edit
 
 LIST = ListOf(
     MirrorRow,
@@ -55,3 +62,11 @@ async def set_(context: Context, mirror: str, settings: Settings) -> Result[Mirr
 MIRRORS.plain_list("List the project's mirrors.", LIST, "plait mirror list")
 MIRRORS.plain_show("Show one mirror.", "plait mirror show watch")
 MIRRORS.plain_delete("Delete mirrors.", "plait mirror delete watch")
+
+
+def _privileges(edit: "Edit") -> Iterator[str]:
+    if isinstance(edit.thing, Mirror) and edit.sets("collector"):
+        yield "mirror packets to a collector"
+
+
+API = ApiExtension([*collection(P + "/mirrors/{mirror}", mirror)], "export", _privileges)

@@ -1,0 +1,171 @@
+"""All apps, the features' too, with their numbers and in the order in which they run."""
+
+from plait.apps import (
+    App,
+    ask,
+    assignment,
+    balance,
+    chains,
+    defaults,
+    direct,
+    direct_connections,
+    dns_answers,
+    exit,
+    external,
+    floating,
+    fronts,
+    gateway,
+    gateway_hosts,
+    host_services,
+    host_uplink,
+    l2,
+    leaving,
+    members,
+    metadata,
+    multicast,
+    multicast_routing,
+    neighbour,
+    observing,
+    peers,
+    physical,
+    port_security,
+    published,
+    published_service,
+    qos,
+    refusals,
+    remote_prefixes,
+    resolve,
+    restore,
+    restraints,
+    route,
+    rule_slots,
+    rules,
+    service_address,
+    service_rules,
+    subports,
+    switch,
+    tracking,
+    transport,
+    tunnel_probes,
+    uplink,
+    verdicts,
+    way_out,
+    withheld,
+)
+from plait.features import FeatureKey, load
+from plait.model.view.records import KeyKind
+
+WAYS_TO_ENDPOINTS = (
+    App(4, "resolve", "station", resolve.endpoint),
+    App(5, "l2", "station", l2.endpoint),
+    App(19, "neighbour", "station", neighbour.endpoint),
+)
+"""Their flows send packets to an endpoint, and forbid nothing if it is on another host."""
+
+RULES = App(21, "rules", "rule", rules.rule)
+"""Its flows decide, and count, for rules."""
+
+DEFAULTS = App(22, "defaults", "policy", defaults.policy)
+"""Its flows decide, and count, for all ports in the same groups, where no rule does."""
+
+SERVICES = App(32, "services", "service", balance.service)
+"""Its flows count the packets to a service."""
+
+ASKED_SERVICES = App(122, "asked services", "backends", ask.backends)
+OPEN_QUESTIONS = App(124, "open questions", "question", ask.question)
+SPARING = (App(123, "asked endpoints", "station", ask.endpoint), OPEN_QUESTIONS)
+"""Their flows spare packets a question that is answered, and count them. They follow from no intent."""
+
+DIRECT_CONNECTIONS = App(135, "direct connections", "direct connection", direct_connections.connection)
+"""Its flows count the packets by which idle connections are found."""
+
+APPS: tuple[App, ...] = (
+    App(1, "switch", "switch", switch.switch),
+    App(2, "transport", "network", transport.network),
+    App(67, "other ports", "host", transport.host),
+    App(3, "port_security", "station", port_security.endpoint, is_local=True),
+    *WAYS_TO_ENDPOINTS,
+    App(6, "multicast", "network", multicast.network),
+    App(112, "multicast routing", "network", multicast_routing.network),
+    App(7, "assignment", "network", assignment.network),
+    App(8, "claims", "station", assignment.endpoint, is_local=True),
+    App(17, "gateway", "interface", gateway.interface),
+    App(18, "route", "router", route.router),
+    App(20, "tracking", "switch", tracking.switch),
+    RULES,
+    DEFAULTS,
+    App(23, "members", "station", members.endpoint),
+    App(24, "address groups", "prefix", members.prefix),
+    App(25, "rule slots", "slot", rule_slots.slot),
+    App(40, "qos", "station", qos.endpoint, is_local=True),
+    App(41, "floating qos", "floating", qos.floating),
+    App(27, "external", "network", external.network),
+    App(28, "exit", "exit", exit.exit),
+    App(74, "host uplink", "network", host_uplink.network),
+    App(29, "leaving", "station", leaving.endpoint, is_local=True),
+    App(30, "floating", "floating", floating.floating),
+    App(73, "next hops outside", "router", way_out.next_hops),
+    App(72, "shared floating", "floating", fronts.floating),
+    App(31, "published", "publication", published.publication),
+    App(26, "uplink", "neighbour", uplink.neighbour),
+    App(60, "answers from outside", "network", uplink.network),
+    App(76, "withheld addresses", "withheld", withheld.address),
+    App(68, "physical network", "network", physical.network),
+    App(69, "endpoints on physical networks", "station", physical.endpoint, is_local=True),
+    App(71, "routers on physical networks", "interface", physical.interface),
+    SERVICES,
+    App(66, "backends", "backends", balance.backends),
+    App(33, "service addresses", "service", service_address.service),
+    App(34, "service backends", "backends of port", restore.port),
+    App(35, "service rules", "switch", service_rules.switch),
+    App(36, "published services", "publication", published_service.publication),
+    App(42, "refusals", "switch", refusals.switch),
+    App(37, "host services", "switch", host_services.switch),
+    App(38, "host's addresses", "network", host_services.network),
+    App(39, "to host services", "station", host_services.endpoint, is_local=True),
+    App(43, "DNS answers", "station", dns_answers.endpoint, is_local=True),
+    App(65, "answers to checks", "backends of port", host_services.checks),
+    App(70, "metadata", "station", metadata.endpoint, is_local=True),
+    App(61, "gateway hosts", "router", gateway_hosts.router),
+    App(62, "peers", "switch", peers.switch),
+    App(160, "tunnel probes", "switch", tunnel_probes.switch),
+    App(63, "routers elsewhere", "router", remote_prefixes.router),
+    App(64, "remote prefixes", "remote prefix", remote_prefixes.prefix),
+    App(75, "subports", "station", subports.endpoint, is_local=True),
+    App(150, "chains", "chain", chains.chain),
+    App(151, "ends of chains", "station", chains.endpoint),
+    App(120, "ask", "switch", ask.switch),
+    App(121, "asked networks", "network", ask.network),
+    ASKED_SERVICES,
+    *SPARING,
+    App(125, "asked ends of chains", "chain", ask.chain),
+    App(130, "direct link", "switch", direct.switch),
+    App(131, "direct hosts", "host", direct.host),
+    App(132, "direct networks", "network", direct.network),
+    App(133, "direct endpoints", "station", direct.endpoint),
+    App(134, "hosts with numbered connections", "host", direct_connections.host),
+    DIRECT_CONNECTIONS,
+    App(170, "restraints", "station", restraints.endpoint, is_local=True),
+    App(171, "meters of logs", "switch", verdicts.switch),
+    App(110, "mirrored ports", "station", load("mirrors.flows:endpoint"), is_local=True),
+    App(111, "mirrors", FeatureKey("mirror"), load("mirrors.flows:mirror")),
+    App(113, "tunnels to collectors", "host", load("mirrors.flows:host")),
+)
+"""All apps. Numbers are part of cookies on switches: never give one to another app."""
+
+OBSERVING: tuple[App, ...] = (
+    App(80, "observations", "switch", observing.switch),
+    App(81, "observed networks", "network", observing.network),
+    App(82, "observed endpoints", "station", observing.endpoint),
+)
+"""Apps that run only while the host is observed."""
+
+_IN_ORDER: tuple[KeyKind, ...] = (
+    *("switch", "host", "network", "router", "interface", "rule", "slot", "policy", "prefix", "chain"),
+    *("station", "service", "backends", "backends of port", "exit", "neighbour", "publication", "floating"),
+    *("remote prefix", FeatureKey("mirror"), "question", "direct connection", "withheld"),
+)
+APPS_BY_KIND = {kind: tuple(app for app in APPS if app.kind == kind) for kind in _IN_ORDER}
+FAR_APPS_BY_KIND = {kind: tuple(app for app in of if not app.is_local) for kind, of in APPS_BY_KIND.items()}
+"""The apps of owners that are not plugged in on this host."""
+APP_NAMES: dict[int, str] = {app.number: app.name for app in (*APPS, *OBSERVING)}

@@ -1,0 +1,50 @@
+"""All kinds of objects, the features' too, in their order."""
+
+from plait import features
+from plait.manifest.kinds.chains import ChainObject, FunctionObject
+from plait.manifest.kinds.networks import NetworkObject, SubnetObject
+from plait.manifest.kinds.objects import Object
+from plait.manifest.kinds.outside import FloatingObject, PublishedObject
+from plait.manifest.kinds.policy import (
+    AddressGroupObject,
+    ConnectionObject,
+    GroupObject,
+    PrefixObject,
+    RuleObject,
+)
+from plait.manifest.kinds.ports import PortObject
+from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, PeerObject, RouteObject, RouterObject
+from plait.manifest.kinds.services import BackendObject, ServiceObject
+
+_CORE: tuple[type[Object], ...] = (
+    NetworkObject,
+    SubnetObject,
+    RouterObject,
+    InterfaceObject,
+    PeerObject,
+    GatewayObject,
+    RouteObject,
+    AddressGroupObject,
+    PrefixObject,
+    GroupObject,
+    RuleObject,
+    PortObject,
+    ConnectionObject,
+    ServiceObject,
+    BackendObject,
+    FunctionObject,
+    ChainObject,
+    FloatingObject,
+    PublishedObject,
+)
+KINDS = features.merged(
+    _CORE, (each for kinds in features.MANIFEST for each in kinds), lambda each: each.kind
+)
+"""An object refers only to kinds before its own, or to its own."""
+
+RANK = {each.kind: rank for rank, each in enumerate(KINDS)}
+
+PARTS: dict[str, dict[str, type[Object]]] = {
+    owner: {each.section: each for each in KINDS if each.part_of == owner} for owner in ("", *RANK)
+}
+"""Kind -> the kinds of its parts, by their sections. The file itself is the kind ""."""

@@ -1,0 +1,57 @@
+"""The list of features, and how little the rest of the source knows of them."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+import plait
+from plait import features
+from plait.features import FEATURES, Hook, Placed, merged
+
+SOURCE = Path(plait.__file__).parent
+MAX_FILES = 8
+
+WORDS = {
+    "mirrors": (r"mirror", r"(?:and|meets), mirrored,"),
+}
+"""For each feature: its words in any case, also within names and comments; and their unrelated uses."""
+
+
+def files_naming(feature: str) -> list[str]:
+    word, unrelated = WORDS[feature]
+    outside = (file for file in SOURCE.rglob("*.py") if SOURCE / "features" / feature not in file.parents)
+    return sorted(
+        str(file.relative_to(SOURCE))
+        for file in outside
+        if re.search(word, re.sub(unrelated, "", file.read_text()), re.IGNORECASE)
+    )
+
+
+@pytest.mark.parametrize("feature", WORDS)
+def test_few_files_outside_its_folder_name_a_feature(feature: str) -> None:
+    files = files_naming(feature)
+    assert "features/__init__.py" in files
+    assert len(files) <= MAX_FILES, files
+
+
+def test_the_list_has_every_folder_with_exactly_the_hooks_that_it_implements() -> None:
+    """A hook that is implemented and not listed would be ignored."""
+    hooks = [each for each in vars(features).values() if isinstance(each, Hook)]
+
+    def implements(folder: Path, hook: Hook[object]) -> bool:
+        module, _, name = hook.path.partition(":")
+        file = folder / f"{module}.py"
+        return file.exists() and bool(re.search(rf"^(def |class )?{name}\b", file.read_text(), re.MULTILINE))
+
+    folders = (file.parent for file in SOURCE.glob("features/*/__init__.py"))
+    found = {folder.name: {hook.path for hook in hooks if implements(folder, hook)} for folder in folders}
+    assert found == {feature.name: {hook.path for hook in feature.hooks} for feature in FEATURES}
+    assert all(list(hook) for hook in hooks)
+
+
+def test_entries_for_one_place_of_a_table_keep_their_order() -> None:
+    additions = [Placed("x", before="b"), Placed("z"), Placed("y", before="b")]
+    assert merged("abc", additions, str) == tuple("axybcz")
+    with pytest.raises(ValueError, match="'d'"):
+        merged("abc", [Placed("x", before="d")], str)
