@@ -27,7 +27,7 @@ from plait.intent import Intent, PortSpec
 from plait.lab.answering import client_socket
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import ReachMode
 

@@ -50,7 +50,7 @@ from frame.record import Record  # noqa: E402
 from peers.neutron import EVENTS_APART_S, NeutronCloud, ml2_ovn, ml2_plait  # noqa: E402
 from peers.ovn import missing  # noqa: E402
 from plait.lab.endpoint import Endpoint  # noqa: E402
-from plait.lab.traffic.pinger import Pinger  # noqa: E402
+from plait.lab.pinger import Pinger  # noqa: E402
 
 
 def port_ms(cloud: NeutronCloud, far: Endpoint, number: int) -> tuple[float, float, float]:

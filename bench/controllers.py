@@ -23,7 +23,7 @@ from frame.meters import cpu_s, memory_mb, pids, wait_calm
 from frame.record import Record
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 
 GOAL_PER_S = 1000

@@ -28,9 +28,9 @@ from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.record import Record
 from plait.intent import Intent, audit
-from plait.lab.daemons.engine import Engine, start_engines
-from plait.lab.daemons.image import IMAGE
+from plait.lab.engine import Engine, start_engines
 from plait.lab.host import PHYSICAL
+from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import SUBNET_V4
 from plait.lab.waiting import wait_until

@@ -24,8 +24,8 @@ from frame.meters import processor_s
 from frame.pair import PORT, Pair, converses, gbit_a_cpu_second, take_large_packets
 from frame.record import Record
 from plait.lab import fabric, netns
-from plait.lab.daemons.engine import AS_INSTALLED, Engine, start_engines
-from plait.lab.daemons.image import IMAGE
+from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.net.netlink import has_kernel_datapath

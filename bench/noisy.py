@@ -33,6 +33,8 @@ from statistics import median
 from typing import NamedTuple
 
 import dns.message
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from dhcp import request
 from frame.figures import at_most, percentile
@@ -42,9 +44,7 @@ from plait.lab.answering import TCP_PORT, Answering, client_socket, connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.wire import Wire
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.net.netlink import has_kernel_datapath
 from plait.wire.internet import ETH_IPV4, PROTO_UDP

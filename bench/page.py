@@ -22,12 +22,12 @@ from pathlib import Path
 from playwright.sync_api import Browser, Page, sync_playwright
 from tests.support import scenery
 from tests.support.daemons.api import ApiServer, api_server
+from tests.support.daemons.etcd import EtcdServer
 
 from frame.figures import at_most
 from frame.meters import cpu_s, memory_mb
 from frame.record import Record
 from plait.api.access.tokens import Caller, Role, create
-from plait.lab.daemons.etcd import EtcdServer
 from plait.lab.frontend import Frontend
 from plait.model.entities import Port, PortState
 from plait.store.open import open_store

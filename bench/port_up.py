@@ -28,7 +28,7 @@ from frame.plait import Plait, plait
 from frame.record import Record
 from peers.ovn import missing, ovn
 from plait.lab.endpoint import Endpoint
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 
 GOAL_MS = 25.0
 FLAT = 1.3

@@ -26,7 +26,7 @@ from frame.parts import Monitor
 from frame.record import Record
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 
 GOAL_MS = 20.0

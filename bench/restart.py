@@ -33,8 +33,8 @@ from frame.record import Record
 from peers.ovn import missing, ovn
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import AS_INSTALLED
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 
 INTERVAL_S = 0.001
 BEFORE, AFTER = 500, 1000

@@ -31,7 +31,7 @@ from frame.plait import STUB_LEASE_S, Plait, plait
 from frame.record import Record
 from plait.intent import Intent, PortSpec
 from plait.lab.endpoint import Endpoint
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model import codec
 from plait.model.entities import LiveHost, Port

@@ -24,9 +24,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 
+from tests.support.daemons.etcd import EtcdServer
+
 from frame.figures import at_most
 from frame.record import Record
-from plait.lab.daemons.etcd import EtcdServer
 from plait.store.api import ABSENT, Committed, KeyAt, Put, Store
 from plait.store.open import open_store
 

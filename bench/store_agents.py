@@ -26,6 +26,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
+from tests.support.daemons.databases import Deployment
+
 from frame.meters import cpu_s, tcp_received_bytes
 from frame.record import Record
 from plait.agent import log
@@ -35,9 +37,8 @@ from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.report.presence import Presence
 from plait.intent import Intent, PortSpec
-from plait.lab.databases.deployment import Deployment
-from plait.lab.databases.recipes import RECIPES
 from plait.lab.errors import LabError
+from plait.lab.recipes import RECIPES
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.view.records import Attachment, Change
 from plait.reach.api import Interest

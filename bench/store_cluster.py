@@ -24,13 +24,14 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from tests.support.daemons.databases import Deployment
+
 from frame.figures import at_most
 from frame.meters import tcp_received_bytes
 from frame.record import Record
 from plait.intent import Intent, PortSpec
-from plait.lab.databases.deployment import Deployment
-from plait.lab.databases.recipes import RECIPES, promote
 from plait.lab.errors import LabError
+from plait.lab.recipes import RECIPES, promote
 from plait.store import keys
 from plait.store.api import Put, Store, StoreError
 from plait.store.open import open_store

@@ -16,12 +16,14 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 
+from tests.support.traffic.storm import Storm
+
 from frame.figures import at_least, at_most
 from frame.plait import plait
 from frame.record import Record
 from plait.intent import Intent
 from plait.intent.services.service_spec import ServiceSpec
-from plait.lab.answering import TCP_PORT, Answering, Storm
+from plait.lab.answering import TCP_PORT, Answering
 from plait.lab.endpoint import Endpoint as Container
 from plait.lab.lab import Lab
 from plait.model.policy import Protocol

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from frame.pair import Pair
 from plait.lab import netns
-from plait.lab.daemons.engine import IMAGE, Engine
+from plait.lab.engine import IMAGE, Engine
 from plait.lab.lab import Lab
 
 OVERLAY = "over"

@@ -10,12 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.api.client import events, serving
 from tests.support.daemons.api import api_server
+from tests.support.daemons.etcd import EtcdServer
 
 from plait.api import tls
 from plait.api.access.gate import GUESSES_AT_ONCE
 from plait.api.running.runner import MAX_COMMANDS_OF_CALLER
 from plait.cli.cluster.api import host_and_port
-from plait.lab.daemons.etcd import EtcdServer
 from plait.lab.errors import LabError
 from plait.lab.waiting import wait_until
 from plait.model.checks import Invalid

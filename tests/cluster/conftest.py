@@ -9,13 +9,14 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from tests.support.daemons.etcd import EtcdServer
 
 from plait.cluster import admission, certificates, conversation, etcd, joining, options, services
 from plait.cluster.admission_service import Manager
 from plait.cluster.files import Files
 from plait.cluster.founding import admit_first
 from plait.cluster.tokens import Token
-from plait.lab.daemons.etcd import EtcdServer, ServerTls
+from plait.lab.recipes import ServerTls
 from plait.model.codec import decode, encode
 from plait.model.membership import Admission, ClusterSettings
 from plait.store import keys

@@ -19,8 +19,8 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError, require
 from plait.lab.host import AS_INSTALLED
 from plait.lab.lab import Lab
+from plait.lab.pinger import Pinger
 from plait.lab.relay import relay
-from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.lab

@@ -15,9 +15,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
+from tests.support.daemons.databases import Deployment
+from tests.support.daemons.etcd import EtcdServer
 
-from plait.lab.daemons.etcd import EtcdServer
-from plait.lab.databases.deployment import Deployment
 from plait.reach.api import Interest, Reach
 from plait.store.api import Store
 from plait.store.contract.conftest import engine, root, store  # noqa: F401

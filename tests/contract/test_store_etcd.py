@@ -9,8 +9,8 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from tests.support.daemons.etcd import EtcdServer
 
-from plait.lab.daemons.etcd import EtcdServer
 from plait.store.api import (
     ABSENT,
     Batch,

@@ -7,8 +7,9 @@ from contextlib import aclosing
 
 import pytest
 from structlog.testing import capture_logs
+from tests.support.daemons.etcd import EtcdServer
 
-from plait.lab.daemons.etcd import EtcdServer, ServerTls
+from plait.lab.recipes import ServerTls
 from plait.store.api import (
     ABSENT,
     Change,

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from tests.support.daemons.etcd import EtcdServer
 
 from plait.agent.report.presence import Presence
-from plait.lab.daemons.etcd import EtcdServer
 from plait.model.entities import LiveHost
 from plait.store import keys
 from plait.store.api import Committed, Delete, Put, Revision, Store, StoreUnavailable

@@ -13,6 +13,7 @@ from types import FrameType
 
 import pytest
 from tests.support.tiers import FinalFailure
+from tests.support.traffic.capture import Capture
 from tests.support.traffic.tunnelled import Tally, carried, tally
 
 from plait.flows.pipeline import Table
@@ -22,7 +23,6 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError, require
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
-from plait.lab.traffic.capture import Capture
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network, Transport
 
@@ -154,7 +154,7 @@ def three_hosts() -> Iterator[Lab]:
 @pytest.fixture(scope="session")
 def underlay(lab: Lab) -> Iterator[None]:
     """Captures the underlay of the shared lab from before its first endpoint on, and judges it at the end."""
-    capture = lab.capture()
+    capture = Capture.start(lab)
     yield
     judged(capture, lab)
 

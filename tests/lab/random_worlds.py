@@ -33,7 +33,7 @@ from plait.lab.answering import family_of
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.checks import Invalid
 from plait.model.entities import AddressPair, Network

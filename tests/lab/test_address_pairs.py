@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 from tests.lab.assignment.assigning import advertisement_in
 from tests.lab.conftest import MakeContainer, MakeEndpoint, MakeNetwork
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.wire import Wire
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import AddressPair
 

@@ -17,8 +17,8 @@ from plait.intent.services.service_spec import ServiceSpec
 from plait.lab.answering import TCP_PORT, Answering, connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 from plait.model.services import Service, ServicePort

@@ -9,14 +9,14 @@ from socket import SOCK_DGRAM
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.test_shares import dropped
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.intent import PortSpec
 from plait.lab.answering import UDP_PORT, Answering, client_socket
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.net.fastpath.libbpf import LIBRARY
 from plait.net.fastpath.programs import is_taken_by_kernel

@@ -4,12 +4,12 @@ import socket
 
 import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 
 PORT = 9999
 

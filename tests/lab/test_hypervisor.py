@@ -13,7 +13,7 @@ from plait.intent import PortSpec
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network, Port, PortState
 

@@ -8,15 +8,17 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.support.traffic import crafted
+from tests.support.traffic.capture import Capture
+from tests.support.traffic.datagrams import UdpEcho, udp_ask
 from tests.support.traffic.tunnelled import carried, tally
+from tests.support.traffic.wire import Wire
 
 from plait.lab import directory, netns
 from plait.lab.endpoint import Endpoint, device_name
 from plait.lab.errors import LabError
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.streams import TcpStream, UdpEcho, udp_ask
-from plait.lab.traffic.wire import Wire
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.net.process_id import ProcessId
 from plait.wire.internet import ETH_EXPERIMENTAL
@@ -56,7 +58,7 @@ def test_pings_tcp_and_udp_cross_a_tunnel_made_by_hand_and_the_capture_sees_them
     bare: Lab, transport: str
 ) -> None:
     one, two = _connect(bare, transport)
-    capture = bare.capture()
+    capture = Capture.start(bare)
     wait_until(lambda: one.reaches(two.v4), "the first ping crosses")
     assert one.ping(two.v4, count=20).lost == 0
     assert one.ping(two.v6, count=20).lost == 0
@@ -236,7 +238,7 @@ def test_a_namespace_of_somebody_else_is_neither_taken_nor_removed() -> None:
 
 
 def test_a_capture_ends_with_its_lab(bare: Lab) -> None:
-    bare.capture("h1")
+    Capture.start(bare, "h1")
     process = bare.journal.process("h1/tcpdump")
     assert process is not None
     bare.down()

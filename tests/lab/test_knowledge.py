@@ -15,8 +15,8 @@ from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.policy import Direction, Protocol
 

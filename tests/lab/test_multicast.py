@@ -4,10 +4,10 @@ from functools import partial
 
 import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.lab.endpoint import Endpoint
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 
 GROUPS = ("239.1.2.3", "ff0e::1:3")
 

@@ -15,8 +15,8 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.errors import CommandError
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
+from plait.lab.streams import TcpStream
 from plait.lab.switch import run
-from plait.lab.traffic.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.policy import Direction, Protocol
 from plait.net.vswitch import PortIo

@@ -15,13 +15,13 @@ from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.rates import OFFERED_KBIT_S, TRIES, assert_bounded
 from tests.support.tiers import flaky
 from tests.support.traffic.load import Load
+from tests.support.traffic.wire import Wire
 
 from plait.intent.networks.qos import Kind, QosChange
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
-from plait.lab.traffic.streams import TcpStream
-from plait.lab.traffic.wire import Wire
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 

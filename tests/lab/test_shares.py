@@ -12,14 +12,14 @@ import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.outside.north_south import FAR, Tenant
 from tests.lab.outside.ways import external
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.flows.alias import SERVICES_MAC
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, client_socket, connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Logged, Protocol
 from plait.model.services import ServicePort

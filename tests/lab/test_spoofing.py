@@ -4,11 +4,11 @@ from collections.abc import Callable
 
 import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 
 COPIES = 5

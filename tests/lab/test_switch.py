@@ -9,7 +9,7 @@ from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from plait.flows.pipeline import Table
 from plait.lab.host import UNDERLAY_BRIDGE, UNDERLAY_LINK, LabHost
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.net.netlink import has_kernel_datapath
 from plait.net.packet_sockets import ROOM_BYTES

@@ -4,9 +4,10 @@ import subprocess
 
 import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
+from tests.support.traffic.datagrams import UdpEcho, udp_ask
 
 from plait.lab.lab import Lab
-from plait.lab.traffic.streams import TcpStream, UdpEcho, udp_ask
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import Transport
 

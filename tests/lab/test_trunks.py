@@ -10,7 +10,7 @@ from tests.lab.policy.conftest import MakeGroup, MakeRule, addresses, group, rul
 from plait.intent import PortSpec
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network, PortState
 from plait.model.policy import Direction, Protocol

@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.support.traffic.datagrams import UdpEcho, udp_ask
 
 from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import UNDERLAY_BRIDGE, LabHost
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import UdpEcho, udp_ask
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.store import keys
 from plait.store.api import Put

@@ -1,6 +1,7 @@
 """Each transport carries tenants' packets between hosts, and nothing that need not cross."""
 
 from tests.lab.conftest import MakeEndpoint, MakeNetwork, judged
+from tests.support.traffic.capture import Capture
 
 from plait.lab.lab import Lab
 from plait.model.entities import Transport
@@ -9,7 +10,7 @@ from plait.model.entities import Transport
 def test_tunnels_carry_no_arp_no_nd_no_broadcast_and_no_unknown_unicast(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
-    capture = lab.capture()
+    capture = Capture.start(lab)
     for transport in Transport:
         of = network(transport)
         one, two = endpoint(of, "h1"), endpoint(of, "h2")

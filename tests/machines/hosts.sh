@@ -8,7 +8,7 @@ pack_site() { # The pages of far.example, and an image that serves the same. It 
     # shellcheck disable=SC2016
     install <(printf '#!/bin/sh\necho; exec busybox timeout 10 wget -qO- "http://$QUERY_STRING"\n') \
         "$place/site/cgi-bin/fetch"
-    .venv/bin/python -c 'import sys, pathlib, plait.lab.daemons.image as lab; lab.write_image(pathlib.Path(sys.argv[1]))' \
+    .venv/bin/python -c 'import sys, pathlib, plait.lab.image as lab; lab.write_image(pathlib.Path(sys.argv[1]))' \
         "$place"
     tar rf "$place/image.tar" -C "$place/site" large cgi-bin
 }

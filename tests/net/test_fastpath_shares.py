@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 import pytest
+from tests.support.traffic import crafted
 
-from plait.lab.traffic import crafted
 from plait.net.fastpath.guard import Guard
 from plait.net.fastpath.libbpf import LIBRARY
 from plait.net.fastpath.programs import Programs

@@ -7,11 +7,11 @@ import pytest
 from playwright.sync_api import expect
 from tests.support import scenery
 from tests.support.daemons.api import api_server
+from tests.support.daemons.etcd import EtcdServer
 
 from plait.api.access import tokens
 from plait.intent import Intent, PortSpec
 from plait.intent.external.publishing import PortNumber
-from plait.lab.daemons.etcd import EtcdServer
 from plait.lab.frontend import Frontend
 from plait.model.entities import PortState
 from plait.model.policy import Action, Direction

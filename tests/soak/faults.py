@@ -13,7 +13,7 @@ from tests.soak.bad_line import bad_line
 from tests.soak.stage import Stage
 
 from plait.lab import netns
-from plait.lab.daemons.engine import WITHOUT_BRIDGE
+from plait.lab.engine import WITHOUT_BRIDGE
 from plait.lab.host import BRIDGE, LabHost
 from plait.lab.processes import Process
 from plait.lab.switch import run

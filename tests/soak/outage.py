@@ -18,7 +18,7 @@ import time
 from tests.lab.failures.outage import come, go, managers_lost, restart_agent, three_hosts
 
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 
 ROUND_S = 30.0

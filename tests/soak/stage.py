@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from tests.support.daemons import gobgp
 
-from plait.lab.daemons.engine import WITHOUT_BRIDGE, Engine
-from plait.lab.daemons.image import IMAGE
+from plait.lab.engine import WITHOUT_BRIDGE, Engine
 from plait.lab.errors import CommandError
 from plait.lab.etcd_member import EtcdMember
 from plait.lab.host import AS_INSTALLED, LabHost
+from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until

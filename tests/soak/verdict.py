@@ -9,7 +9,7 @@ from tests.soak.witnesses import NETWORK
 from plait.intent import Intent, audit
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import PortState
 

@@ -18,8 +18,8 @@ from plait.lab.answering import TCP_PORT, Answering, connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import BRIDGE, UNDERLAY_BRIDGE, UNDERLAY_LINK
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.policy import Protocol
 from plait.model.services import ServicePort

@@ -7,7 +7,7 @@ remain: the database of its switch, the files of its agent, and its engine's ima
 import signal
 
 from plait.lab import fabric, netns
-from plait.lab.daemons.engine import DISK
+from plait.lab.engine import DISK
 from plait.lab.lab import Lab
 
 

@@ -8,6 +8,7 @@ from typing import TypeVar
 
 import pytest
 from msgspec.structs import replace
+from tests.support.traffic import crafted
 from tests.trace.scenes.scene import ME, TUNNELS, VTEPS
 from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch
 
@@ -17,7 +18,6 @@ from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.registers import OUT_PORT
-from plait.lab.traffic import crafted
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Transport
 from plait.model.policy import Action, Group
 from plait.model.qos import Qos

@@ -7,8 +7,8 @@ from openstack.network.v2.port import Port
 from plait.lab import netns
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
+from plait.lab.pinger import Pinger, PingReport
 from plait.lab.switch import run
-from plait.lab.traffic.pinger import Pinger, PingReport
 
 _NEXT = "next"
 """The end of a link to the host that a machine moves to."""

@@ -13,7 +13,7 @@ import pytest
 from plait.lab.errors import CommandError
 from plait.lab.host import LabHost
 from plait.lab.outside import FAR_V4
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from tests.cloud import cloud as clouds
 from tests.cloud.cloud import Cloud

@@ -3,10 +3,11 @@
 import json
 
 from plait.lab.outside import FAR_V4, GATEWAY_V4
-from plait.lab.tagged import speak_vlan
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from tests.cloud.cloud import Cloud
+from tests.support.outside import outside_machine, outside_router
+from tests.support.tagged import speak_vlan
 
 OUTSIDE = (
     "network create outside --external --share --provider-network-type flat --provider-physical-network out",
@@ -111,7 +112,7 @@ def test_machines_are_on_physical_networks(cloud: Cloud) -> None:
     assert cloud.start("flat", "h1").reaches(GATEWAY_V4)
     desk, far_desk = cloud.start("desk", "h1"), cloud.start("far-desk", "h2")
     assert desk.reaches(far_desk.address)
-    with cloud.lab.outside.machine("printer", "10.100.0.200/24", vlan=100) as printer:
+    with outside_machine(cloud.lab.outside, "printer", "10.100.0.200/24", vlan=100) as printer:
         assert desk.reaches("10.100.0.200")
         assert not Pinger(printer, [desk.address]).is_answered(tries=2), "the default group drops it"
 
@@ -135,7 +136,7 @@ def test_a_network_is_in_two_racks_with_a_router_between_them(cloud: Cloud) -> N
     assert (one.address.rpartition(".")[0], other.address.rpartition(".")[0]) == ("10.100.0", "10.200.0")
     assert not one.reaches(other.address)
     gateways = {tag: (f"10.{tag}.0.1/24",) for tag in (100, 200)}
-    with cloud.lab.outside.between("spine", gateways):
+    with outside_router(cloud.lab.outside, "spine", gateways):
         assert one.reaches(other.address)
 
 

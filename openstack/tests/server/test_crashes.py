@@ -2,7 +2,7 @@
 
 import tomllib
 
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from tests.cloud.cloud import Cloud
 from tests.server.churn import Churn

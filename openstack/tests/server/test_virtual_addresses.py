@@ -1,6 +1,6 @@
 """Addresses that ports share as allowed address pairs: the driver's queries on MariaDB, judged by packets."""
 
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from tests.cloud.cloud import Cloud
 from tests.cloud.machine import Machine

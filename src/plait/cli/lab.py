@@ -14,7 +14,7 @@ from plait.cli.lazy import given
 from plait.cli.output import Printer, remark
 from plait.cli.session import Session, output_options
 from plait.lab import directory
-from plait.lab.daemons.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.errors import LabError, require
 from plait.lab.host import PHYSICAL
 from plait.lab.journal import Journal

@@ -9,7 +9,6 @@ from typing import Protocol
 
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
-from plait.lab.errors import LabError
 
 TCP_PORT, UDP_PORT = 8080, 5353
 PATIENCE_S = 5
@@ -103,24 +102,6 @@ def connect(client: Client, address: str, port: int = 80, *, patience_s: float =
         return answer[:-1].decode()
 
 
-def ask(
-    client: Client, address: str, *datagrams: bytes, port: int = 53, patience_s: float = PATIENCE_S
-) -> str:
-    """Return the name of the server that answers all datagrams of a new socket. Raises OSError; LabError for
-    an answer to something else."""
-    names = set()
-    with client_socket(client, address, socket.SOCK_DGRAM, patience_s) as asking:
-        asking.connect((address, port))
-        for data in datagrams or (b"?",):
-            asking.send(data)
-            name, _, rest = asking.recv(65535).partition(b" ")
-            if rest != data:
-                raise LabError(f"{name.decode()} answers {rest!r} to {data!r}")
-            names.add(name.decode())
-    (only,) = names
-    return only
-
-
 def client_socket(
     client: Client, address: str, kind: socket.SocketKind, patience_s: float = PATIENCE_S
 ) -> socket.socket:
@@ -128,41 +109,3 @@ def client_socket(
     made = netns.inside(client.namespace, lambda: socket.socket(family_of(address), kind))
     made.settimeout(patience_s)
     return made
-
-
-class Storm:
-    """One new connection after the other, until it is stopped; `failed` has the errors."""
-
-    def __init__(self, client: Client, address: str, port: int = 80) -> None:
-        self._client, self._address, self._port = client, address, port
-        self._stopping = threading.Event()
-        self._progress = threading.Condition()
-        self._thread = threading.Thread(target=self._go_on, name="storm", daemon=True)
-        self.answers: list[str] = []
-        self.failed: list[str] = []
-
-    def start(self) -> "Storm":
-        self._thread.start()
-        return self
-
-    def wait_answered(self, count: int, *, timeout_s: float = 30) -> list[str]:
-        """Return the servers of the next `count` connections; fewer when they took too long."""
-        with self._progress:
-            before = len(self.answers)
-            self._progress.wait_for(lambda: len(self.answers) >= before + count, timeout_s)
-            return self.answers[before:]
-
-    def stop(self) -> None:
-        self._stopping.set()
-        self._thread.join()
-
-    def _go_on(self) -> None:
-        while not self._stopping.is_set():
-            try:
-                name = connect(self._client, self._address, self._port)
-            except OSError as error:
-                self.failed.append(str(error))
-                continue
-            with self._progress:
-                self.answers.append(name)
-                self._progress.notify_all()

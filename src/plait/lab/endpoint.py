@@ -19,9 +19,9 @@ from plait.lab.errors import CommandError, LabError
 from plait.lab.frontend import Frontend
 from plait.lab.host import LabHost
 from plait.lab.journal import Journal
+from plait.lab.pinger import Pinger, PingReport
 from plait.lab.settings import Settings
 from plait.lab.switch import run
-from plait.lab.traffic.pinger import Pinger, PingReport
 from plait.lab.waiting import wait_until
 from plait.model import checks
 from plait.model.entities import Port, PortStatus

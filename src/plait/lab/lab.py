@@ -27,13 +27,12 @@ from plait.lab.endpoint import Endpoint, Plug
 from plait.lab.errors import LabError, require
 from plait.lab.etcd_member import client_address
 from plait.lab.frontend import Frontend
-from plait.lab.host import UNDERLAY_LINK, LabHost
+from plait.lab.host import LabHost
 from plait.lab.journal import Journal
 from plait.lab.outside import FAR, Outside
 from plait.lab.provider import Provider
 from plait.lab.settings import Settings
 from plait.lab.storage import Storage
-from plait.lab.traffic.capture import Capture
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.entities import AddressPair, DhcpOption, Network, Transport, TransportChoice
 from plait.model.metadata import Metadata
@@ -184,7 +183,7 @@ class Lab:
         """The network beyond the hosts' uplinks."""
         if not self.settings.outside:
             raise LabError(f"lab {self.name!r} has no outside: make one with Lab.up(outside=True)")
-        return Outside(self.settings, directory=self.directory, journal=self.journal)
+        return Outside(self.settings, self.journal)
 
     @property
     def provider(self) -> Provider:
@@ -382,16 +381,6 @@ class Lab:
             return beyond[name], {}
         known = ", ".join((*self.hosts, *self.endpoints(), *beyond))
         raise LabError(f"no host or endpoint {name!r} in lab {self.name!r}: there are {known}")
-
-    def capture(self, *hosts: str) -> Capture:
-        """Start tcpdump on the underlay links of `hosts` (all without any)."""
-        return Capture.start(
-            {name: self.host(name).namespace for name in hosts or self.hosts},
-            link=UNDERLAY_LINK,
-            fabric=(self.settings.fabric, fabric.BRIDGE),
-            directory=self.directory,
-            journal=self.journal,
-        )
 
     def _new_endpoint(self, name: str, host: str) -> Endpoint:
         if name in self.hosts:

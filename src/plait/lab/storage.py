@@ -4,25 +4,28 @@ The server listens in the fabric, where the agents reach it over the underlay as
 connects the rest of the machine; the lab's own frontend reaches etcd directly, by a unix socket.
 """
 
+import asyncio
 import signal
 import socket
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from plait.lab.databases.deployment import wait_served
-from plait.lab.databases.recipes import RECIPES, Member
 from plait.lab.errors import LabError
 from plait.lab.etcd_member import CLIENT_PORT, EtcdMember
 from plait.lab.journal import Journal
 from plait.lab.processes import spawn
+from plait.lab.recipes import RECIPES, Member
 from plait.lab.settings import Settings
+from plait.lab.waiting import WaitedInVain, wait_until
 from plait.own_modules import environment
-from plait.store.api import Store
+from plait.store.api import Store, StoreError
 from plait.store.open import open_store
 
 ETCD_PORT = CLIENT_PORT
 """Servers of other kinds listen there, too."""
 _ETCD = "etcd"
+START_TIMEOUT_S = 120
 
 
 class Storage:
@@ -88,3 +91,26 @@ class Storage:
         for process in running:
             # PostgreSQL's sessions outlive a killed server for a while; SIGQUIT ends all, as a crash does.
             process.kill(signal.SIGQUIT if self._settings.store == "postgresql" else number)
+
+
+def wait_served(url: str) -> None:
+    """Wait until the store takes a commit. Raises LabError with the last reason."""
+    reasons: list[StoreError] = []
+
+    async def serves() -> bool:
+        store = open_store(url)
+        try:
+            await store.commit([], [])
+        except StoreError as error:
+            reasons.append(error)
+            return False
+        finally:
+            await store.close()
+        return True
+
+    # The caller's thread may have an event loop.
+    with ThreadPoolExecutor(1) as thread:
+        try:
+            wait_until(lambda: thread.submit(asyncio.run, serves()).result(), url, timeout_s=START_TIMEOUT_S)
+        except WaitedInVain:
+            raise LabError(f"the store does not serve: {reasons[-1]}") from None

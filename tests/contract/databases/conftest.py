@@ -5,8 +5,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-
-from plait.lab.databases.deployment import Deployment
+from tests.support.daemons.databases import Deployment
 
 from ..chosen import BESIDES_ETCD, CHOSEN, QUICK
 

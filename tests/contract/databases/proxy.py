@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
-from plait.lab.databases.deployment import Deployment
+from tests.support.daemons.databases import Deployment
 
 
 class Proxy:

@@ -5,10 +5,11 @@ import re
 from functools import partial
 
 import pytest
+from tests.support.daemons.databases import Server
+from tests.support.daemons.etcd import free_ports
 
-from plait.lab.daemons.etcd import ServerTls, free_ports
-from plait.lab.databases import recipes
-from plait.lab.databases.deployment import Server
+from plait.lab import recipes
+from plait.lab.recipes import ServerTls
 from plait.store.api import Put, StoreError, StoreUnavailable
 from plait.store.open import open_store
 

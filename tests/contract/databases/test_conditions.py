@@ -8,7 +8,7 @@ import nats
 import pytest
 from redis import Redis
 
-from plait.lab.databases.recipes import promote
+from plait.lab.recipes import promote
 from plait.store.api import CommitsLost, Delete, Put, StoreError, StoreUnavailable
 from plait.store.contract.engine import put
 from plait.store.open import open_store

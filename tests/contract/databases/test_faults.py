@@ -7,9 +7,9 @@ import subprocess
 from contextlib import aclosing, suppress
 
 import pytest
+from tests.support.daemons.databases import Deployment
 
-from plait.lab.databases.deployment import Deployment
-from plait.lab.databases.recipes import promote
+from plait.lab.recipes import promote
 from plait.store.api import Change, CommitsLost, Compacted, Put, StoreUnavailable
 from plait.store.contract.engine import put
 from plait.store.follow import Available, Unavailable, follow

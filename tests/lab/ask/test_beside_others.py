@@ -7,8 +7,9 @@ import pytest
 from tests.lab.ask.conftest import knows, lost
 from tests.lab.chains.conftest import Place
 from tests.lab.pool.conftest import DRIVEN, at_rest, mixed, undisturbed
+from tests.support.traffic.datagrams import ask
 
-from plait.lab.answering import UDP_PORT, ask
+from plait.lab.answering import UDP_PORT
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import ReachMode

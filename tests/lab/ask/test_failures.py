@@ -7,11 +7,12 @@ from tests.lab.ask.conftest import Asked, knows, lost
 from tests.lab.conftest import lab_name
 from tests.lab.services.conftest import PORTS
 from tests.support.flowwatch import FlowWatch
+from tests.support.traffic.datagrams import ask
 
 from plait.intent.services.service_spec import ServiceSpec
-from plait.lab.answering import Answering, ask
+from plait.lab.answering import Answering
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow

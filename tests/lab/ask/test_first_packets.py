@@ -9,17 +9,18 @@ from tests.lab.routing.conftest import VERSIONS, address, wait_reaches
 from tests.lab.services.conftest import PORTS
 from tests.lab.services.conftest import address as address_of_service
 from tests.lab.test_trace import plait
+from tests.support.traffic import crafted
+from tests.support.traffic.datagrams import ask
+from tests.support.traffic.wire import Wire
 
 from plait.flows.pipeline import Table
 from plait.flows.punt import METERS_OF_FIRST_PACKETS
 from plait.intent import Intent, PortSpec
 from plait.intent.policy.barriers import wait_for_members
 from plait.intent.services.service_spec import ServiceSpec
-from plait.lab.answering import Answering, ask
+from plait.lab.answering import Answering
 from plait.lab.endpoint import Endpoint
-from plait.lab.traffic import crafted
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.wire import Wire
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import ReachMode
 from plait.model.policy import Action, Direction

@@ -5,10 +5,11 @@ import struct
 import subprocess
 from typing import Any
 
+from tests.support.traffic.wire import Wire
+
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError
 from plait.lab.lab import Lab
-from plait.lab.traffic.wire import Wire
 from plait.model.entities import Network, Subnet
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.dhcp import (

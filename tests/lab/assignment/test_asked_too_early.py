@@ -5,15 +5,16 @@ import threading
 
 import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
+from tests.support.traffic.datagrams import ask
+from tests.support.traffic.wire import Wire
 
 from plait.flows.punt import METERS_OF_ASKERS
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab import netns
-from plait.lab.answering import UDP_PORT, Answering, ask
+from plait.lab.answering import UDP_PORT, Answering
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.policy import Protocol
 from plait.model.services import ServicePort

@@ -7,12 +7,12 @@ from functools import partial
 import pytest
 from tests.lab.assignment.assigning import asked
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.entities import AddressPair, PortState
 from plait.wire.datagram import Datagram, encode_datagram

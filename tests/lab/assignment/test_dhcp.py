@@ -9,11 +9,11 @@ import pytest
 from tests.lab.assignment.assigning import advertisement_in, asked, tell
 from tests.lab.assignment.clients import bare, dhclient, dhcpcd, udhcpc
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.intent import Intent
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.entities import DhcpOption, HostRoute
 from plait.model.policy import Action

@@ -8,12 +8,12 @@ from tests.lab.assignment.assigning import advertisement_in, subnet_of, tell
 from tests.lab.assignment.clients import bare, dhclient, dhcpcd
 from tests.lab.assignment.network_manager import network_manager
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
+from tests.support.traffic.wire import Wire
 
 from plait.intent import Intent
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.entities import DhcpOption, Ipv6Mode, Network
 

@@ -7,10 +7,11 @@ from functools import partial
 import pytest
 from tests.lab.chains.conftest import STREAM_PORT, Appliance, Place, is_served
 from tests.support.flowwatch import FlowWatch
+from tests.support.traffic.datagrams import ask
 
-from plait.lab.answering import TCP_PORT, UDP_PORT, ask, connect
+from plait.lab.answering import TCP_PORT, UDP_PORT, connect
 from plait.lab.endpoint import Endpoint
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.chains import Mode, OnFailure
 

@@ -7,11 +7,12 @@ import pytest
 from tests.lab.chains.conftest import Place, is_served
 from tests.lab.conftest import MakeContainer
 from tests.lab.nested import Container
+from tests.support.traffic.datagrams import ask
 
 from plait.intent import PortSpec
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab import netns
-from plait.lab.answering import TCP_PORT, UDP_PORT, ask
+from plait.lab.answering import TCP_PORT, UDP_PORT
 from plait.lab.waiting import wait_until
 from plait.model.chains import Mode
 from plait.model.policy import Protocol

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 from tests.lab.chains.conftest import Place, is_served
 from tests.support.flowwatch import FlowWatch
+from tests.support.traffic.datagrams import ask
 
-from plait.lab.answering import UDP_PORT, ask
+from plait.lab.answering import UDP_PORT
 from plait.lab.processes import Process, spawn
 from plait.lab.waiting import wait_until
 from plait.model.chains import OnFailure

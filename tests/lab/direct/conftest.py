@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 import pytest
 from tests.lab.routing.conftest import Routed
+from tests.support.traffic.capture import Capture
 from tests.support.traffic.tunnelled import Carried, carried, frames, ip_payload
 
 from plait.flows.pipeline import Table
@@ -27,7 +28,7 @@ class Seen:
 @contextmanager
 def watching(lab: Lab, host: str) -> Iterator[Seen]:
     """Capture a host's underlay link during the block."""
-    seen, capture = Seen(), lab.capture(host)
+    seen, capture = Seen(), Capture.start(lab, host)
     try:
         yield seen
     finally:

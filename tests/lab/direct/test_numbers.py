@@ -10,11 +10,12 @@ from tests.lab.observe.conftest import plait
 from tests.lab.routing.conftest import Routed, wait_loses
 from tests.support import direct
 from tests.support.flowwatch import FlowWatch
+from tests.support.traffic.datagrams import ask
 
 from plait.intent.services.service_spec import ServiceSpec
-from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, ask, connect
+from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, connect
 from plait.lab.lab import Lab
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.model.entities import TransportChoice
 from plait.model.policy import Protocol
 from plait.model.services import ServicePort

@@ -11,7 +11,7 @@ from tests.lab.outside.ways import external
 
 from plait.intent import audit
 from plait.intent.closing import closed_group
-from plait.lab.daemons.engine import Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.errors import LabError, require
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab

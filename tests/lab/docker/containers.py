@@ -4,9 +4,9 @@ import json
 from urllib.request import urlopen
 
 from plait.lab import netns
-from plait.lab.daemons.engine import Engine
-from plait.lab.daemons.image import IMAGE
+from plait.lab.engine import Engine
 from plait.lab.errors import CommandError
+from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 
 WAIT = ("sleep", "600")

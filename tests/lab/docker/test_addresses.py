@@ -7,8 +7,8 @@ import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
 from tests.lab.docker.containers import address, says, start
 
-from plait.lab.daemons.image import IMAGE
 from plait.lab.errors import CommandError
+from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 

@@ -14,10 +14,10 @@ from tests.support.meeting import unmet
 
 from plait.frontends.docker.service_labels import SERVICE_ID
 from plait.intent import Intent
-from plait.lab.daemons.engine import Engine
-from plait.lab.daemons.image import IMAGE, PAGE
+from plait.lab.engine import Engine
 from plait.lab.errors import CommandError
 from plait.lab.host import LabHost, plait_command
+from plait.lab.image import IMAGE, PAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until

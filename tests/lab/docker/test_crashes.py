@@ -11,10 +11,10 @@ from tests.lab.docker.containers import address, says, start
 from tests.support import power
 
 from plait.frontends.docker.protocol import GENERIC, MAC
-from plait.lab.daemons.engine import WITHOUT_BRIDGE, ask, start_engines
+from plait.lab.engine import WITHOUT_BRIDGE, ask, start_engines
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Port
 from plait.model.policy import CLOSED

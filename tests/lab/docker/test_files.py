@@ -7,7 +7,7 @@ from tests.lab.docker.conftest import Engines, MakeNetwork
 from tests.lab.docker.containers import SERVE, address, says, start
 from tests.unit.manifest.stores import apply, export
 
-from plait.lab.daemons.image import IMAGE
+from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network

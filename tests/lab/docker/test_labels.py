@@ -10,9 +10,9 @@ from tests.lab.outside.ways import exit_of
 
 from plait.diagnose.status import overview
 from plait.intent import Intent
-from plait.lab.daemons.engine import Engine
-from plait.lab.daemons.image import IMAGE, PAGE
+from plait.lab.engine import Engine
 from plait.lab.host import plait_command
+from plait.lab.image import IMAGE, PAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.codec import decode

@@ -8,9 +8,9 @@ from tests.lab.docker.containers import address, says, start
 from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
 
 from plait.frontends.docker.dns_servers import COMPONENT
-from plait.lab.daemons.engine import Engine
-from plait.lab.daemons.image import IMAGE
+from plait.lab.engine import Engine
 from plait.lab.host import plait_command
+from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network

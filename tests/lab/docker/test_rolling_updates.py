@@ -18,8 +18,8 @@ from tests.lab.outside.ways import exit_of
 from tests.support.tiers import sized
 
 from plait.lab import netns
-from plait.lab.daemons.engine import Engine
-from plait.lab.daemons.image import IMAGE
+from plait.lab.engine import Engine
+from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network

@@ -7,10 +7,10 @@ from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
 from tests.lab.docker.containers import SERVE, address, page, problems, says, start, taking
 from tests.lab.outside.ways import exit_of, lead_network_out
 
-from plait.lab.daemons.engine import Engine
-from plait.lab.daemons.image import IMAGE, PAGE
+from plait.lab.engine import Engine
 from plait.lab.errors import CommandError
 from plait.lab.host import plait_command
+from plait.lab.image import IMAGE, PAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network

@@ -6,8 +6,8 @@ from tests.lab.docker.containers import SERVE, page, says
 from tests.lab.outside.ways import exit_of
 
 from plait.intent.closing import closed_group
-from plait.lab.daemons.engine import Engine
-from plait.lab.daemons.image import IMAGE, PAGE
+from plait.lab.engine import Engine
+from plait.lab.image import IMAGE, PAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network, Port

@@ -7,7 +7,7 @@ from tests.support.daemons.gobgp import HostGobgp
 
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 
 

@@ -14,7 +14,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.errors import CommandError
 from plait.lab.frontend import Frontend
 from plait.lab.host import plait_command
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action
 from plait.store.open import open_store

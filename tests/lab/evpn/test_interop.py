@@ -11,8 +11,8 @@ from plait.flows.pipeline import Table
 from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import LabHost, plait_command
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.store import keys
 

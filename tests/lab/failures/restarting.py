@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from plait.intent import Intent
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.store import keys
 from plait.store.api import Put
 

@@ -9,8 +9,8 @@ from tests.support.flowwatch import FlowWatch
 
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 
 AGENT = "h1"

@@ -11,7 +11,7 @@ from tests.lab.conftest import lab_name
 from tests.lab.failures.test_unknown_store import held, plait, restart
 
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.store import keys
 

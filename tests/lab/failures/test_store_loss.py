@@ -14,8 +14,8 @@ from plait.agent.api.calls import CallFailed
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.store.api import StoreUnavailable
 from plait.store.etcd import EtcdStore

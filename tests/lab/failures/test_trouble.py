@@ -13,7 +13,7 @@ from plait.agent.last_view_journal import replay
 from plait.intent import audit
 from plait.intent.cluster.silent_hosts import Silent, silent_among
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow

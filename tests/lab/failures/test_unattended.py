@@ -11,7 +11,7 @@ from tests.support.flowwatch import FlowWatch
 
 from plait.lab import netns
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.store import keys
 from plait.store.api import Delete

@@ -12,8 +12,8 @@ from tests.lab.conftest import lab_name
 from plait.agent.api.calls import CallFailed
 from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
+from plait.lab.pinger import Pinger
 from plait.lab.storage import ETCD_PORT
-from plait.lab.traffic.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.store import keys
 

@@ -7,7 +7,7 @@ from tests.lab.policy.conftest import MakeGroup, MakeRule
 from tests.lab.policy.probes import address_of
 
 from plait.lab import netns
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.model.policy import Direction
 
 pytestmark = pytest.mark.slow

@@ -20,7 +20,7 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 from plait.model.services import ServicePort

@@ -18,6 +18,8 @@ from tests.lab.policy.probes import address_of
 from tests.lab.routing.conftest import Routed, wait_reaches
 from tests.lab.routing.test_trace_and_why import plait
 from tests.lab.test_trunks import Nest, nest
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.features.mirrors.model import Mirror
 from plait.flows.pipeline import Table
@@ -25,8 +27,6 @@ from plait.lab import fabric, netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.entities import Transport
 

@@ -9,7 +9,7 @@ from tests.lab.outside.ways import exit_of, external
 
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 

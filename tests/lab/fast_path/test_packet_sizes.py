@@ -15,7 +15,7 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import UNDERLAY_LINK, plait_command
 from plait.lab.lab import Lab
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.net.offloads import checksum_offload_off, checksum_offload_on
 from plait.net.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent

@@ -5,12 +5,13 @@ from collections.abc import Iterator
 import pytest
 from tests.lab.fast_path.test_outside import PORT, goes_past_the_switch
 from tests.lab.outside.ways import external
+from tests.support.outside import outside_machine
 
 from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import PHYSICAL
 from plait.lab.lab import Lab
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.model.entities import Network
 
 pytestmark = pytest.mark.slow
@@ -57,7 +58,7 @@ def test_a_connection_in_a_vlan_takes_the_switch_and_keeps_its_tag(lab: Lab) -> 
     network = lab.frontend.run(make)
     one, other = (lab.endpoint(f"in-vlan-{host}", network=network.id, host=host) for host in ("h1", "h2"))
     try:
-        with lab.outside.machine("clerk", "10.105.0.200/24", vlan=105) as machine:
+        with outside_machine(lab.outside, "clerk", "10.105.0.200/24", vlan=105) as machine:
             for source in (one.namespace, machine):
                 sending = TcpStream(source, other.namespace, other.v4, chunk_bytes=1 << 16).start()
                 assert sending.wait_received(4 << 20, timeout_s=60)

@@ -12,7 +12,7 @@ from pathlib import Path
 import grpc
 from tests.lab.frontends.runtimes import PAUSE
 
-from plait.lab.daemons.image import write_image
+from plait.lab.image import write_image
 from plait.lab.switch import run
 
 

@@ -16,6 +16,7 @@ import pytest
 from tests.lab.assignment.assigning import tell
 from tests.lab.conftest import MakeContainer, MakeNetwork
 from tests.lab.doctor.conftest import doctor
+from tests.support.traffic.wire import Wire
 
 from plait.agent.api.calls import CallFailed, call
 from plait.intent import audit
@@ -23,8 +24,7 @@ from plait.lab import netns
 from plait.lab.errors import CommandError
 from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.wire import Wire
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import DhcpOption
 from plait.net import links, namespaces

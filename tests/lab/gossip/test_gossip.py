@@ -14,6 +14,7 @@ import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.failures.parting import join, misled, part
 from tests.lab.test_address_pairs import V4, give_up, gratuitous_arp, leads_to, pair_of, take
+from tests.support.traffic.wire import Wire
 
 from plait.flows.pipeline import Table
 from plait.intent.cluster import gossip_keys
@@ -21,8 +22,7 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.wire import Wire
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.wire.gossip.messages import Delta, encode, encoded_name, packet
 from plait.wire.gossip.sealing import SESSION_BYTES, Seal

@@ -21,9 +21,9 @@ from tests.lab.docker.dns_server import dns_server
 from tests.lab.host_uplink.servers import ask, serving
 
 from plait.lab.answering import family_of
-from plait.lab.daemons.engine import Engine
-from plait.lab.daemons.image import PAGE
+from plait.lab.engine import Engine
 from plait.lab.host import plait_command
+from plait.lab.image import PAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.net.namespaces import inside

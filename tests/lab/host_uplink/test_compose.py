@@ -18,7 +18,7 @@ from tests.lab.host_uplink import judge, projects
 from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.servers import ask, is_free, is_silent, serving
 
-from plait.lab.daemons.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4

@@ -21,8 +21,8 @@ from plait.lab import fabric, netns
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.net.host_uplink.ruleset import TABLE, Ruleset

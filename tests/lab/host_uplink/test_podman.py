@@ -14,7 +14,7 @@ from tests.lab.podman.conftest import Podmans, podmans
 from tests.lab.podman.machine import ROOT
 from tests.lab.podman.test_podman import remove
 
-from plait.lab.daemons.image import PAGE
+from plait.lab.image import PAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until

@@ -19,7 +19,7 @@ from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.lab import netns
 from plait.lab.answering import client_socket, family_of
 from plait.lab.outside import FAR_V4, FAR_V6
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.host_uplink import GATEWAY, PROXY
 from plait.model.policy import Protocol

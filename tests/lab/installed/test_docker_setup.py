@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 from tests.lab.installed.conftest import ROOT, Machine
 
-from plait.lab.daemons.image import write_image
 from plait.lab.errors import LabError, require
+from plait.lab.image import write_image
 from plait.model.host_address import RESOLVERS
 
 DAEMON_JSON = "/etc/docker/daemon.json"

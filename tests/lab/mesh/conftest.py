@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.support.traffic.capture import Capture
 from tests.support.traffic.tunnelled import frames
 
 from plait.lab.host import UNDERLAY_LINK
@@ -27,7 +28,7 @@ def mesh() -> Iterator[Lab]:
         for host in lab.hosts.values():
             # A way by which packets could leave unencrypted.
             host.run("ip", "route", "add", "default", "via", lab.settings.underlay_address(0))
-        capture = lab.capture()
+        capture = Capture.start(lab)
         lab.start_agents()
         lab.network("blue", "10.0.0.0/24", "fd00:10::/64")
         ends = [lab.endpoint(f"on-{name}", network="blue", host=name) for name in lab.hosts]

@@ -11,7 +11,7 @@ from tests.lab.mesh.devices import at_device, way_of
 from plait.lab import netns
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.net import mesh_detour, wireguard
 

@@ -15,7 +15,7 @@ from plait.lab import netns
 from plait.lab.errors import LabError
 from plait.lab.host import UNDERLAY_LINK, LabHost
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Transport
 from plait.net import wireguard

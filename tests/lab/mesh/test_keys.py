@@ -19,6 +19,7 @@ from tests.lab.mesh.rotating import (
     rotate,
     wait_replaced,
 )
+from tests.support.traffic.capture import Capture
 
 from plait.intent.cluster.mesh_keys import request_keys
 from plait.lab.errors import CommandError
@@ -42,7 +43,7 @@ def lab() -> Iterator[Lab]:
         for host in lab.hosts.values():
             host.run("nft", FIREWALL)
             host.run("sh", "-c", "echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter")
-        capture = lab.capture()
+        capture = Capture.start(lab)
         lab.start_agents(timeout_s=PATIENCE_S, **OPTIONS)
         lab.network("blue", "10.0.0.0/24")
         for name in lab.hosts:

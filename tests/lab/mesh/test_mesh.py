@@ -8,6 +8,8 @@ from functools import partial
 import pytest
 from tests.lab.failures.restarting import outlived
 from tests.lab.mesh.devices import NETWORK, address_of, at_device, way_of
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.intent import IntentError
 from plait.lab import netns
@@ -15,10 +17,8 @@ from plait.lab.errors import CommandError
 from plait.lab.fabric import BRIDGE
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
-from plait.lab.traffic.wire import Wire
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.net import mesh_way, wireguard
 from plait.net.vswitch.types import KERNEL

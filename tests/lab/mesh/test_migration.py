@@ -12,6 +12,9 @@ from tests.lab.mesh.rotating import PATIENCE_S, command, lossless, rotate
 from tests.lab.mesh.test_mesh import receiver
 from tests.lab.outside.north_south import FAR, Tenant
 from tests.lab.outside.ways import external
+from tests.support.traffic import crafted
+from tests.support.traffic.capture import Capture
+from tests.support.traffic.wire import Wire
 
 from plait.agent.api.calls import CallFailed
 from plait.intent.cluster.encryption import obstacle
@@ -19,10 +22,8 @@ from plait.lab import netns
 from plait.lab.fabric import BRIDGE
 from plait.lab.host import UNDERLAY_BRIDGE
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
-from plait.lab.traffic.wire import Wire
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import Transport
 from plait.model.mesh import MIGRATION_COMPONENT
@@ -60,7 +61,7 @@ def test_hosts_move_into_the_mesh_without_a_loss_and_then_drop_plain_tunnels(lab
         lab.frontend.run(lambda intent: intent.hosts.delete("away"))
         wait_until(lambda: is_sealed(lab), "all hosts are sealed", timeout_s=PATIENCE_S)
         lab.wait_ready(*lab.hosts)
-        capture = lab.capture()
+        capture = Capture.start(lab)
         assert stream.wait_received(500_000, timeout_s=PATIENCE_S)
     assert stream.stop().whole
     assert_encrypted(lab, capture.stop(), device=UNDERLAY_BRIDGE)

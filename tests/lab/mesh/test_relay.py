@@ -7,7 +7,7 @@ from tests.lab.conftest import lab_name
 from tests.lab.mesh.rotating import lossless, rotate
 
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow

@@ -6,11 +6,11 @@ import socket
 
 import pytest
 from tests.lab.observe.conftest import Ends, plait
+from tests.support.traffic.datagrams import UdpEcho
 
 from plait.lab import netns
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
-from plait.lab.traffic.streams import UdpEcho
 
 TO_SERVICE = """\
 answered: web-1 to sql

@@ -7,13 +7,13 @@ import pytest
 from tests.lab.observe.conftest import Ends, Observe, do, flush, plait, send
 from tests.lab.policy.conftest import in_force, removed
 from tests.lab.policy.probes import connected, udp
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.flows.pipeline import Table
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
-from plait.lab.traffic import crafted
-from plait.lab.traffic.streams import TcpStream
-from plait.lab.traffic.wire import Wire
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 from plait.store import keys

@@ -7,6 +7,9 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 
+from tests.support.traffic import crafted
+from tests.support.traffic.datagrams import UdpEcho, udp_ask
+
 from plait.intent import Intent
 from plait.intent.errors import NotFound
 from plait.intent.external.publishing import parse_number
@@ -17,9 +20,8 @@ from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.netns import ip_batch
 from plait.lab.outside import FAR_V4, FAR_V6
+from plait.lab.streams import TcpStream
 from plait.lab.switch import run
-from plait.lab.traffic import crafted
-from plait.lab.traffic.streams import TcpStream, UdpEcho, udp_ask
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 from plait.model.external import FloatingAddress, Publication, V6Way

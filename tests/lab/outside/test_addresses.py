@@ -3,12 +3,13 @@
 import pytest
 from tests.lab.outside.ways import Inside, exit_of, lead_out, wait_leads_out
 from tests.lab.test_address_pairs import pair_of
+from tests.support.outside import neighbour_mac
+from tests.support.traffic.wire import Wire
 
 from plait.intent import Intent, audit
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.outside import BRIDGE as OUTSIDE
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 from plait.model.external import Exit, FloatingAddress
@@ -67,14 +68,14 @@ def test_neighbours_outside_learn_where_an_endpoint_moved(lab: Lab, internet: Ne
     first = has_exit(lab, "h1", internet)
     for address in (floating.address, a.v6):
         wait_until(lambda address=address: lab.outside.ping(address, count=1).lost == 0, f"{address} answers")
-    assert lab.outside.mac_of(a.v6) == first.mac
+    assert neighbour_mac(lab.outside, a.v6) == first.mac
     with Wire(lab.outside.namespace, OUTSIDE) as wire:
         a.move("h2")
         second = has_exit(lab, "h2", internet)
         wait_hears(wire, (floating.mac, floating.address), (second.mac, a.v6))
     lead_out(a)
-    wait_until(lambda: lab.outside.mac_of(a.v6) == second.mac, "the gateway knows where it is")
-    assert lab.outside.mac_of(floating.address) == floating.mac
+    wait_until(lambda: neighbour_mac(lab.outside, a.v6) == second.mac, "the gateway knows where it is")
+    assert neighbour_mac(lab.outside, floating.address) == floating.mac
     for address in (floating.address, a.v6):
         assert lab.outside.ping(address).received > 0
     wait_leads_out(a)

@@ -9,14 +9,15 @@ import pytest
 from tests.lab.doctor.conftest import doctor
 from tests.lab.outside.ways import Inside, exit_of, wait_leads_out
 from tests.support.flowwatch import FlowWatch
+from tests.support.outside import forget_neighbours, outside_machine
+from tests.support.traffic.wire import Wire
 
 from plait.intent import Intent
 from plait.lab import netns
 from plait.lab.host import OUTSIDE_BRIDGE, OUTSIDE_LINK, PHYSICAL, plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import BRIDGE, SUBNET_V4, SUBNET_V6
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.wire import Wire
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 from plait.model.external import V6Way
@@ -44,7 +45,7 @@ def office(lab: Lab) -> Iterator[Network]:
     yield made
     lab.frontend.run(lambda intent: intent.networks.delete(made.id, cascade=True))
     wait_until(lambda: problems(lab) == "ok" and not lab.differences(), "nothing is left of conflicts")
-    lab.outside.forget_neighbours()
+    forget_neighbours(lab.outside)
 
 
 @pytest.fixture
@@ -81,7 +82,7 @@ def wait_named(lab: Lab, *addresses: str, host: str = "h1") -> None:
 
 def claimants(lab: Lab, wire: Wire, *addresses: str) -> set[str]:
     """Return the MACs that have claimed the addresses since the wire was opened, or do when asked now."""
-    lab.outside.forget_neighbours()
+    forget_neighbours(lab.outside)
     for address in addresses:
         assert lab.outside.ping(address).lost == 0
     marker = b"the end of the test"
@@ -152,7 +153,7 @@ def test_a_neighbour_keeps_its_address_until_it_leaves(
         for address in taken if kind == "floating" else ():
             await intent.floating.create(office.id, address=address, port=end.name)
 
-    with lab.outside.machine("printer", f"{SPARE_V4}/24", f"{SPARE_V6}/64"):
+    with outside_machine(lab.outside, "printer", f"{SPARE_V4}/24", f"{SPARE_V6}/64"):
         wait_until(lambda: lab.outside.ping(SPARE_V6, count=1).lost == 0, "the neighbour is there")
         with Wire(lab.outside.namespace, BRIDGE) as wire:
             lab.frontend.run(take)
@@ -180,7 +181,7 @@ def test_a_host_takes_another_address_when_a_neighbour_begins_to_use_its_own(
     end = behind.endpoint("h1")
     wait_leads_out(end)
     assert is_answered(lab, V4)
-    with lab.outside.machine("printer", f"{V4}/24") as printer:
+    with outside_machine(lab.outside, "printer", f"{V4}/24") as printer:
         Pinger(printer, ["203.0.113.1"], interval_s=0.02).run(count=1, wait_s=0.1)
         wait_until(
             lambda: (exit := exit_of(lab, "h1", office)) and exit.address(4) == NEXT_V4, "h1 gives way"

@@ -25,6 +25,7 @@ from tests.lab.outside.north_south import (
     wait_path_mtu,
 )
 from tests.lab.outside.ways import external
+from tests.support.outside import forget_neighbours, outside_machine
 from tests.support.tiers import flaky
 
 from plait.cli.session import Session
@@ -40,8 +41,8 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.host import OUTSIDE_LINK, UNDERLAY_LINK
 from plait.lab.lab import Lab
 from plait.lab.netns import ip_batch
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 from plait.model.policy import Protocol
@@ -294,7 +295,7 @@ def test_a_route_leads_by_a_machine_outside(lab: Lab, internet: Network) -> None
     end = tenant.endpoint(CLIENTS)
     add = {"next_hops": ["203.0.113.150"]}
     try:
-        with lab.outside.machine("detour", "203.0.113.150/24", "192.0.2.9/32"):
+        with outside_machine(lab.outside, "detour", "203.0.113.150/24", "192.0.2.9/32"):
             lab.frontend.run(lambda intent: intent.routes.add(tenant.router, "192.0.2.0/24", **add))
             wait_until(lambda: end.ping("192.0.2.9", count=1).lost == 0, "what is behind it answers")
     finally:
@@ -376,7 +377,7 @@ def test_when_the_first_dies_the_second_takes_over_within_a_second_and_gives_bac
         host.start_agent(lease_ttl_s=60)
     lab.wait_ready(*(host.name for host in others))
     assert all(each.wait_received(1 << 14) for each in carried)
-    lab.outside.forget_neighbours()  # They are asked for anew, and answered by whoever is first now.
+    forget_neighbours(lab.outside)  # They are asked for anew, and answered by whoever is first now.
     for end in ends:
         assert all(connects(lab, end, version) for version in VERSIONS)
     begun = [silent(lab, end, version) for end in ends for version in VERSIONS]
@@ -397,7 +398,7 @@ def test_when_the_first_dies_the_second_takes_over_within_a_second_and_gives_bac
     assert longest_s(pingers) <= 1
     assert all(each.wait_received(1 << 14) for each in carried)
     assert all(each.stop().whole for each in carried)
-    lab.outside.forget_neighbours()  # They are asked for anew, and answered by whoever is first now.
+    forget_neighbours(lab.outside)  # They are asked for anew, and answered by whoever is first now.
     for end in ends:
         assert all(connects(lab, end, version) for version in VERSIONS)
     assert lab.differences() == {}

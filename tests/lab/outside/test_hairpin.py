@@ -7,7 +7,7 @@ from tests.lab.outside.ways import Inside, exit_of, wait_leads_out
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V6
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.model.entities import Network
 
 pytestmark = pytest.mark.slow

@@ -8,6 +8,9 @@ import subprocess
 
 import pytest
 from tests.lab.outside.ways import Inside, wait_leads_out
+from tests.support.outside import add_gateway_address, outside_machine, remove_gateway_address
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.flows.pipeline import Table
 from plait.intent import Intent
@@ -18,8 +21,6 @@ from plait.lab.lab import Lab
 from plait.lab.netns import ip_batch
 from plait.lab.outside import BRIDGE as OUTSIDE
 from plait.lab.outside import FAR_V4, FAR_V6, GATEWAY_V4, GATEWAY_V6
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.resolution import Sender, encode_question
@@ -54,12 +55,12 @@ def ping_output(end: Endpoint, address: str) -> str:
 
 def test_the_first_packets_to_a_neighbour_wait_and_arrive(lab: Lab, a: Endpoint) -> None:
     more = "203.0.113.2/24", "2001:db8:ffff::2/64"
-    lab.outside.add_address(*more)
+    add_gateway_address(lab.outside, *more)
     try:
         for address in ("203.0.113.2", "2001:db8:ffff::2"):
             assert a.ping(address, count=3, interval_s=0.001).lost == 0
     finally:
-        lab.outside.remove_address(*more)
+        remove_gateway_address(lab.outside, *more)
     assert set(macs(lab.host("h1")).values()) == {GATEWAY_MAC}
     assert lab.differences() == {}
 
@@ -135,7 +136,7 @@ def test_a_route_leads_by_a_machine_outside_and_no_others_packets_do(
             await intent.routes.remove(inside.router.id, prefix)
 
     other = Inside(lab, inside.external)
-    with lab.outside.machine("detour", *addresses) as machine:
+    with outside_machine(lab.outside, "detour", *addresses) as machine:
         ip_batch([f"route add {inside.prefixes[1]} dev eth0"], namespace=machine)
         lab.frontend.run(add)
         try:

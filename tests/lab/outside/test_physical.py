@@ -14,15 +14,16 @@ from tests.lab.outside.ways import lead_network_out, lead_out
 from tests.lab.test_address_pairs import WIDE, impostures, is_imposture
 from tests.lab.test_trace import plait
 from tests.support.flowwatch import FlowWatch
+from tests.support.outside import outside_machine
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.intent import Intent, IntentError
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import PHYSICAL, plait_command
 from plait.lab.lab import Lab
+from plait.lab.pinger import Pinger
 from plait.lab.switch import run
-from plait.lab.traffic import crafted
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.entities import Ipv6Mode, Network
 from plait.model.policy import Direction
@@ -67,7 +68,9 @@ def b(lab: Lab, office: Network) -> Iterator[Endpoint]:
 @pytest.fixture(scope="module")
 def machine(lab: Lab) -> Iterator[str]:
     """The namespace of a machine in the same VLAN."""
-    with lab.outside.machine("printer", f"{MACHINE_V4}/24", f"{MACHINE_V6}/64", vlan=VLAN) as namespace:
+    with outside_machine(
+        lab.outside, "printer", f"{MACHINE_V4}/24", f"{MACHINE_V6}/64", vlan=VLAN
+    ) as namespace:
         yield namespace
 
 
@@ -119,7 +122,7 @@ def test_why_and_trace_from_outside_pass_when_a_machine_reaches_an_endpoint(
 def test_two_vlans_with_equal_addresses_stay_apart(lab: Lab, a: Endpoint, machine: str) -> None:
     """The machine of the other VLAN has the same address, and none of them hears of the other."""
     address = f"{MACHINE_V4}/24"
-    with lab.outside.machine("stranger", address, vlan=VLAN + 1) as stranger:
+    with outside_machine(lab.outside, "stranger", address, vlan=VLAN + 1) as stranger:
         assert answers(a.namespace, MACHINE_V4)
         assert not answers(stranger, a.v4)
 
@@ -302,7 +305,7 @@ def test_a_gateway_there_answers_for_itself_and_leads_on(lab: Lab, office: Netwo
     end = lab.endpoint("office-e", network=office.id, host="h1")
     lead_out(end)
     try:
-        with lab.outside.machine("gateway", "10.100.0.1/24", f"{beyond}/32", vlan=VLAN):
+        with outside_machine(lab.outside, "gateway", "10.100.0.1/24", f"{beyond}/32", vlan=VLAN):
             for address in ("10.100.0.1", beyond):
                 assert answers(end.namespace, address)
     finally:

@@ -19,16 +19,18 @@ from tests.lab.outside.north_south import (
 from tests.lab.outside.north_south import published as published_port
 from tests.lab.outside.ways import Inside, exit_of, wait_leads_out
 from tests.lab.services.handshakes import Handshake, resets_sent
+from tests.support.traffic.datagrams import ask
+from tests.support.traffic.storm import Storm
 
 from plait.intent import Intent
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab import netns
-from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, Client, Storm, ask, connect, family_of
+from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, Client, connect, family_of
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
+from plait.lab.streams import TcpStream
 from plait.lab.switch import run
-from plait.lab.traffic.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 from plait.model.policy import Action, Protocol

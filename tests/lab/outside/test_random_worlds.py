@@ -11,6 +11,7 @@ import pytest
 from tests.lab.outside.north_south import forget_sizes
 from tests.lab.outside.ways import lead_out
 from tests.lab.random_worlds import ROUTED_V6, SEEDS, Machine, Stage, judge, stage
+from tests.support.outside import add_on_link, forget_neighbours, outside_machine, outside_router
 
 from plait.intent import Intent
 from plait.lab import netns
@@ -57,13 +58,15 @@ def staged(lab: Lab, internet: Network) -> Iterator[Stage]:
             stack.callback(beside[-1].delete)
             lead_out(beside[-1])
         places = {vlan: with_lengths(f"{v4}1", f"{v6}1") for vlan, (v4, v6) in VLANS.items()}
-        router = stack.enter_context(outside.between("joining", {None: with_lengths(*ROUTER), **places}))
+        router = stack.enter_context(
+            outside_router(outside, "joining", {None: with_lengths(*ROUTER), **places})
+        )
         route_by(router, GATEWAY_V4, GATEWAY_V6)
         for v4, v6 in VLANS.values():
             for prefix, hop in zip(with_lengths(f"{v4}0", v6), ROUTER, strict=True):
                 outside.run("ip", "route", "add", prefix, "via", hop)
                 stack.callback(outside.run, "ip", "route", "del", prefix)
-        printer = stack.enter_context(outside.machine("unknown", *with_lengths(*PRINTER), vlan=161))
+        printer = stack.enter_context(outside_machine(outside, "unknown", *with_lengths(*PRINTER), vlan=161))
         route_by(printer, *(f"{each}1" for each in VLANS[161]))
         others = [Machine("printer", printer, PRINTER, is_port=False)]
         yield stack.enter_context(stage(lab, internet, outside.far, beside=beside, others=others))
@@ -75,11 +78,11 @@ def test_why_agrees_with_packets_by_uplinks(staged: Stage, seed: int) -> None:
     # Addresses outside get other MACs in each world.
     for each in staged.machines:
         netns.ip_batch(["neigh flush all"], namespace=each.namespace)
-    outside.forget_neighbours()
+    forget_neighbours(outside)
     # The gateway's redirects are in the same cache.
     forget_sizes(staged.ends["p0"].namespace)
     with ExitStack() as stack:
         for prefix in ROUTED_V6 if has_routes_back else ():
-            outside.add_on_link(prefix)
+            add_on_link(outside, prefix)
             stack.callback(outside.run, "ip", "route", "del", prefix, "dev", BRIDGE)
         judge(staged, seed, has_routes_back=has_routes_back)

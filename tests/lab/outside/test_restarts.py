@@ -21,7 +21,7 @@ from tests.support.flowwatch import FlowWatch
 from plait.flows.zones import nat_zone
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 

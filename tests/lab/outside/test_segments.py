@@ -13,6 +13,7 @@ import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.outside.ways import lead_network_out, lead_out
 from tests.lab.test_trace import plait
+from tests.support.outside import outside_machine, outside_router
 
 from plait.intent import Intent, IntentError
 from plait.lab import netns
@@ -80,7 +81,7 @@ def ends(lab: Lab, routed: Network) -> Iterator[dict[str, Endpoint]]:
 def spine(lab: Lab) -> Iterator[str]:
     """Put a router there that is the gateway of both racks; yields its namespace."""
     gateways = {vlan: (f"10.{vlan}.0.1/24", f"fd00:{vlan}::1/64") for vlan in VLANS.values()}
-    with lab.outside.between("spine", gateways) as namespace:
+    with outside_router(lab.outside, "spine", gateways) as namespace:
         yield namespace
 
 
@@ -113,13 +114,13 @@ def test_endpoints_of_a_rack_reach_each_other_and_those_of_another_by_its_router
 
 @pytest.mark.slow
 def test_a_rack_gets_another_vlan(lab: Lab, routed: Network, ends: dict[str, Endpoint]) -> None:
-    with lab.outside.machine("printer", "10.100.0.200/24", vlan=110):
+    with outside_machine(lab.outside, "printer", "10.100.0.200/24", vlan=110):
         assert not ends["h1"].reaches("10.100.0.200")
         lab.frontend.run(lambda on: on.networks.set(routed.id, segments=("rack1/110", "rack2/200")))
         for host in ("h1", "h3"):
             wait_until(lambda end=ends[host]: end.reaches("10.100.0.200"), f"{host} is in the new VLAN")
     lab.frontend.run(lambda on: on.networks.set(routed.id, segments=routed.segments))
-    with lab.outside.machine("scanner", "10.100.0.201/24", vlan=100):
+    with outside_machine(lab.outside, "scanner", "10.100.0.201/24", vlan=100):
         wait_until(lambda: ends["h1"].reaches("10.100.0.201"), "it is in the former VLAN again")
 
 
@@ -187,7 +188,7 @@ def test_joined_segments_are_one_network_with_floating_addresses_on_every_host(l
     try:
         lead_out(hidden)
         assert not one.reaches(other.v4)
-        with lab.outside.between("joint", {101: (), 201: ()}) as joint:
+        with outside_router(lab.outside, "joint", {101: (), 201: ()}) as joint:
             # The lab's own bridge knows no VLANs, and would see the same MACs in both.
             netns.ip_batch([f"link set {BRIDGE} type bridge ageing_time 0"], namespace=lab.outside.namespace)
             bridge = ["link add joint type bridge", "link set joint up"]

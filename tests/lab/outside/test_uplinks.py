@@ -3,12 +3,13 @@
 import json
 import re
 
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
+
 from plait.lab.host import BRIDGE, OUTSIDE_BRIDGE, OUTSIDE_LINK, PHYSICAL, LabHost, plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import BRIDGE as OUTSIDE
 from plait.lab.outside import FAR_V4, FAR_V6
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.wire.internet import ETH_EXPERIMENTAL
 

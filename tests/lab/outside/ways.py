@@ -3,6 +3,8 @@
 from ipaddress import ip_interface
 from itertools import count
 
+from tests.support.outside import add_on_link
+
 from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import PHYSICAL
@@ -77,7 +79,7 @@ def lead_network_out(lab: Lab, network: Network, to: Network, *, v6: V6Way = V6W
 
     router, prefixes = lab.frontend.run(make)
     if v6 is V6Way.ROUTED:
-        lab.outside.add_on_link(*prefixes)
+        add_on_link(lab.outside, *prefixes)
     return router
 
 

@@ -8,10 +8,11 @@ import pytest
 from tests.lab.chains.conftest import Place
 from tests.lab.chains.test_chains import NOBODY, PROBE_MS, both_ways
 from tests.lab.routing.conftest import wait_reaches
+from tests.support.traffic.datagrams import ask
+from tests.support.traffic.wire import Wire
 
-from plait.lab.answering import UDP_PORT, ask, client_socket
+from plait.lab.answering import UDP_PORT, client_socket
 from plait.lab.endpoint import Endpoint
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.chains import Mode, OnFailure
 from plait.model.policy import Action

@@ -7,8 +7,8 @@ from tests.lab.chains.conftest import Place
 from tests.lab.fast_path.test_disabled import Talk, talking
 from tests.lab.fast_path.test_mirrors import COUNT, arrives, copies_of, is_collected, mirrored
 from tests.lab.routing.conftest import VERSIONS
+from tests.support.traffic.wire import Wire
 
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow

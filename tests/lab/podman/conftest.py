@@ -12,7 +12,7 @@ from tests.lab.frontends.runtimes import root_of_containers
 from tests.lab.outside.ways import external
 from tests.lab.podman.machine import ROOT, Podman
 
-from plait.lab.daemons.image import PAGE
+from plait.lab.image import PAGE
 from plait.lab.lab import Lab
 from plait.model.entities import Network
 

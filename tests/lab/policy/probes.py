@@ -7,11 +7,12 @@ import socket
 import struct
 from collections.abc import Callable, Iterator
 
+from tests.support.traffic import crafted
+from tests.support.traffic.datagrams import UdpEcho, udp_ask
+from tests.support.traffic.wire import Wire
+
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
-from plait.lab.traffic import crafted
-from plait.lab.traffic.streams import UdpEcho, udp_ask
-from plait.lab.traffic.wire import Wire
 
 PATIENCE_S = 0.4
 """How long an answer may take until it counts as none."""

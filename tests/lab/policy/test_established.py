@@ -13,7 +13,7 @@ from tests.lab.policy.probes import PATIENCE_S, address_of, connected, ping, tcp
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 

@@ -8,13 +8,13 @@ import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.policy.conftest import MakeGroup, MakeRule, removed
 from tests.lab.policy.probes import address_of, udp
+from tests.support.traffic import crafted
+from tests.support.traffic.datagrams import UdpEcho
+from tests.support.traffic.wire import Wire
 
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.streams import UdpEcho
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 

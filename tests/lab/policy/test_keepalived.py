@@ -9,9 +9,9 @@ from tests.lab.assignment.clients import Client
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.policy.conftest import MakeGroup
 from tests.lab.test_address_pairs import V4, V6, pair_of
+from tests.support.traffic.wire import Wire
 
 from plait.lab.endpoint import Endpoint
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow

@@ -11,7 +11,7 @@ from tests.unit.manifest.stores import apply, export
 from plait.intent import Intent
 from plait.intent.policy.barriers import wait_for_members
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 
 pytestmark = pytest.mark.slow
 

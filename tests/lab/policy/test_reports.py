@@ -8,12 +8,12 @@ import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.policy.conftest import MakeGroup, MakeRule
 from tests.lab.policy.probes import PATIENCE_S, address_of, tcp, udp
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.lab import netns
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Logged, Protocol, Rule
 

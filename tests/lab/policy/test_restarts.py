@@ -12,8 +12,8 @@ from tests.support.flowwatch import FlowWatch
 from plait.intent import PortSpec
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.policy import Direction, Protocol
 

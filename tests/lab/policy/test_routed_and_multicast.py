@@ -7,12 +7,12 @@ from tests.lab.conftest import MakeEndpoint, MakeNetwork
 from tests.lab.policy.conftest import MakeGroup, MakeRule, removed
 from tests.lab.policy.probes import PATIENCE_S, connected, ping, tcp, udp
 from tests.lab.routing.conftest import Routed, wait_reaches
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 

@@ -10,7 +10,7 @@ from tests.lab.policy.probes import PROBES, address_of, connected, ping, raw, sc
 
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 

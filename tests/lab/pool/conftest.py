@@ -9,7 +9,7 @@ from tests.lab.conftest import lab_name
 from tests.support.flowwatch import FlowWatch
 
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 
 DRIVEN = ("h1", "h2")

@@ -11,7 +11,7 @@ from tests.lab.outside.ways import exit_of, external
 from tests.lab.pool.conftest import DRIVEN
 
 from plait.intent import audit
-from plait.lab.daemons.engine import start_engines
+from plait.lab.engine import start_engines
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6

@@ -10,13 +10,14 @@ from tests.lab.direct.conftest import wait_direct, watching
 from tests.lab.pool.conftest import DRIVEN, GATEWAYS, at_rest, mixed, undisturbed
 from tests.support import direct
 from tests.support.flowwatch import FlowWatch
+from tests.support.traffic.datagrams import ask
 
 from plait.lab import netns
-from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, ask, connect
+from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, connect
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
+from plait.lab.streams import TcpStream
 from plait.lab.switch import run
-from plait.lab.traffic.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import TransportChoice
 

@@ -5,11 +5,11 @@ import re
 
 import pytest
 from tests.lab.routing.conftest import VERSIONS, Routed, address, gateways, wait_reaches
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow

@@ -8,8 +8,8 @@ from tests.lab.routing.conftest import VERSIONS, Routed, address, gateways, wait
 from tests.support.flowwatch import FlowWatch
 
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.model.entities import Transport
 
 AGENT = "h1"

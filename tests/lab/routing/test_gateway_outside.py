@@ -11,7 +11,7 @@ from tests.lab.routing.conftest import Routed
 from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 from plait.model.entities import Network
 
 GATEWAYS = {4: "192.0.2.1", 6: "2001:db8::1"}

@@ -9,12 +9,12 @@ from tests.lab.conftest import lab_name
 from tests.lab.routing.conftest import Routed, wait_reaches
 from tests.lab.routing.test_trace_and_why import plait
 from tests.lab.test_memberships import GROUPS, PORT, buckets, joined
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
 
 from plait.flows.pipeline import Table
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.policy import Direction, Protocol
 from plait.model.routers import Router

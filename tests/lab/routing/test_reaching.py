@@ -5,6 +5,7 @@ from ipaddress import ip_address
 
 import pytest
 from tests.lab.routing.conftest import VERSIONS, Routed, address, gateways, wait_loses, wait_reaches
+from tests.support.traffic.capture import Capture
 from tests.support.traffic.tunnelled import carried
 
 from plait.flows.address_numbers import link_local_number, mac_number
@@ -103,7 +104,7 @@ def test_no_packet_of_a_routed_flow_visits_a_third_host(
     lab: Lab, ends: list[Endpoint], networks: tuple[Network, Network], version: int
 ) -> None:
     one, _, far = ends
-    capture = lab.capture()
+    capture = Capture.start(lab)
     assert one.ping(address(far, version), count=20).lost == 0
     seen = {host: list(carried(file.read_bytes())) for host, file in capture.stop().items()}
     vnis = {network.vni for network in networks}

@@ -5,11 +5,11 @@ from collections.abc import Iterable
 import pytest
 from tests.lab.routing.conftest import VERSIONS, Routed, address, gateways, wait_loses, wait_reaches
 from tests.lab.spreading import CLIENTS, listening, spread
+from tests.support.traffic.datagrams import UdpEcho, udp_ask
 
 from plait.flows.pipeline import Table
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import CommandError
-from plait.lab.traffic.streams import UdpEcho, udp_ask
 from plait.lab.waiting import wait_until
 from plait.model.entities import Transport
 

@@ -9,12 +9,14 @@ from tests.lab.failures.restarting import outlived
 from tests.lab.routing.conftest import VERSIONS
 from tests.lab.services.conftest import STREAM_PORT, MakeService, Place, address
 from tests.support.flowwatch import FlowWatch
+from tests.support.traffic.datagrams import ask
+from tests.support.traffic.storm import Storm
 
-from plait.lab.answering import Storm, ask, client_socket, connect
+from plait.lab.answering import client_socket, connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import LabHost
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.services import Service
 

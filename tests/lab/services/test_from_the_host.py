@@ -11,12 +11,13 @@ from types import SimpleNamespace
 import pytest
 from tests.lab.routing.conftest import VERSIONS
 from tests.lab.services.conftest import MakeService, Place, address
+from tests.support.traffic.datagrams import ask
 
 from plait.agent.api.calls import CallFailed
 from plait.frontends.host_networks import GROUP, interface_of
 from plait.intent import Intent
 from plait.lab import netns
-from plait.lab.answering import TCP_PORT, Client, ask, client_socket, connect, family_of
+from plait.lab.answering import TCP_PORT, Client, client_socket, connect, family_of
 from plait.lab.host import LabHost
 from plait.lab.waiting import wait_until
 from plait.model.entities import Port

@@ -7,11 +7,12 @@ import pytest
 from tests.lab.policy.probes import PROTO_SCTP, address_of, new_tag, sctp_opening
 from tests.lab.routing.conftest import VERSIONS
 from tests.lab.services.conftest import PORTS, MakeService, Place, address
+from tests.support.traffic import crafted
+from tests.support.traffic.datagrams import ask
+from tests.support.traffic.wire import Wire
 
-from plait.lab.answering import ask, connect
+from plait.lab.answering import connect
 from plait.lab.endpoint import Endpoint
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.model.policy import Protocol
 from plait.model.services import Affinity, ServicePort

@@ -7,12 +7,13 @@ from itertools import count
 import pytest
 from tests.lab.routing.conftest import VERSIONS, wait_reaches
 from tests.lab.services.conftest import STREAM_PORT, MakeService, Place, address
+from tests.support.traffic.datagrams import ask
 
 from plait.intent import Intent
 from plait.lab import netns
-from plait.lab.answering import TCP_PORT, ask, client_socket, connect, family_of
+from plait.lab.answering import TCP_PORT, client_socket, connect, family_of
 from plait.lab.endpoint import Endpoint
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 from plait.model.services import ServicePort

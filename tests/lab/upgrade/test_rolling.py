@@ -12,13 +12,14 @@ from tests.earlier import unpack
 from tests.lab.conftest import lab_name
 from tests.lab.routing.conftest import wait_reaches
 from tests.support.daemons import gobgp
+from tests.support.traffic.datagrams import UdpEcho, udp_ask
 
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import AS_INSTALLED, LabHost, plait_command
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
-from plait.lab.traffic.streams import TcpStream, UdpEcho, udp_ask
+from plait.lab.pinger import Pinger
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.net import links
 

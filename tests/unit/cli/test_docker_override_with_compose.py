@@ -13,7 +13,7 @@ import pytest
 from tests.support.tiers import sized
 
 from plait.compose.override import plait_name
-from plait.lab.daemons.engine import COMPOSE
+from plait.lab.engine import COMPOSE
 
 from .test_docker_override import ONE, SHOP
 

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.support.daemons.etcd import EtcdServer
 
 from plait.intent import Intent, audit
-from plait.lab.daemons.etcd import EtcdServer
 from plait.store.open import open_store
 
 pytestmark = pytest.mark.slow

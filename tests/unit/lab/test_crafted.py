@@ -5,8 +5,8 @@ import struct
 import subprocess
 
 import pytest
+from tests.support.traffic import crafted
 
-from plait.lab.traffic import crafted
 from plait.wire.internet import checksum
 
 A, B = ("02:00:00:00:00:0a", "10.0.0.1"), ("02:00:00:00:00:0b", "10.0.0.2")

@@ -4,10 +4,10 @@ import ipaddress
 import struct
 
 import pytest
+from tests.support.traffic import crafted
 from tests.support.traffic.tunnelled import Kind, carried, frames, tally
 
 from plait.lab.errors import LabError
-from plait.lab.traffic import crafted
 from plait.model.entities import Transport
 
 A, B = ("02:00:00:00:00:0a", "10.0.0.1"), ("02:00:00:00:00:0b", "10.0.0.2")

@@ -5,8 +5,8 @@ from contextlib import suppress
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.traffic import crafted
 
-from plait.lab.traffic import crafted
 from plait.wire.announcement import Announcement, decode_announcement, encode_announcement
 from plait.wire.errors import MalformedMessage
 

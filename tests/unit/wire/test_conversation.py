@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
+from tests.support.traffic import crafted
 
-from plait.lab.traffic import crafted
 from plait.wire.conversation import Conversation, decode_any, decode_conversation
 from plait.wire.errors import MalformedMessage
 

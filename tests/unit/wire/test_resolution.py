@@ -5,8 +5,8 @@ import random
 from collections.abc import Callable
 
 import pytest
+from tests.support.traffic import crafted
 
-from plait.lab.traffic import crafted
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.errors import MalformedMessage
 from plait.wire.resolution import Answer, Sender, decode_answer, decode_question, encode_question

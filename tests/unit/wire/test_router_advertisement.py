@@ -6,8 +6,8 @@ from ipaddress import IPv6Address, IPv6Network
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.traffic import crafted
 
-from plait.lab.traffic import crafted
 from plait.wire.errors import MalformedMessage
 from plait.wire.internet import checksum
 from plait.wire.router_advertisement import (

@@ -14,7 +14,7 @@ from plait.lab.demo import demo_outside, demo_project
 from plait.lab.demo.demo_stage import Check, Stage
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.lab.traffic.pinger import Pinger
+from plait.lab.pinger import Pinger
 
 SUBNETS = ("10.0.0.0/24", "fd00:10::/64")
 HOSTS = ("h1", "h2", "h3")

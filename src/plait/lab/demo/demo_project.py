@@ -6,7 +6,7 @@ from functools import partial
 from plait.lab.demo.demo_stage import Check, Stage
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError
-from plait.lab.traffic.streams import TcpStream
+from plait.lab.streams import TcpStream
 from plait.lab.waiting import WaitedInVain, wait_until
 
 SUBNETS = {"web": ("10.1.0.0/24", "fd00:1::/64"), "db": ("10.2.0.0/24", "fd00:2::/64")}

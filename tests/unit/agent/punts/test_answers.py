@@ -5,6 +5,7 @@ from collections.abc import Iterable
 
 import msgspec
 import pytest
+from tests.support.traffic import crafted
 
 from plait.agent.engine import Engine
 from plait.agent.punts.claims import Claims
@@ -15,7 +16,6 @@ from plait.agent.punts.punted import Punted
 from plait.agent.punts.router_advertisements import RouterAdvertisements
 from plait.agent.punts.view_cache import ViewCache
 from plait.flows.punt import Punt
-from plait.lab.traffic import crafted
 from plait.model.entities import (
     AddressPair,
     Endpoint,

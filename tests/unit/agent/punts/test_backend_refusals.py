@@ -3,11 +3,11 @@
 import struct
 
 import pytest
+from tests.support.traffic import crafted
 
 from plait.agent.punts import refusals
 from plait.agent.punts.punted import Punted
 from plait.agent.punts.refusals import BackendRefusals
-from plait.lab.traffic import crafted
 from plait.wire.errors import MalformedMessage
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST
 

@@ -5,6 +5,7 @@ from ipaddress import IPv6Address
 import msgspec
 import pytest
 from structlog.testing import capture_logs
+from tests.support.traffic import crafted
 
 from plait.agent.engine import Engine
 from plait.agent.punts.claims import Claims
@@ -12,7 +13,6 @@ from plait.agent.punts.learning import AT_ONCE, MAX_ADDRESSES, Learning
 from plait.agent.punts.new_senders import NewSenders
 from plait.agent.punts.port_security import RefusedSenders
 from plait.agent.punts.punted import Punted
-from plait.lab.traffic import crafted
 from plait.model.entities import (
     AddressPair,
     Endpoint,

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from ipaddress import IPv6Address, ip_address
 
 import pytest
+from tests.support.traffic import crafted
 from tests.unit.agent.scene import running, until
 
 from plait.agent.engine import Engine
@@ -14,7 +15,6 @@ from plait.agent.punts.punted import Punted
 from plait.agent.punts.uplink_announcements import UplinkAnnouncements
 from plait.agent.punts.uplink_neighbours import UplinkNeighbours
 from plait.flows.punt import Punt
-from plait.lab.traffic import crafted
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.external import Exit, FloatingAddress, RouterGateway, V6Way
 from plait.model.routers import Router, RouterInterface

@@ -4,12 +4,12 @@ from typing import Any
 
 import pytest
 from structlog.testing import capture_logs
+from tests.support.traffic import crafted
 
 from plait.agent.engine import Engine
 from plait.agent.punts.policy_log import PolicyLog
 from plait.agent.punts.punted import Punted
 from plait.flows.pipeline import Table
-from plait.lab.traffic import crafted
 from plait.model.entities import Port
 from plait.model.policy import Action, Direction, Rule
 from plait.model.view.records import Attachment, Change

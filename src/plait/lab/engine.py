@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import Any
 
 from plait.lab import netns
-from plait.lab.daemons.image import IMAGE, write_image
 from plait.lab.errors import LabError
 from plait.lab.host import LabHost
+from plait.lab.image import IMAGE, write_image
 from plait.lab.processes import Process, spawn
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until

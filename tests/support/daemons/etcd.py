@@ -5,22 +5,13 @@ import signal
 import socket
 import subprocess
 from collections.abc import Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 from plait.lab.errors import LabError
+from plait.lab.recipes import ServerTls
 from plait.lab.waiting import wait_until
 
 _SERVES = re.compile(rb"serving (insecure )?client")
-
-
-@dataclass(frozen=True, slots=True)
-class ServerTls:
-    """PEM files of the server; with `client_ca`, clients need a certificate that this CA signed."""
-
-    cert: Path
-    key: Path
-    client_ca: Path | None = None
 
 
 class EtcdServer:

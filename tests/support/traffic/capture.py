@@ -3,16 +3,18 @@
 import os
 import re
 import signal
-from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from tests.support.traffic import crafted
+from tests.support.traffic.wire import Wire
+
 from plait.lab.errors import LabError, require
-from plait.lab.journal import Journal
+from plait.lab.fabric import BRIDGE
+from plait.lab.host import UNDERLAY_LINK
+from plait.lab.lab import Lab
 from plait.lab.processes import Process, spawn
-from plait.lab.traffic import crafted
-from plait.lab.traffic.wire import Wire
 from plait.lab.waiting import wait_until
 from plait.wire.internet import ETH_EXPERIMENTAL
 
@@ -28,28 +30,17 @@ class Capture:
     _fabric: tuple[str, str]
 
     @classmethod
-    def start(
-        cls,
-        namespaces: Mapping[str, str],
-        *,
-        link: str,
-        fabric: tuple[str, str],
-        directory: Path,
-        journal: Journal,
-    ) -> "Capture":
-        """Start tcpdump on `link` in every namespace (by host) and wait until all of them listen.
-
-        `fabric` is the namespace and the bridge that all those links connect to.
-        """
+    def start(cls, lab: Lab, *hosts: str) -> "Capture":
+        """Start tcpdump on the underlay links of `hosts` (all without any), and wait until all listen."""
         require("tcpdump")
         running = {}
-        for host, namespace in namespaces.items():
-            number = len(list(directory.glob(f"{host}-*.pcap")))
-            file = directory / f"{host}-{number}.pcap"
+        for host in hosts or lab.hosts:
+            number = len(list(lab.directory.glob(f"{host}-*.pcap")))
+            file = lab.directory / f"{host}-{number}.pcap"
             command = [
                 "tcpdump",
                 "-i",
-                link,
+                UNDERLAY_LINK,
                 "-w",
                 str(file),
                 "-U",
@@ -63,15 +54,15 @@ class Capture:
             process = spawn(
                 command,
                 name=f"{host}/tcpdump",
-                journal=journal.path,
+                journal=lab.journal.path,
                 log=file.with_suffix(".log"),
-                namespace=namespace,
+                namespace=lab.host(host).namespace,
             )
             running[host] = (process, file)
         for host, (_, file) in running.items():
             log = file.with_suffix(".log")
             wait_until(lambda log=log: "listening on" in log.read_text(), f"tcpdump listens on {host}")  # type: ignore[misc]
-        return cls(running, fabric)
+        return cls(running, (lab.settings.fabric, BRIDGE))
 
     def stop(self) -> dict[str, Path]:
         """End the capture; the pcap file of every host. Raises LabError if the kernel dropped packets.

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from plait.lab.daemons.etcd import ServerTls
 from plait.lab.errors import LabError
 from plait.store.url import Address
 
@@ -22,6 +21,15 @@ NATS_RIGHTS = 'publish: ["plait.plait", "plait.plait.*", "$JS.API.>", "$JS.FC.>"
 _ZOOKEEPER = Path("/usr/share/java/zookeeper.jar")
 _NOT_ROOT = ("unshare", "--user", "--map-user=65534", "--map-group=65534", "--ipc", "--")
 """PostgreSQL refuses root. So it sees another user, and its shared memory ends with it."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServerTls:
+    """PEM files of the server; with `client_ca`, clients need a certificate that this CA signed."""
+
+    cert: Path
+    key: Path
+    client_ca: Path | None = None
 
 
 @dataclass(frozen=True, slots=True)

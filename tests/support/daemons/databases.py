@@ -1,26 +1,24 @@
 """Database servers on the loopback address, on free ports, in a directory, ended by their pids."""
 
-import asyncio
 import os
 import signal
 import socket
 import subprocess
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Self
 from urllib.parse import quote, urlencode
 
-from plait.lab.daemons.etcd import ServerTls, free_ports
-from plait.lab.databases.recipes import RECIPES, USER, Member, sentinel
-from plait.lab.errors import LabError
-from plait.lab.waiting import WaitedInVain, wait_until
-from plait.store.api import StoreError
-from plait.store.open import TLS_SUFFIX, open_store
+from tests.support.daemons.etcd import free_ports
 
-START_TIMEOUT_S = 120
+from plait.lab.errors import LabError
+from plait.lab.recipes import RECIPES, USER, Member, ServerTls, sentinel
+from plait.lab.storage import START_TIMEOUT_S, wait_served
+from plait.lab.waiting import wait_until
+from plait.store.open import TLS_SUFFIX
+
 _HOST = "127.0.0.1"
 
 
@@ -123,26 +121,3 @@ class Deployment:
     def kill(self) -> None:
         for server in (*self.sentinels, *self.servers):
             server.kill()
-
-
-def wait_served(url: str) -> None:
-    """Wait until the store takes a commit. Raises LabError with the last reason."""
-    reasons: list[StoreError] = []
-
-    async def serves() -> bool:
-        store = open_store(url)
-        try:
-            await store.commit([], [])
-        except StoreError as error:
-            reasons.append(error)
-            return False
-        finally:
-            await store.close()
-        return True
-
-    # The caller's thread may have an event loop.
-    with ThreadPoolExecutor(1) as thread:
-        try:
-            wait_until(lambda: thread.submit(asyncio.run, serves()).result(), url, timeout_s=START_TIMEOUT_S)
-        except WaitedInVain:
-            raise LabError(f"the store does not serve: {reasons[-1]}") from None

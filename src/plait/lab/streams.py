@@ -1,14 +1,12 @@
 """TCP and UDP between two namespaces, counted at both ends."""
 
-import ipaddress
-import select
 import socket
 import threading
 import time
 from dataclasses import dataclass
-from types import TracebackType
 
 from plait.lab import netns
+from plait.lab.answering import family_of
 from plait.lab.errors import LabError
 
 
@@ -48,7 +46,7 @@ class TcpStream:
         connect_timeout_s: float = 5,
         behind: tuple[str, int] | None = None,
     ) -> None:
-        family = _family(address)
+        family = family_of(address)
         self._interval_s = interval_s
         self._chunk = bytes(chunk_bytes)
         self._sent = self._received = 0
@@ -57,7 +55,7 @@ class TcpStream:
         self._stopping = threading.Event()
         self._progress = threading.Condition()
         at = behind or (address, port)
-        listener = netns.inside(sink, lambda: socket.create_server(at, family=_family(at[0])))
+        listener = netns.inside(sink, lambda: socket.create_server(at, family=family_of(at[0])))
         with listener:
             listener.settimeout(connect_timeout_s)
             self._out = netns.inside(source, lambda: socket.socket(family, socket.SOCK_STREAM))
@@ -123,58 +121,3 @@ class TcpStream:
         with self._progress:
             self._errors.append(error)
             self._progress.notify_all()
-
-
-class UdpEcho:
-    """Answers every datagram to `address` with itself, while the block lasts."""
-
-    def __init__(self, namespace: str, address: str, *, port: int = 5002) -> None:
-        self._socket = netns.inside(namespace, lambda: _bound(address, port))
-        self._wake, self._woken = socket.socketpair()
-        self._thread = threading.Thread(target=self._answer, name="udp echo", daemon=True)
-
-    def __enter__(self) -> "UdpEcho":
-        self._thread.start()
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None
-    ) -> None:
-        self._wake.close()
-        self._thread.join()
-        self._woken.close()
-        self._socket.close()
-
-    def _answer(self) -> None:
-        while True:
-            readable, _, _ = select.select([self._socket, self._woken], [], [])
-            if self._woken in readable:
-                return
-            data, sender = self._socket.recvfrom(65535)
-            self._socket.sendto(data, sender)
-
-
-def udp_ask(
-    namespace: str, address: str, data: bytes, *, port: int = 5002, attempts: int = 3, wait_s: float = 1
-) -> bool:
-    """Send `data` to an echo; True if exactly it comes back. UDP may lose, so there are `attempts`."""
-    with netns.inside(namespace, lambda: socket.socket(_family(address), socket.SOCK_DGRAM)) as asking:
-        asking.settimeout(wait_s)
-        for _ in range(attempts):
-            try:
-                asking.sendto(data, (address, port))
-                if asking.recv(65535) == data:
-                    return True
-            except OSError:
-                continue
-    return False
-
-
-def _bound(address: str, port: int) -> socket.socket:
-    bound = socket.socket(_family(address), socket.SOCK_DGRAM)
-    bound.bind((address, port))
-    return bound
-
-
-def _family(address: str) -> socket.AddressFamily:
-    return socket.AF_INET6 if ipaddress.ip_address(address).version == 6 else socket.AF_INET

@@ -1,1 +1,0 @@
-"""Third-party daemons that run on a host of the lab or beside it: Docker and etcd."""

@@ -1,1 +1,0 @@
-"""Packets in and out of a namespace: sent at a known pace, made by hand, counted and captured."""
