@@ -33,7 +33,7 @@ from frame.record import Record
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint as Container
 from plait.wire.datagram import Datagram, encode_datagram
-from plait.wire.dhcp import Kind, Option, encode_message, encode_options
+from plait.wire.dhcp import DhcpMessageType, Option, encode_message, encode_options
 from plait.wire.internet import ETH_IPV4
 
 GOAL_PER_S = 5000
@@ -63,7 +63,7 @@ def request(mac: str, address: str) -> bytes:
             Option.HOST_NAME: b"bench",
         }
     )
-    message = encode_message(Kind.REQUEST, options, xid=bytes(4), mac=own, is_request=True)
+    message = encode_message(DhcpMessageType.REQUEST, options, xid=bytes(4), mac=own, is_request=True)
     return encode_datagram(Datagram(own, b"\xff" * 6, bytes(4), b"\xff" * 4, 68, 67, message))
 
 

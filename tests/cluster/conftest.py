@@ -11,10 +11,10 @@ import pytest
 from msgspec.structs import replace
 from tests.support.daemons.etcd import EtcdServer
 
-from plait.cluster import admission, certificates, conversation, etcd, joining, options, services
+from plait.cluster import admission, certificates, etcd, join_protocol, joining, options, services
 from plait.cluster.admission_service import Manager
+from plait.cluster.bootstrap import admit_first
 from plait.cluster.files import Files
-from plait.cluster.founding import admit_first
 from plait.cluster.tokens import Token
 from plait.lab.recipes import ServerTls
 from plait.model.codec import decode, encode
@@ -143,8 +143,8 @@ class Cluster:
         self._running.append(stack)
         while True:
             assert not serving.done(), serving.exception()
-            with suppress(conversation.NotAdmitted):
-                await conversation.authority(await self.token())
+            with suppress(join_protocol.NotAdmitted):
+                await join_protocol.authority(await self.token())
                 return
             await asyncio.sleep(0.01)
 

@@ -10,9 +10,9 @@ import pytest
 from msgspec import structs
 from tests.cluster.conftest import until
 
-from plait.cluster import admission, certificates, conversation, etcd, joining
-from plait.cluster.conversation import NotAdmitted
+from plait.cluster import admission, certificates, etcd, join_protocol, joining
 from plait.cluster.files import Files
+from plait.cluster.join_protocol import NotAdmitted
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.errors import InUse
 from plait.model.codec import encode
@@ -137,7 +137,7 @@ async def test_a_wrong_secret_is_refused_and_a_wrong_authority_gets_none(cluster
 @pytest.mark.slow
 async def test_a_clock_that_is_a_day_off_is_named(cluster, tmp_path, monkeypatch):
     token = await cluster.token()
-    monkeypatch.setattr(conversation, "time", SimpleNamespace(time=lambda: time.time() + 86400))
+    monkeypatch.setattr(join_protocol, "time", SimpleNamespace(time=lambda: time.time() + 86400))
     with pytest.raises(NotAdmitted, match="this host's clock is 1 day ahead of the manager's"):
         await joining.join(Files(tmp_path / "h1"), token, "h1")
 
@@ -152,7 +152,7 @@ async def test_a_host_that_joins_gets_the_mesh_of_the_cluster(cluster, tmp_path)
     chosen = structs.replace(before, mesh_port=7952, mesh_network="10.77.0.0/20")
     await cluster.store.commit([], [Put(keys.SETTINGS, encode(chosen))])
     assert await mesh_of("h2") == (7952, "10.77.0.0/20")
-    earlier = conversation.AskToJoin(
+    earlier = join_protocol.AskToJoin(
         secret=(await cluster.token()).secret, host="h3", request="", is_limited=True
     )
     with pytest.raises(admission.NotPermitted, match="older version of Plait"):

@@ -9,15 +9,15 @@ import pytest
 from plait.cluster import (
     addresses,
     certificates,
-    conversation,
+    join_protocol,
     joining,
     managing,
     options,
-    renewing,
+    renewal,
     services,
 )
-from plait.cluster.conversation import Admitted, AskForAuthority, AskToRenew, Authority, NotAdmitted
 from plait.cluster.files import Files
+from plait.cluster.join_protocol import Admitted, AskForAuthority, AskToRenew, Authority, NotAdmitted
 from plait.intent.cluster.encryption import switch_on
 from plait.model.mesh import Encryption
 from plait.store import keys
@@ -36,19 +36,19 @@ async def member(cluster, monkeypatch) -> Files:
 
 async def test_a_member_follows_when_encryption_is_switched_on_but_never_off(cluster, member, restarted):
     options.change(member, {"encryption": "wireguard"})
-    await renewing.renew(member, time.time())
+    await renewal.renew(member, time.time())
     assert (options.read(member)["encryption"], restarted) == ("wireguard", [])
     options.change(member, {"encryption": "off"})
     await switch_on(cluster.store, Encryption.MIGRATE)
-    await renewing.renew(member, time.time())
+    await renewal.renew(member, time.time())
     assert (options.read(member)["encryption"], restarted) == ("migrate", [services.AGENT])
 
 
 async def test_a_certificate_is_renewed_after_two_thirds_of_its_time(member, restarted):
     before, now = member.host.read(), time.time()
-    await renewing.renew(member, now + 59 * DAY_S)
+    await renewal.renew(member, now + 59 * DAY_S)
     assert (member.host.read(), restarted) == (before, [])
-    await renewing.renew(member, now + 61 * DAY_S)
+    await renewal.renew(member, now + 61 * DAY_S)
     after = member.host.read()
     assert after.key != before.key
     assert after.expires_at >= before.expires_at
@@ -61,7 +61,7 @@ async def test_a_certificate_is_renewed_after_two_thirds_of_its_time(member, res
 async def test_etcd_keeps_its_key_and_runs_on_when_its_certificate_is_renewed(cluster, restarted):
     files = cluster.files
     server, administrator = files.server.read(), files.administrator.read()
-    await renewing.renew(files, time.time() + 61 * DAY_S)
+    await renewal.renew(files, time.time() + 61 * DAY_S)
     assert files.server.read().key == server.key
     assert files.administrator.read().key != administrator.key
     assert services.ETCD not in restarted
@@ -90,7 +90,7 @@ async def test_an_open_store_reads_a_renewed_certificate_when_etcd_refuses_the_f
 async def test_a_manager_of_an_earlier_version_restarts_etcd_once_to_limit_its_peers(cluster, restarted):
     cluster.files.etcd_settings.write_text("ETCD_NAME=m1\n")
     for _ in range(2):
-        await renewing.renew(cluster.files, time.time())
+        await renewal.renew(cluster.files, time.time())
     assert restarted == [services.ETCD]
     assert cluster.files.etcd_settings.read_text().startswith(
         "ETCD_NAME=m1\nETCD_PEER_CERT_ALLOWED_HOSTNAME="
@@ -110,7 +110,7 @@ async def test_only_a_member_with_a_token_for_managers_gets_the_authority(cluste
     told = await joining.ask_any(member, AskForAuthority(managing.secret), Authority)
     assert told.key == cluster.files.authority.key.read_text()
     with pytest.raises(NotAdmitted, match="only members of the cluster may make this request"):
-        await conversation.ask(
+        await join_protocol.ask(
             "127.0.0.1",
             cluster.port,
             AskForAuthority(managing.secret),
@@ -126,7 +126,7 @@ async def test_a_member_can_not_pose_as_a_manager(cluster, member):
     port = server.sockets[0].getsockname()[1]
     trusted = cluster.authority
     with pytest.raises(NotAdmitted, match="has no valid certificate"):
-        await conversation.ask("127.0.0.1", port, AskToRenew(), Admitted, trusted=trusted)
+        await join_protocol.ask("127.0.0.1", port, AskToRenew(), Admitted, trusted=trusted)
     server.close()
 
 
@@ -141,7 +141,7 @@ async def test_garbage_costs_the_manager_nothing(cluster):
             answer = b""
         assert answer == b"" or b"refused" in answer
         writer.close()
-    assert await conversation.authority(await cluster.token())
+    assert await join_protocol.authority(await cluster.token())
 
 
 @pytest.mark.slow
@@ -158,6 +158,6 @@ async def test_a_new_manager_is_compared_with_the_oldest_etcd(cluster, monkeypat
 @pytest.mark.slow
 async def test_a_renewal_adds_the_source_of_a_new_route_to_the_certificate(cluster, restarted, monkeypatch):
     monkeypatch.setattr(addresses, "source_towards", {"127.0.0.1": "192.0.2.7"}.get)
-    await renewing.renew(cluster.files, time.time())
+    await renewal.renew(cluster.files, time.time())
     assert certificates.addresses(cluster.files.server.read().certificate) == ["127.0.0.1", "192.0.2.7"]
     assert services.ETCD not in restarted

@@ -5,10 +5,10 @@ import time
 
 import pytest
 
-from plait.cluster import admission, certificates, joining, options, renewing, services
-from plait.cluster.conversation import NotAdmitted
+from plait.cluster import admission, certificates, joining, options, renewal, services
+from plait.cluster.ca_rotation import replace
 from plait.cluster.files import Files
-from plait.cluster.replacing import replace
+from plait.cluster.join_protocol import NotAdmitted
 from plait.model.codec import encode
 from plait.model.membership import ClusterSettings
 from plait.store import keys
@@ -30,14 +30,14 @@ async def test_all_members_change_to_a_new_authority_and_forget_the_old_one(clus
         while not replacing.done():
             for files in (host, cluster.files):
                 restarted.clear()
-                await renewing.renew(files, time.time())
+                await renewal.renew(files, time.time())
                 if services.MANAGER in restarted:
                     await cluster.stop()
                     await cluster.start()
     await replacing
     # Members read the last change at their next turn.
     for files in (cluster.files, host):
-        await renewing.renew(files, time.time())
+        await renewal.renew(files, time.time())
     new = cluster.authority
     assert new != old
     assert host.authorities.read_text() == cluster.files.etcd_authorities.read_text() == new

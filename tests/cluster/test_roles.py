@@ -7,9 +7,9 @@ import pytest
 from tests.cluster.conftest import until
 from tests.contract.reach_clusters import endpoint
 
-from plait.cluster import admission, certificates, conversation, joining, leaving, renewing, services
+from plait.cluster import admission, certificates, join_protocol, joining, leaving, renewal, services
 from plait.cluster.admission import NotPermitted
-from plait.cluster.conversation import (
+from plait.cluster.join_protocol import (
     Admitted,
     AskForAuthority,
     AskToJoin,
@@ -147,7 +147,7 @@ async def test_an_earlier_cluster_gets_the_roles_while_a_host_writes(cluster, re
         await cluster.until_roles("m1", "manager")
         assert await writable(store, *OF_MANAGERS) == []
         assert await writable(store, keys.reach("n", "p", "h1")), "its agent may be an earlier one"
-        await renewing.renew(files, time.time())
+        await renewal.renew(files, time.time())
         await cluster.until_roles("h1", "member", "host:h1")
         working.cancel()
     # As an earlier version asks: the wider role does not return.
@@ -161,4 +161,4 @@ async def test_a_host_of_an_earlier_version_is_told_to_upgrade_before_it_joins(c
     request = certificates.request(certificates.new_key()).decode()
     question = AskToJoin(secret=(await cluster.token()).secret, host="h1", request=request)
     with pytest.raises(NotAdmitted, match="older version of Plait than this manager: upgrade it first"):
-        await conversation.ask("127.0.0.1", cluster.port, question, Admitted, trusted=cluster.authority)
+        await join_protocol.ask("127.0.0.1", cluster.port, question, Admitted, trusted=cluster.authority)

@@ -12,7 +12,7 @@ from tests.earlier import unpack
 from tests.lab.conftest import lab_name
 from tests.lab.failures.parting import misled
 
-from plait.cluster import options, renewing
+from plait.cluster import options, renewal
 from plait.cluster.files import Files
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
@@ -101,14 +101,14 @@ async def test_no_packet_is_lost_while_hosts_are_limited_one_by_one(
 
     with no_loss(one, two):
         await cluster.start()
-        await renewing.renew(new, time.time())
+        await renewal.renew(new, time.time())
         await cluster.until_roles("h2", "member", "host:h2")
     await asyncio.to_thread(endpoints_come_move_and_go, hosts)
 
     hosts.host("h1").kill_agent()
     await asyncio.to_thread(start_agent, hosts, old)
     with no_loss(one, two):
-        await renewing.renew(old, time.time())
+        await renewal.renew(old, time.time())
         await cluster.until_roles("h1", "member", "host:h1")
     await asyncio.to_thread(endpoints_come_move_and_go, hosts)
 

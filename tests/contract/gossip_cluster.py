@@ -5,10 +5,9 @@ from collections.abc import AsyncGenerator
 from functools import partial
 from pathlib import Path
 
-from plait.reach.gossip.options import GossipOptions
+from plait.reach.gossip.key_ring import KeyRing
+from plait.reach.gossip.options import GossipOptions, Timing
 from plait.reach.gossip.plane import GossipReach
-from plait.reach.gossip.ring import KeyRing
-from plait.reach.gossip.timing import Timing
 from plait.reach.hosts import HostEvent, HostsKnown
 
 KEY, ANOTHER_KEY = (KeyRing(keys=(digit * 64,)) for digit in "01")

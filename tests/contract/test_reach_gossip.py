@@ -13,9 +13,9 @@ from tests.support.stores import FaultyStore
 from plait.model.entities import LiveHost
 from plait.reach.api import Announced, InSync, Interest, ReachEvent, ReachUnavailable
 from plait.reach.gossip import plane as module
+from plait.reach.gossip.key_ring import rings
 from plait.reach.gossip.options import GossipOptions
 from plait.reach.gossip.plane import GossipReach
-from plait.reach.gossip.ring import rings
 from plait.reach.hosts import HostEvent, HostsKnown, HostUp, Living
 from plait.store.memory import MemoryStore
 

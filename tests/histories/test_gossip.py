@@ -12,7 +12,7 @@ from tests.support.gossip.history import play
 from tests.support.gossip.network import Clock, Weather
 
 from plait.reach.gossip.knowledge import Complete, Event
-from plait.reach.gossip.timing import Timing
+from plait.reach.gossip.options import Timing
 from plait.wire.gossip.messages import decode
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.support.openflow import delete_all_flows
 
 from plait.net import conntrack
 from plait.net.namespaces import inside
@@ -36,7 +37,6 @@ from plait.wire.openflow.framing import Framer, MessageType, frame
 from plait.wire.openflow.messages import ForeignGroupChange, Hello
 from plait.wire.openflow.mods import (
     FlowCommand,
-    FlowFlag,
     FlowMod,
     FlushConnections,
     FlushZone,
@@ -48,7 +48,6 @@ from plait.wire.openflow.mods import (
     MeterMod,
     OneWay,
     bucket,
-    delete_all_flows,
     drop_band,
 )
 from plait.wire.openflow.monitor import ForeignFlowChange
@@ -103,8 +102,6 @@ async def test_it_says_who_the_switch_is(bridge: Bridge) -> None:
 
     assert switch.features.n_tables == 254
     assert (await switch.describe()).hardware == "Open vSwitch"
-    assert [port.name for port in await switch.dump_ports()] == [bridge.name]
-    assert len(await switch.dump_tables()) == 254
     assert await switch.dump_meters() == []
 
 
@@ -151,7 +148,7 @@ async def test_after_a_refused_bundle_the_next_one_is_carried_out(bridge: Bridge
     for _ in range(20):
         assert len(await switch.commit([flow(1), NO_SUCH_GROUP])) == 1
     assert await switch.commit([flow(1)]) == []
-    assert (await switch.count_flows()).n_flows == 1
+    assert len(await switch.dump_flows()) == 1
 
 
 async def test_sent_plainly_the_good_ones_are_carried_out(bridge: Bridge) -> None:
@@ -176,7 +173,7 @@ async def test_many_commits_at_once_keep_apart(bridge: Bridge) -> None:
 
     for i, errors in enumerate(results[:-1]):
         assert [error.index for error in errors or ()] == ([50] if i % 3 == 0 else [])
-    assert (await switch.count_flows()).n_flows == 50 * sum(1 for i in range(12) if i % 3)
+    assert len(await switch.dump_flows()) == 50 * sum(1 for i in range(12) if i % 3)
 
 
 async def test_flows_are_found_by_cookie_and_table(bridge: Bridge) -> None:
@@ -189,7 +186,7 @@ async def test_flows_are_found_by_cookie_and_table(bridge: Bridge) -> None:
         (5, 0x10),
     }
     assert {(f.table, f.cookie) for f in await switch.dump_flows(table=5)} == {(5, 0x10), (5, 0x20)}
-    assert (await switch.count_flows(table=5)).n_flows == 2
+    assert len(await switch.dump_flows(table=5)) == 2
 
 
 @pytest.mark.parametrize("expected", [0, 30_000])
@@ -273,17 +270,6 @@ async def test_monitor_reports_the_reason_when_a_deleted_group_removes_a_flow(br
 
     assert (event.kind, event.priority, event.reason) == ("removed", 5, 3)
     assert await switch.dump_flows() == []
-
-
-async def test_a_flow_that_asked_for_it_tells_of_its_end(bridge: Bridge) -> None:
-    switch = await bridge.connect()
-    await switch.monitor()
-    await switch.send([FlowMod(FlowCommand.ADD, 4, 7, 0x5A, flags=FlowFlag.SEND_FLOW_REM)])
-    await switch.send([FlowMod(FlowCommand.DELETE, 4)])
-
-    removed = await next_event(switch)
-
-    assert (removed.table, removed.priority, removed.cookie, removed.reason) == (4, 7, 0x5A, 2)
 
 
 ONE = ("10.0.0.1", "10.0.0.2", 1000, 80)

@@ -10,10 +10,10 @@ from tests.support.daemons import gobgp
 
 from plait.lab.engine import WITHOUT_BRIDGE, Engine
 from plait.lab.errors import CommandError
-from plait.lab.etcd_member import EtcdMember
 from plait.lab.host import AS_INSTALLED, LabHost
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
+from plait.lab.storage import EtcdMember
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 

@@ -225,7 +225,7 @@ def _report_membership(args: Sequence[str]) -> None:
         return
     is_fix = args[:1] == ["cluster"] and args[1:2] not in (["status"], ["token"])
     if args and not is_fix and args[0] != "doctor":
-        from plait.cluster.condition import faults
+        from plait.cluster.local_faults import faults
 
         for problem, remedy in faults(folder):
             click.echo(f"plait: warning: {problem}: {remedy}", err=True)

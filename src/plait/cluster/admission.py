@@ -10,7 +10,7 @@ from collections.abc import Mapping
 import msgspec
 
 from plait.cluster import certificates, tokens
-from plait.cluster.conversation import AskToJoin, AskToRenew
+from plait.cluster.join_protocol import AskToJoin, AskToRenew
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.cluster.mesh import leave_mesh
 from plait.intent.commit.transactions import Failed, Plan, carry_out

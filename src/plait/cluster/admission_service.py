@@ -13,9 +13,11 @@ from typing import assert_never
 import msgspec
 import structlog
 
-from plait.cluster import admission, certificates, conversation, learners
+from plait.cluster import admission, certificates, join_protocol, learners
 from plait.cluster.certificates import Identity
-from plait.cluster.conversation import (
+from plait.cluster.etcd import ETCD_PORT, voters
+from plait.cluster.files import Files
+from plait.cluster.join_protocol import (
     Admitted,
     AskAuthorities,
     AskForAuthority,
@@ -27,8 +29,6 @@ from plait.cluster.conversation import (
     Deleted,
     Refused,
 )
-from plait.cluster.etcd import ETCD_PORT, voters
-from plait.cluster.files import Files
 from plait.cluster.reports import Reports
 from plait.cluster.users import Users
 from plait.input_file import load_key_pair
@@ -56,14 +56,14 @@ class Manager:
         self._users = Users(store, admin, etcd_port=etcd_port)
         self._connections = 0
 
-    async def run(self, port: int = conversation.JOIN_PORT) -> None:
+    async def run(self, port: int = join_protocol.JOIN_PORT) -> None:
         """Serve until cancelled. Raises OSError if the port is in use."""
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=str(self._files.authorities))
         load_key_pair(context, self._files.server.certificate, self._files.server.key)
         # A host that joins has no certificate yet.
         context.verify_mode = ssl.CERT_OPTIONAL
         server = await asyncio.start_server(
-            self._serve, port=port, ssl=context, limit=conversation.MAX_BYTES, ssl_handshake_timeout=10.0
+            self._serve, port=port, ssl=context, limit=join_protocol.MAX_BYTES, ssl_handshake_timeout=10.0
         )
         log.info("serves hosts that join", port=port)
         Notifier().ready()
@@ -75,7 +75,7 @@ class Manager:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections += 1
         try:
-            async with asyncio.timeout(conversation.WITHIN_S):
+            async with asyncio.timeout(join_protocol.WITHIN_S):
                 if self._connections <= MAX_CONNECTIONS:
                     line = await reader.readline()
                     answer = await self._answer(line, writer)

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from plait.cluster import condition, options, services
+from plait.cluster import local_faults, options, services
 from plait.cluster.files import Files, write
 from plait.cluster.services import MachineError
 from plait.model.mesh import endpoint_text
@@ -144,7 +144,7 @@ def update_unit(files: Files) -> None:
 
 def change_address(files: Files, address: str) -> None:
     """Restart etcd at another address of this host, with its data."""
-    former = f"https://{endpoint(condition.etcd_address(files.folder) or address).rpartition(':')[0]}:"
+    former = f"https://{endpoint(local_faults.etcd_address(files.folder) or address).rpartition(':')[0]}:"
     text = files.etcd_settings.read_text()
     start(files, text.replace(former, url(address, ETCD_PORT).removesuffix(str(ETCD_PORT))))
 

@@ -7,7 +7,7 @@ pki/ca.key              the CA's private key; this file and those below are only
 pki/root.crt, .key      etcd's administrator
 pki/etcd/server.crt, .key, ca.crt   etcd's own, which its user can read
 etcd.env                etcd's settings
-unfinished              the command that has begun to change these files (`condition.py`)
+unfinished              the command that has begun to change these files (`local_faults.py`)
 """
 
 import fcntl

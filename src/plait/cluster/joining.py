@@ -3,17 +3,10 @@
 The host's files are written last, so an interrupted join leaves nothing behind and is repeated in full.
 """
 
-from plait.cluster import certificates, conversation, etcd, options
+from plait.cluster import certificates, etcd, join_protocol, options
 from plait.cluster.certificates import Identity
-from plait.cluster.conversation import (
-    JOIN_PORT,
-    A,
-    Admitted,
-    AskToJoin,
-    NotAdmitted,
-    Question,
-)
 from plait.cluster.files import Files, write
+from plait.cluster.join_protocol import JOIN_PORT, A, Admitted, AskToJoin, NotAdmitted, Question
 from plait.cluster.tokens import Token
 
 
@@ -23,7 +16,7 @@ async def join(files: Files, token: Token, host: str) -> Admitted:
     Raises NotAdmitted, or OSError if the files can't be written; then no file is left.
     """
     files.check_room()
-    trusted = await conversation.authority(token)
+    trusted = await join_protocol.authority(token)
     key = certificates.new_key()
     request = certificates.request(key).decode()
     question = AskToJoin(
@@ -34,7 +27,7 @@ async def join(files: Files, token: Token, host: str) -> Admitted:
         lack_of_room=etcd.lack_of_room(),
         takes_mesh=True,
     )
-    admitted = await conversation.ask(token.address, token.port, question, Admitted, trusted=trusted)
+    admitted = await join_protocol.ask(token.address, token.port, question, Admitted, trusted=trusted)
     try:
         write(files.authorities, admitted.authorities.encode())
         files.host.write(Identity(admitted.certificate.encode(), key))
@@ -61,10 +54,10 @@ async def ask_any(files: Files, question: Question, kind: type[A]) -> A:
     reasons = []
     for manager in options.managers(files):
         try:
-            return await conversation.ask(
+            return await join_protocol.ask(
                 manager, JOIN_PORT, question, kind, trusted=trusted, member=files.host
             )
-        except conversation.NoAnswer as error:
+        except join_protocol.NoAnswer as error:
             reasons.append(str(error))
     raise NotAdmitted(
         "; ".join(reasons) or ("this host is not a member of a cluster: run 'plait cluster join TOKEN'")

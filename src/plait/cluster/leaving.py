@@ -5,9 +5,9 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 
-from plait.cluster import admission, condition, etcd, joining, managing, options, services
-from plait.cluster.conversation import AskToDelete, Deleted, NotAdmitted
+from plait.cluster import admission, etcd, joining, local_faults, managing, options, services
 from plait.cluster.files import Files
+from plait.cluster.join_protocol import AskToDelete, Deleted, NotAdmitted
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.intent.errors import counted
@@ -50,7 +50,7 @@ class Leaver:
 
     async def _resign(self) -> None:
         managing.ensure_administrator(self.files)
-        own = condition.etcd_address(self.files.folder)
+        own = local_faults.etcd_address(self.files.folder)
         with self._unless_forced():
             async with etcd.administration(self.files) as admin:
                 self._was_last = own is not None and await etcd.voters(admin) == [etcd.endpoint(own)]

@@ -16,16 +16,16 @@ from typing import TypeVar
 from plait.cluster import (
     admission,
     certificates,
-    condition,
     etcd,
     joining,
     learners,
+    local_faults,
     options,
     services,
     starting,
 )
-from plait.cluster.conversation import AskForAuthority, Authority
 from plait.cluster.files import Files, write
+from plait.cluster.join_protocol import AskForAuthority, Authority
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.net.netlink import device_with_address
@@ -187,7 +187,7 @@ async def demote(files: Files, name: str) -> None:
         members, managers = await admin.members(), await admission.managers(store)
         hosts = {each: learners.host_of(each, members, managers) for each in members}
         is_own = name == options.read(files)["host"]
-        names = {name, condition.etcd_address(files.folder)} if is_own else {name}
+        names = {name, local_faults.etcd_address(files.folder)} if is_own else {name}
         found = [each for each in members if names & {hosts[each], learners.address_of(each)}]
         staying = [each for each in await etcd.voters(admin) if each not in _clients(found)]
         if not staying:

@@ -4,7 +4,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from plait.cluster import addresses, certificates, condition, docker, etcd, options, services
+from plait.cluster import addresses, certificates, docker, etcd, local_faults, options, services
 from plait.cluster.files import Files
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
@@ -83,7 +83,7 @@ def issue_for_manager(files: Files, host: str, address: str, *, server_key: byte
 
 
 def has_etcd(files: Files, address: str) -> bool:
-    return condition.etcd_address(files.folder) == address and services.is_active(services.ETCD)
+    return local_faults.etcd_address(files.folder) == address and services.is_active(services.ETCD)
 
 
 async def start_etcd(files: Files, settings: str) -> None:

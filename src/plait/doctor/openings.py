@@ -11,8 +11,8 @@ from pathlib import Path
 from plait.agent.mesh import questions, relays
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
-from plait.cluster.conversation import JOIN_PORT
 from plait.cluster.etcd import ETCD_PORT, PEER_PORT
+from plait.cluster.join_protocol import JOIN_PORT
 from plait.model.entities import LiveHost
 from plait.model.host_uplink import version_of
 from plait.model.mesh import Encryption

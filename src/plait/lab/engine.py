@@ -2,7 +2,7 @@
 
 The box separates an engine from others on the machine: it has its own /run, /etc/docker, storage and process
 ids. One process keeps it alive; when that ends, everything in the box ends, containers too. Another process
-keeps the storage, like a disk that the host still has after a power failure (power.py).
+keeps the storage, like a disk that the host still has after a power failure.
 """
 
 import json

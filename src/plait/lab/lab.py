@@ -25,14 +25,13 @@ from plait.lab import directory as directories
 from plait.lab import fabric
 from plait.lab.endpoint import Endpoint, Plug
 from plait.lab.errors import LabError, require
-from plait.lab.etcd_member import client_address
 from plait.lab.frontend import Frontend
 from plait.lab.host import LabHost
 from plait.lab.journal import Journal
 from plait.lab.outside import FAR, Outside
 from plait.lab.provider import Provider
 from plait.lab.settings import Settings
-from plait.lab.storage import Storage
+from plait.lab.storage import Storage, client_address
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.entities import AddressPair, DhcpOption, Network, Transport, TransportChoice
 from plait.model.metadata import Metadata

@@ -10,7 +10,14 @@ import socket
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 
-from plait.wire.gossip.sealing import KEY_BYTES, OVERHEAD_BYTES, SESSION_BYTES, Refused, Seal, Unsealable
+from plait.wire.gossip.encryption import (
+    KEY_BYTES,
+    OVERHEAD_BYTES,
+    SESSION_BYTES,
+    PacketCipher,
+    Refused,
+    Undecryptable,
+)
 
 MAX_FRAME_BYTES = 16 * 1024 * 1024
 MAX_STREAMS = 16
@@ -32,7 +39,7 @@ class GossipSockets(asyncio.DatagramProtocol):
     def __init__(self, receive: Receive, on_refused: Callable[[Refused, str], None]) -> None:
         self.address = ""
         # Until `set_keys` is called: a key that no other host has.
-        self._seal = Seal([secrets.token_bytes(KEY_BYTES)], secrets.token_bytes(SESSION_BYTES))
+        self._seal = PacketCipher([secrets.token_bytes(KEY_BYTES)], secrets.token_bytes(SESSION_BYTES))
         self._receive = receive
         self._on_refused = on_refused
         self._datagrams: asyncio.DatagramTransport | None = None
@@ -109,7 +116,7 @@ class GossipSockets(asyncio.DatagramProtocol):
     def _open(self, data: bytes, address: str) -> None:
         try:
             packet = self._seal.open(data)
-        except Unsealable as error:
+        except Undecryptable as error:
             self._on_refused(error.reason, address)
         else:
             self._receive(packet, address)
@@ -123,7 +130,7 @@ class GossipSockets(asyncio.DatagramProtocol):
                     await self._receive_frames(reader, peer)
         except (OSError, EOFError, TimeoutError):
             pass  # This host asks again for missing records.
-        except Unsealable as error:
+        except Undecryptable as error:
             self._on_refused(error.reason, peer)
         finally:
             self._incoming -= 1
@@ -175,7 +182,7 @@ async def _frame(reader: asyncio.StreamReader, most_bytes: int) -> bytes | None:
             raise
         return None
     if not OVERHEAD_BYTES <= length <= most_bytes:
-        raise Unsealable(Refused.SHORT)
+        raise Undecryptable(Refused.SHORT)
     return await reader.readexactly(length)
 
 

@@ -20,6 +20,7 @@ from typing import TypeVar
 
 import msgspec
 
+from plait.net.isolation import seal
 from plait.net.namespaces import inside
 from plait.net.netlink_messages import (
     ACKNOWLEDGE,
@@ -34,7 +35,6 @@ from plait.net.netlink_messages import (
     request_change,
 )
 from plait.net.offloads import checksum_offload_off, gather_segments
-from plait.net.sealing import seal
 
 T = TypeVar("T")
 

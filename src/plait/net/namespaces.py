@@ -1,15 +1,21 @@
-"""Create, find and enter named network namespaces, like those of `ip netns`.
+"""Create, find and enter network namespaces: named ones, like those of `ip netns`, and private ones.
 
 setns(2) moves one thread, and a socket stays in the namespace in which it was opened. So a thread enters the
 namespace and opens the socket there; then any thread can use it.
+
+A private namespace has no name, and lives only as long as one thread of this process. The kernel removes it,
+and the links into it, when the process dies: it can't be left behind.
 """
 
+import asyncio
 import ctypes
 import fcntl
 import os
+import socket
 import subprocess
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
@@ -137,3 +143,36 @@ def _has_own_mounts() -> bool:
         return os.readlink(_OF_ALL) != os.readlink(_OF_OURS)
     except OSError:
         return False
+
+
+class PrivateNamespace:
+    """Call `open`, and in the end `close`. Other threads enter it by `path`."""
+
+    def __init__(self) -> None:
+        self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="private namespace")
+        self.path = ""
+
+    async def open(self) -> None:
+        """Create the namespace. Raises OSError."""
+        self.path = await self._run(_leave_host)
+
+    async def socket(self, family: int, kind: int, protocol: int = 0) -> socket.socket:
+        """Return a socket in the namespace that does not block. Raises OSError."""
+        assert self.path, "the thread is still in the host's namespace"
+        made = await self._run(lambda: socket.socket(family, kind, protocol))
+        made.setblocking(False)
+        return made
+
+    def close(self) -> None:
+        """End the thread; the namespace ends with its last socket."""
+        self._thread.shutdown(wait=False, cancel_futures=True)
+
+    async def _run(self, work: Callable[[], T]) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+
+
+def _leave_host() -> str:
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET):
+        number = ctypes.get_errno()
+        raise OSError(number, f"no network namespace can be created: {os.strerror(number)}")
+    return f"/proc/{os.readlink('/proc/thread-self')}/ns/net"

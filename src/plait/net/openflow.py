@@ -24,16 +24,11 @@ from plait.wire.openflow.mods import FlowMod, GroupMod, Mod
 from plait.wire.openflow.multipart import (
     DESC_REQUEST,
     GROUP_REQUEST,
-    PORT_REQUEST,
-    TABLE_REQUEST,
-    Aggregate,
     FlowStats,
     GroupDesc,
     MeterConfig,
     MeterStats,
-    PortDesc,
     SwitchDesc,
-    TableStats,
     flow_request,
     meter_request,
     meter_stats_request,
@@ -142,14 +137,6 @@ class OpenFlowConnection:
             flows += await self.dump_flows(cookie=part, cookie_mask=parts - 1)
         return flows
 
-    async def count_flows(
-        self, *, cookie: int = 0, cookie_mask: int = 0, table: int = ALL_TABLES
-    ) -> Aggregate:
-        """Return the number of flows, and of the packets and bytes that matched them."""
-        request = flow_request(cookie=cookie, cookie_mask=cookie_mask, table=table, aggregate=True)
-        aggregates: list[Aggregate] = await self._link.ask(request)
-        return aggregates[0]
-
     async def dump_groups(self) -> list[GroupDesc]:
         """All groups."""
         groups: list[GroupDesc] = await self._link.ask(GROUP_REQUEST)
@@ -164,16 +151,6 @@ class OpenFlowConnection:
         """Return the counters of all meters."""
         meters: list[MeterStats] = await self._link.ask(meter_stats_request())
         return meters
-
-    async def dump_ports(self) -> list[PortDesc]:
-        """All ports of the bridge."""
-        ports: list[PortDesc] = await self._link.ask(PORT_REQUEST)
-        return ports
-
-    async def dump_tables(self) -> list[TableStats]:
-        """Every table, empty ones among them."""
-        tables: list[TableStats] = await self._link.ask(TABLE_REQUEST)
-        return tables
 
     async def describe(self) -> SwitchDesc:
         """Manufacturer, software and version."""

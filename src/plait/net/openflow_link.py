@@ -14,7 +14,7 @@ from plait.wire.openflow.batch import BatchDone, ModError
 from plait.wire.openflow.messages import Features
 from plait.wire.openflow.mods import Mod
 from plait.wire.openflow.packets import PacketIn
-from plait.wire.openflow.session import Answer, Lost, Post, Ready, Refusal, Request, Session, SwitchEvent
+from plait.wire.openflow.session import Lost, Post, Ready, Refusal, Request, Session, SwitchEvent, SwitchReply
 
 CLOSE_TIMEOUT_S: Final = 1.0
 """The time that a switch has to take the last messages before the connection is cut."""
@@ -167,7 +167,7 @@ class Link(asyncio.Protocol):
             self._transport.write(output)
         for event in self._session.events():
             match event:
-                case Answer(xid, value):
+                case SwitchReply(xid, value):
                     self._resolve(xid, value)
                 case BatchDone(handle, errors):
                     self._resolve(handle, errors)

@@ -13,8 +13,7 @@ from typing import Any, TypeVar, assert_never, cast
 from plait.net.stream import DIAL_TIMEOUT_S, TlsFiles, attach, hand_over
 from plait.wire.errors import MalformedMessage
 from plait.wire.ovsdb.operations import Operation, OperationResult, OvsdbError, decode_results, holds
-from plait.wire.ovsdb.replica import Replica, RowChange
-from plait.wire.ovsdb.schema import Schema, decode_schema
+from plait.wire.ovsdb.replica import Replica, RowChange, Schema, decode_schema
 from plait.wire.ovsdb.session import Notified, OvsdbSession, PeerSilent, Replied
 
 KEEPALIVE_S = 5.0

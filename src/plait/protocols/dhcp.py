@@ -21,7 +21,7 @@ from plait.wire.dhcp import (
     NO_ADDRESS,
     SERVER_PORT,
     Bootstrap,
-    Kind,
+    DhcpMessageType,
     Message,
     Option,
     encode_message,
@@ -33,41 +33,41 @@ _HEADERS_BYTES = 20 + 8 + 240
 _TYPE_AND_END_BYTES = 4
 
 
-class Answer(msgspec.Struct, frozen=True, gc=False):
+class DhcpOutcome(msgspec.Struct, frozen=True, gc=False):
     """The frame for the client, if any; the address that it declined because another host uses it."""
 
     frame: bytes | None = None
     declined: bytes | None = None
 
 
-NOTHING = Answer()
+NOTHING = DhcpOutcome()
 
 
-def answer(leases: Leases, message: Message) -> Answer:
+def answer(leases: Leases, message: Message) -> DhcpOutcome:
     """Return the answer to a `message` from the endpoint at the port with `leases`."""
     if not message.is_request or message.relay != NO_ADDRESS or message.mac != leases.mac:
         return NOTHING
     wanted = message.options.get(Option.REQUESTED_ADDRESS, message.client)
     lease = next((each for each in leases.leases if each.address == wanted), leases.leases[0])
     match message.kind:
-        case Kind.DISCOVER:
-            return Answer(_give(Kind.OFFER, leases, lease, message))
-        case Kind.REQUEST:
+        case DhcpMessageType.DISCOVER:
+            return DhcpOutcome(_give(DhcpMessageType.OFFER, leases, lease, message))
+        case DhcpMessageType.REQUEST:
             named = message.options.get(Option.SERVER_ID)
             is_ours = named is None or any(named == each.server for each in leases.leases)
             if not is_ours or wanted == NO_ADDRESS:
                 return NOTHING
             if wanted == lease.address:
-                return Answer(_give(Kind.ACK, leases, lease, message))
-            return Answer(_refuse(leases, lease, message))
-        case Kind.INFORM if message.client != NO_ADDRESS:
-            return Answer(_inform(leases, lease, message))
-        case Kind.DECLINE:
-            return Answer(declined=lease.address if wanted == lease.address else None)
+                return DhcpOutcome(_give(DhcpMessageType.ACK, leases, lease, message))
+            return DhcpOutcome(_refuse(leases, lease, message))
+        case DhcpMessageType.INFORM if message.client != NO_ADDRESS:
+            return DhcpOutcome(_inform(leases, lease, message))
+        case DhcpMessageType.DECLINE:
+            return DhcpOutcome(declined=lease.address if wanted == lease.address else None)
     return NOTHING
 
 
-def _give(kind: Kind, leases: Leases, lease: Lease, message: Message) -> bytes:
+def _give(kind: DhcpMessageType, leases: Leases, lease: Lease, message: Message) -> bytes:
     # RFC 2131, 4.1: to the address that the client has, else to all if it asks for that, else to the new one.
     if message.client != NO_ADDRESS:
         to, to_mac = message.client, message.mac
@@ -82,7 +82,7 @@ def _give(kind: Kind, leases: Leases, lease: Lease, message: Message) -> bytes:
 def _inform(leases: Leases, lease: Lease, message: Message) -> bytes:
     options = _fitting(lease, lease.informed, message, leases.largest_bytes)
     return _frame(
-        Kind.ACK,
+        DhcpMessageType.ACK,
         leases,
         lease,
         message,
@@ -97,7 +97,7 @@ def _refuse(leases: Leases, lease: Lease, message: Message) -> bytes:
     """Return a NAK, always as a broadcast: the client must not use the address that it believes to have."""
     options = encode_option(Option.SERVER_ID, lease.server) + _same_client(message)
     return _frame(
-        Kind.NAK,
+        DhcpMessageType.NAK,
         leases,
         lease,
         message,
@@ -149,7 +149,7 @@ def _room_bytes(message: Message, largest_bytes: int) -> int:
 
 
 def _frame(
-    kind: Kind,
+    kind: DhcpMessageType,
     leases: Leases,
     lease: Lease,
     message: Message,
@@ -165,9 +165,9 @@ def _frame(
         xid=message.xid,
         mac=message.mac,
         wants_broadcast=message.wants_broadcast,
-        client=NO_ADDRESS if kind == Kind.NAK else message.client,
+        client=NO_ADDRESS if kind == DhcpMessageType.NAK else message.client,
         yours=your_address,
-        bootstrap=Bootstrap() if kind == Kind.NAK else lease.bootstrap,
+        bootstrap=Bootstrap() if kind == DhcpMessageType.NAK else lease.bootstrap,
     )
     return encode_datagram(
         Datagram(leases.server_mac, to_mac, lease.server, to, SERVER_PORT, CLIENT_PORT, payload)

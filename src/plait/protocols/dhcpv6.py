@@ -20,7 +20,7 @@ from plait.wire.dhcpv6 import (
     CLIENT_PORT,
     SERVER_PORT,
     Association,
-    Kind,
+    Dhcpv6MessageType,
     Message,
     Option,
     Status,
@@ -40,21 +40,23 @@ MAX_MESSAGE_BYTES = 1280 - 40 - 8
 
 _LEAST_REFRESH_S = 600
 """RFC 8415, section 7.6, IRT_MINIMUM."""
-_WITHOUT_SERVER = frozenset({Kind.SOLICIT, Kind.CONFIRM, Kind.REBIND})
-_WITH_SERVER = frozenset({Kind.REQUEST, Kind.RENEW, Kind.RELEASE, Kind.DECLINE})
+_WITHOUT_SERVER = frozenset({Dhcpv6MessageType.SOLICIT, Dhcpv6MessageType.CONFIRM, Dhcpv6MessageType.REBIND})
+_WITH_SERVER = frozenset(
+    {Dhcpv6MessageType.REQUEST, Dhcpv6MessageType.RENEW, Dhcpv6MessageType.RELEASE, Dhcpv6MessageType.DECLINE}
+)
 
 
-class Answer(msgspec.Struct, frozen=True, gc=False):
+class Dhcpv6Outcome(msgspec.Struct, frozen=True, gc=False):
     """The frame for the client, if any; addresses that it declined because another host uses them."""
 
     frame: bytes | None = None
     declined: tuple[bytes, ...] = ()
 
 
-NOTHING = Answer()
+NOTHING = Dhcpv6Outcome()
 
 
-def answer(assignment: Assignment, message: Message, *, mac: bytes, source: bytes) -> Answer:
+def answer(assignment: Assignment, message: Message, *, mac: bytes, source: bytes) -> Dhcpv6Outcome:
     """Return the answer to a `message` from the port's endpoint, which came from `source` at `mac`."""
     if mac != assignment.mac or not _is_valid(assignment, message):
         return NOTHING
@@ -68,7 +70,9 @@ def answer(assignment: Assignment, message: Message, *, mac: bytes, source: byte
     frame = encode_datagram(
         Datagram(assignment.server_mac, mac, assignment.server, source, SERVER_PORT, CLIENT_PORT, payload)
     )
-    return Answer(frame, _declined(assignment, message) if message.kind == Kind.DECLINE else ())
+    return Dhcpv6Outcome(
+        frame, _declined(assignment, message) if message.kind == Dhcpv6MessageType.DECLINE else ()
+    )
 
 
 def _fitting(options: Iterable[bytes]) -> Iterator[bytes]:
@@ -86,33 +90,38 @@ def _is_valid(assignment: Assignment, message: Message) -> bool:
         return message.client_id is not None and message.server_id is None
     if message.kind in _WITH_SERVER:
         return message.client_id is not None and message.server_id == assignment.duid
-    if message.kind == Kind.INFORMATION_REQUEST:
+    if message.kind == Dhcpv6MessageType.INFORMATION_REQUEST:
         return message.server_id in (None, assignment.duid) and not message.associations
     return False
 
 
-def _inner(assignment: Assignment, message: Message) -> tuple[Kind, list[bytes] | None]:
+def _inner(assignment: Assignment, message: Message) -> tuple[Dhcpv6MessageType, list[bytes] | None]:
     """The kind of the answer and its options behind the identifiers; None: no answer."""
     match message.kind:
-        case Kind.SOLICIT | Kind.REQUEST | Kind.RENEW | Kind.REBIND:
+        case (
+            Dhcpv6MessageType.SOLICIT
+            | Dhcpv6MessageType.REQUEST
+            | Dhcpv6MessageType.RENEW
+            | Dhcpv6MessageType.REBIND
+        ):
             inner = [*_associations(assignment, message), *_asked(assignment, message)]
-            if message.kind != Kind.SOLICIT:
-                return Kind.REPLY, inner
+            if message.kind != Dhcpv6MessageType.SOLICIT:
+                return Dhcpv6MessageType.REPLY, inner
             if message.wants_rapid_commit:
-                return Kind.REPLY, [encode_option(Option.RAPID_COMMIT, b""), *inner]
-            return Kind.ADVERTISE, inner
-        case Kind.CONFIRM:
+                return Dhcpv6MessageType.REPLY, [encode_option(Option.RAPID_COMMIT, b""), *inner]
+            return Dhcpv6MessageType.ADVERTISE, inner
+        case Dhcpv6MessageType.CONFIRM:
             requested = [address for each in message.associations for address in each.addresses]
             if not requested:
                 # RFC 8415, 18.3.3: without addresses there is nothing to confirm, and no answer.
-                return Kind.REPLY, None
+                return Dhcpv6MessageType.REPLY, None
             own = {each.address for each in assignment.addresses}
-            return Kind.REPLY, [
+            return Dhcpv6MessageType.REPLY, [
                 encode_status(Status.SUCCESS if own.issuperset(requested) else Status.NOT_ON_LINK)
             ]
-        case Kind.RELEASE | Kind.DECLINE:
-            return Kind.REPLY, [encode_status(Status.SUCCESS), *_unbound(assignment, message)]
-    return Kind.REPLY, list(_asked(assignment, message))
+        case Dhcpv6MessageType.RELEASE | Dhcpv6MessageType.DECLINE:
+            return Dhcpv6MessageType.REPLY, [encode_status(Status.SUCCESS), *_unbound(assignment, message)]
+    return Dhcpv6MessageType.REPLY, list(_asked(assignment, message))
 
 
 def _associations(assignment: Assignment, message: Message) -> Iterator[bytes]:
@@ -129,12 +138,14 @@ def _associations(assignment: Assignment, message: Message) -> Iterator[bytes]:
 
 
 def _own(assignment: Assignment, association: Association, kind: int) -> bytes:
-    keeps = kind in (Kind.RENEW, Kind.REBIND)
+    keeps = kind in (Dhcpv6MessageType.RENEW, Dhcpv6MessageType.REBIND)
     if not assignment.addresses:
         status = Status.NO_BINDING if keeps else Status.NO_ADDRESSES
         return encode_association(association, encode_status(status))
     requested = association.addresses[:MAX_ADDRESSES]
-    if kind == Kind.REQUEST and not all(_is_on_link(assignment, address) for address in requested):
+    if kind == Dhcpv6MessageType.REQUEST and not all(
+        _is_on_link(assignment, address) for address in requested
+    ):
         return encode_association(association, encode_status(Status.NOT_ON_LINK))
     own = {each.address for each in assignment.addresses}
     addresses = [
@@ -176,6 +187,6 @@ def _asked(assignment: Assignment, message: Message) -> Iterator[bytes]:
     for code, value in assignment.options.items():
         if code in message.requested:
             yield encode_option(code, value)
-    if message.kind == Kind.INFORMATION_REQUEST and Option.REFRESH_TIME in message.requested:
+    if message.kind == Dhcpv6MessageType.INFORMATION_REQUEST and Option.REFRESH_TIME in message.requested:
         refresh_s = max(assignment.refresh_s, _LEAST_REFRESH_S)
         yield encode_option(Option.REFRESH_TIME, refresh_s.to_bytes(4, "big"))

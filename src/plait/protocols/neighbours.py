@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.wire.resolution import Answer, Sender
+from plait.wire.resolution import ResolvedAddress, Sender
 
 ASK_EVERY_S = 1.0
 ASKS = 3
@@ -141,7 +141,7 @@ class Neighbours:
             return
         self._hold(found, frame)
 
-    def receive_answer(self, network: str, answer: Answer, now: float) -> None:
+    def receive_answer(self, network: str, answer: ResolvedAddress, now: float) -> None:
         """Process an answer or announcement about an address (RFC 4861, 7.2.5)."""
         where = Where(network, answer.address)
         found = self._known.get(where)

@@ -12,8 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Set
 from dataclasses import dataclass, field
 from heapq import nsmallest
 
-from plait.wire.membership import GroupReport
-from plait.wire.membership_query import ROBUSTNESS
+from plait.wire.membership import ROBUSTNESS, GroupReport
 
 ANSWER_S = 2.0
 """The time for reports to arrive: twice as long as queries allow for them."""

@@ -99,8 +99,8 @@ def open_reach(chosen: Sequence[Plane], options: PlaneOptions) -> Opened:
 
 def _open_gossip(options: PlaneOptions) -> Opened:
     # Import it here, because only hosts that gossip need cryptography.
+    from plait.reach.gossip.key_ring import rings
     from plait.reach.gossip.plane import GossipReach
-    from plait.reach.gossip.ring import rings
 
     plane = GossipReach(
         options.host,

@@ -45,7 +45,7 @@ _LEAST_BYTES = 300
 """Old relays and clients drop shorter messages (RFC 1542, section 2.1)."""
 
 
-class Kind(IntEnum):
+class DhcpMessageType(IntEnum):
     """DHCP message types (RFC 2132, section 9.6)."""
 
     DISCOVER = 1
@@ -167,7 +167,7 @@ def _take_options(data: bytes, at: int, end: int, options: dict[int, bytes]) -> 
 
 
 def encode_message(
-    kind: Kind,
+    kind: DhcpMessageType,
     options: bytes,
     *,
     xid: bytes,

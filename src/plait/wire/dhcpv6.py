@@ -27,7 +27,7 @@ _ADDRESS = Struct("!16sII")
 _MAX_DUID_BYTES = 130
 
 
-class Kind(IntEnum):
+class Dhcpv6MessageType(IntEnum):
     """Message types between clients and servers (RFC 8415, section 7.3)."""
 
     SOLICIT = 1
@@ -160,7 +160,7 @@ def _association(code: int, value: bytes, at: int) -> Association:
     return Association(code, value[:4], tuple(addresses))
 
 
-def encode_message(kind: Kind, xid: bytes, options: Iterable[bytes]) -> bytes:
+def encode_message(kind: Dhcpv6MessageType, xid: bytes, options: Iterable[bytes]) -> bytes:
     """A message of options that are encoded already."""
     return b"".join((kind.to_bytes(1, "big"), xid, *options))
 

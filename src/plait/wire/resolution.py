@@ -42,7 +42,7 @@ class Sender(msgspec.Struct, frozen=True, gc=False):
     address: str
 
 
-class Answer(msgspec.Struct, frozen=True, gc=False):
+class ResolvedAddress(msgspec.Struct, frozen=True, gc=False):
     """An address and its MAC; None: it is there, with the MAC that is already known.
 
     `is_solicited`: it answers a question, so both directions work. `is_override`: it replaces a known MAC.
@@ -103,7 +103,7 @@ def decode_question(frame: bytes) -> str:
     raise MalformedMessage("frame", 12, "it asks for no address")
 
 
-def decode_answer(frame: bytes) -> Answer:
+def decode_answer(frame: bytes) -> ResolvedAddress:
     """Return the answer or the announcement in a frame. Raises MalformedMessage for others."""
     if len(frame) < ETHERNET_HEADER_BYTES:
         raise MalformedMessage("frame", len(frame), "too short for Ethernet")
@@ -116,7 +116,7 @@ def decode_answer(frame: bytes) -> Answer:
             raise MalformedMessage("ethertype", 12, f"{other:04x} is neither ARP nor IPv6")
 
 
-def _decode_arp(arp: bytes) -> Answer:
+def _decode_arp(arp: bytes) -> ResolvedAddress:
     """Read a reply, or a host's request for its own address (RFC 5227, section 3: both announce)."""
     if len(arp) < _ARP_BYTES or arp[:6] != _FOR_IPV4:
         raise MalformedMessage("arp", ETHERNET_HEADER_BYTES, "not whole, or not IPv4 on Ethernet")
@@ -126,10 +126,10 @@ def _decode_arp(arp: bytes) -> Answer:
     found = ipaddress.IPv4Address(address)
     if found.is_multicast or found.is_loopback or not any(address) or address == b"\xff" * 4:
         raise MalformedMessage("arp sender", ETHERNET_HEADER_BYTES + 14, f"{found} is not a unicast address")
-    return Answer(str(found), _unicast(mac, ETHERNET_HEADER_BYTES + 8), address != target, True)
+    return ResolvedAddress(str(found), _unicast(mac, ETHERNET_HEADER_BYTES + 8), address != target, True)
 
 
-def _decode_advertisement(packet: bytes) -> Answer:
+def _decode_advertisement(packet: bytes) -> ResolvedAddress:
     message = packet[_IPV6_BYTES : _IPV6_BYTES + int.from_bytes(packet[4:6], "big")]
     if len(message) < _ADVERTISEMENT_BYTES or packet[6] != PROTO_ICMPV6 or packet[7] != _HOPS:
         raise MalformedMessage("ipv6", ETHERNET_HEADER_BYTES, "no whole advertisement of this link")
@@ -142,7 +142,7 @@ def _decode_advertisement(packet: bytes) -> Answer:
     if target.is_multicast or target.is_unspecified or (is_solicited and packet[24] == 0xFF):
         raise MalformedMessage("icmpv6 target", _ICMP_AT + 8, f"{target}, solicited: {is_solicited}")
     mac = _target_mac(message[_ADVERTISEMENT_BYTES:])
-    return Answer(str(target), mac, is_solicited, bool(message[4] & _OVERRIDE))
+    return ResolvedAddress(str(target), mac, is_solicited, bool(message[4] & _OVERRIDE))
 
 
 def _target_mac(options: bytes) -> str | None:

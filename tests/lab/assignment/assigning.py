@@ -15,7 +15,7 @@ from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.dhcp import (
     CLIENT_PORT,
     SERVER_PORT,
-    Kind,
+    DhcpMessageType,
     Message,
     decode_message,
     encode_message,
@@ -38,7 +38,7 @@ def tell(lab: Lab, network: Network, *, version: int, **options: Any) -> Subnet:
 
 def asked(
     endpoint: Endpoint,
-    kind: Kind,
+    kind: DhcpMessageType,
     options: dict[int, bytes] | None = None,
     *,
     mac: bytes | None = None,

@@ -16,7 +16,7 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import AddressPair, PortState
 from plait.wire.datagram import Datagram, encode_datagram
-from plait.wire.dhcp import Kind, encode_message
+from plait.wire.dhcp import DhcpMessageType, encode_message
 
 pytestmark = pytest.mark.slow
 
@@ -31,7 +31,7 @@ def dhcp(end: Endpoint, chance: random.Random) -> bytes:
     """A client's question, broken in its middle, at its end, or in its lengths."""
     mac = bytes.fromhex(end.mac.replace(":", ""))
     options = chance.randbytes(chance.randrange(300))
-    kind = chance.choice(list(Kind))
+    kind = chance.choice(list(DhcpMessageType))
     message = encode_message(
         kind, options, xid=chance.randbytes(4), mac=mac, is_request=chance.random() < 0.9
     )
@@ -119,7 +119,9 @@ def test_broken_frames_harm_nobody(
     # For a moment a flood takes the room of other questions on their way from the kernel to the switch, and
     # clients ask again (RFC 2131, section 4.1).
     for end in (villain, neighbour, far):
-        wait_until(lambda end=end: asked(end, Kind.DISCOVER, patience_s=1), f"{end.name} has an answer")
+        wait_until(
+            lambda end=end: asked(end, DhcpMessageType.DISCOVER, patience_s=1), f"{end.name} has an answer"
+        )
     assert neighbour.ping(far.v4).lost == neighbour.ping(far.v6).lost == 0
     after = villain.host.ask("status")
     assert after["packets_refused"] > before["packets_refused"]
@@ -140,7 +142,7 @@ def test_a_flood_of_questions_leaves_others_their_answers_and_changes_their_way(
     of = network()
     villain, neighbour = endpoint(of, "h1"), endpoint(of, "h1")
     mac = bytes.fromhex(villain.mac.replace(":", ""))
-    question = encode_message(Kind.DISCOVER, b"", xid=b"abcd", mac=mac, is_request=True)
+    question = encode_message(DhcpMessageType.DISCOVER, b"", xid=b"abcd", mac=mac, is_request=True)
     frame = encode_datagram(Datagram(mac, b"\xff" * 6, bytes(4), b"\xff" * 4, 68, 67, question))
     with Wire(villain.namespace) as wire:
         for _ in range(20):
@@ -148,5 +150,8 @@ def test_a_flood_of_questions_leaves_others_their_answers_and_changes_their_way(
         late = endpoint(of, "h1")
         wire.send(*[frame] * 500)
         assert late.ping(neighbour.v4).lost == 0
-    wait_until(lambda: asked(neighbour, Kind.DISCOVER, patience_s=1) is not None, "the neighbour is answered")
+    wait_until(
+        lambda: asked(neighbour, DhcpMessageType.DISCOVER, patience_s=1) is not None,
+        "the neighbour is answered",
+    )
     assert lab.differences() == {}

@@ -18,7 +18,7 @@ from plait.lab.waiting import wait_until
 from plait.model.entities import DhcpOption, HostRoute
 from plait.model.policy import Action
 from plait.wire.datagram import decode_datagram
-from plait.wire.dhcp import Kind, Option
+from plait.wire.dhcp import DhcpMessageType, Option
 from plait.wire.errors import MalformedMessage
 
 
@@ -166,13 +166,13 @@ def test_an_endpoint_that_moved_renews_where_it_is(
 ) -> None:
     client = endpoint(network(), "h1")
     address = socket.inet_aton(client.v4)
-    offer = asked(client, Kind.DISCOVER)
+    offer = asked(client, DhcpMessageType.DISCOVER)
     assert offer is not None
     client.move("h2")
     wanted = {Option.REQUESTED_ADDRESS: address, Option.SERVER_ID: offer.options[Option.SERVER_ID]}
-    answer = asked(client, Kind.REQUEST, wanted)
+    answer = asked(client, DhcpMessageType.REQUEST, wanted)
     assert answer is not None
-    assert (answer.kind, answer.yours) == (Kind.ACK, address)
+    assert (answer.kind, answer.yours) == (DhcpMessageType.ACK, address)
 
 
 def test_two_networks_with_the_same_subnet_get_their_own_answers(
@@ -195,8 +195,8 @@ def test_a_subnet_without_dhcp_answers_nobody(lab: Lab, network: MakeNetwork, en
     of, control = network(), network()
     tell(lab, of, version=4, dhcp=False)
     silent, answered = endpoint(of, "h1"), endpoint(control, "h1")
-    assert asked(answered, Kind.DISCOVER) is not None
-    assert asked(silent, Kind.DISCOVER, patience_s=1) is None
+    assert asked(answered, DhcpMessageType.DISCOVER) is not None
+    assert asked(silent, DhcpMessageType.DISCOVER, patience_s=1) is None
 
 
 @pytest.mark.slow
@@ -213,7 +213,7 @@ def test_dhcp_answers_a_port_whose_policy_denies_everything(
 
     lab.frontend.run(shut_in)
     wait_until(lambda: not shut.reaches(other.v4), "nothing of its own passes")
-    assert asked(shut, Kind.DISCOVER) is not None
+    assert asked(shut, DhcpMessageType.DISCOVER) is not None
     source = (shut.mac, "::")
     with Wire(shut.namespace) as wire:
         wire.send(crafted.icmpv6(source, ("33:33:00:00:00:02", "ff02::2"), b"\x85" + bytes(7)))
@@ -226,18 +226,18 @@ def test_a_strange_mac_gets_nothing(network: MakeNetwork, endpoint: MakeEndpoint
     client = endpoint(network(), "h1")
     own = bytes.fromhex(client.mac.replace(":", ""))
     strange = bytes.fromhex("026666666666")
-    assert asked(client, Kind.DISCOVER) is not None
+    assert asked(client, DhcpMessageType.DISCOVER) is not None
     for frame_mac, client_mac in ((strange, strange), (own, strange), (strange, own)):
-        assert asked(client, Kind.DISCOVER, mac=client_mac, by=frame_mac, patience_s=0.5) is None
+        assert asked(client, DhcpMessageType.DISCOVER, mac=client_mac, by=frame_mac, patience_s=0.5) is None
 
 
 def test_a_port_without_security_is_answered_only_what_is_its_own(
     network: MakeNetwork, endpoint: MakeEndpoint
 ) -> None:
     router = endpoint(network(), "h1", security=False)
-    assert asked(router, Kind.DISCOVER) is not None
+    assert asked(router, DhcpMessageType.DISCOVER) is not None
     strange = bytes.fromhex("026666666666")
-    assert asked(router, Kind.DISCOVER, mac=strange, by=strange, patience_s=0.5) is None
+    assert asked(router, DhcpMessageType.DISCOVER, mac=strange, by=strange, patience_s=0.5) is None
 
 
 @pytest.mark.slow
@@ -245,7 +245,7 @@ def test_questions_and_answers_reach_nobody_else(network: MakeNetwork, endpoint:
     of = network()
     client, neighbour, far = endpoint(of, "h1"), endpoint(of, "h1"), endpoint(of, "h2")
     with Wire(neighbour.namespace) as near_wire, Wire(far.namespace) as far_wire:
-        assert asked(client, Kind.DISCOVER, wants_broadcast=True) is not None
+        assert asked(client, DhcpMessageType.DISCOVER, wants_broadcast=True) is not None
         assert client.ping(neighbour.v4).lost == client.ping(far.v4).lost == 0
         for wire in (near_wire, far_wire):
             seen = wire.until(lambda frame: frame[12:14] == b"\x08\0" and frame[23] == 1)

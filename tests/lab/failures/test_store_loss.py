@@ -21,7 +21,7 @@ from plait.store.api import StoreUnavailable
 from plait.store.etcd import EtcdStore
 from plait.store.etcd_client import ALARM
 from plait.store.etcd_pb import etcd_pb2 as pb
-from plait.wire.dhcp import Kind
+from plait.wire.dhcp import DhcpMessageType
 
 LEASE_TTL_S = 2
 OPTIONS = {"lease_ttl_s": LEASE_TTL_S, "reach_grace_s": 3 * LEASE_TTL_S}
@@ -62,7 +62,7 @@ def test_an_outage_of_the_store_loses_no_packet_through_restarts_of_an_agent_and
     three.configure(three.plug)
     wait_until(lambda: three.ping(one.v4, count=1).lost == 0, "the container is plugged in again")
     assert all(one.ping(address).lost == 0 for address in three.addresses)
-    assert all(asked(end, Kind.DISCOVER) is not None for end in (one, two, three))
+    assert all(asked(end, DhcpMessageType.DISCOVER) is not None for end in (one, two, three))
 
     while time.monotonic() < began + OUTAGE_S or pings.sent < LEAST_PINGS:
         assert pings.wait_answered(500)

@@ -24,8 +24,8 @@ from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
+from plait.wire.gossip.encryption import SESSION_BYTES, PacketCipher
 from plait.wire.gossip.messages import Delta, encode, encoded_name, packet
-from plait.wire.gossip.sealing import SESSION_BYTES, Seal
 from plait.wire.gossip.signing import SIGNATURE_BYTES
 
 OPTIONS = {"reach": "gossip", "lease_ttl_s": 300, "reach_grace_s": 300}
@@ -156,7 +156,10 @@ def test_noise_forgeries_replays_and_lies_are_refused_counted_and_logged_once(cl
     one, two, *_ = cluster.endpoints().values()
     ring = cluster.frontend.run(lambda intent: gossip_keys.ring(intent.store))
     network = cluster.frontend.run(lambda intent: intent.networks.get("blue")).id
-    liar, stranger = Seal(ring.raw, b"l" * SESSION_BYTES), Seal([bytes(32)], b"s" * SESSION_BYTES)
+    liar, stranger = (
+        PacketCipher(ring.raw, b"l" * SESSION_BYTES),
+        PacketCipher([bytes(32)], b"s" * SESSION_BYTES),
+    )
     # Newer than all records of h1: no endpoint lives there any more.
     lie = Delta(network, "h1", 0, (time.time_ns() // 1_000_000 + 3_600_000) << 20, (), bytes(SIGNATURE_BYTES))
     sealed = liar.seal(packet(encoded_name("h5"), [encode(lie)]))

@@ -14,7 +14,7 @@ from plait.reach.gossip.authors import Authors
 from plait.reach.gossip.knowledge import CLUSTER, Changed, Complete, Down, Event, Up
 from plait.reach.gossip.members import place_of
 from plait.reach.gossip.node import Node
-from plait.reach.gossip.timing import Timing
+from plait.reach.gossip.options import Timing
 from plait.reach.gossip.topic import Topic
 from plait.wire.gossip.signing import PUBLIC_BYTES, SIGNATURE_BYTES
 

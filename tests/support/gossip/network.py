@@ -13,7 +13,7 @@ from functools import partial
 from heapq import heappop, heappush
 from random import Random
 
-from plait.wire.gossip.sealing import OVERHEAD_BYTES
+from plait.wire.gossip.encryption import OVERHEAD_BYTES
 
 _SLOTS_PER_S = 1000
 

@@ -6,6 +6,7 @@ from ipaddress import ip_address
 from typing import Protocol
 
 import msgspec
+from tests.support.openflow import delete_all_flows
 from tests.trace.scenes.scene import TUNNELS, VTEPS
 
 from plait.agent.switch.flow_mods import carry_out, encoded
@@ -20,7 +21,6 @@ from plait.net.appctl import appctl
 from plait.net.openflow import OpenFlowConnection
 from plait.net.vswitch.types import USERSPACE
 from plait.reconcile.switch import Mod, PutFlow, PutGroup, PutMeter
-from plait.wire.openflow.mods import delete_all_flows
 
 TRACKERS_MAX = 8
 _TUNNEL = re.compile(r"ipv[46]\(src=[^,]+,dst=([^,]+),.*(?:vni|key)=(0x[0-9a-f]+)")

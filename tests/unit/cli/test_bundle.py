@@ -16,7 +16,7 @@ from plait.diagnose.bundle import archive
 from plait.model.codec import encode
 from plait.model.entities import Health
 from plait.model.membership import Admission, Permit
-from plait.reach.gossip.ring import KeyRing
+from plait.reach.gossip.key_ring import KeyRing
 from plait.store import keys
 from plait.store.api import Put
 

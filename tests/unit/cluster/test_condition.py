@@ -4,16 +4,16 @@ from pathlib import Path
 
 import pytest
 
-from plait.cluster import condition
+from plait.cluster import local_faults
 from plait.cluster.files import write
 
 
 def problems(folder: Path) -> str:
-    return "; ".join(each.problem for each in condition.faults(folder))
+    return "; ".join(each.problem for each in local_faults.faults(folder))
 
 
 def fail(folder: Path, command: str, *, writes: str | None = None) -> None:
-    with pytest.raises(OSError, match="failed"), condition.running(folder, command):  # noqa: PT012
+    with pytest.raises(OSError, match="failed"), local_faults.running(folder, command):  # noqa: PT012
         if writes:
             write(folder / writes, b"new")
         raise OSError("failed")
@@ -25,15 +25,15 @@ def test_a_command_that_fails_is_reported_only_if_it_has_changed_a_file(tmp_path
     fail(tmp_path, "join", writes="pki/ca.crt")
     fail(tmp_path, "init")
     assert problems(tmp_path) == "'plait cluster join' has not finished on this host"
-    with condition.running(tmp_path, "join"):
+    with local_faults.running(tmp_path, "join"):
         pass
     assert problems(tmp_path) == ""
 
 
 def test_a_running_command_is_no_fault_and_excludes_a_second_one(tmp_path: Path) -> None:
-    with condition.running(tmp_path, "init"):
+    with local_faults.running(tmp_path, "init"):
         assert problems(tmp_path) == ""
-        with pytest.raises(condition.Busy), condition.running(tmp_path, "join"):
+        with pytest.raises(local_faults.Busy), local_faults.running(tmp_path, "join"):
             pass
 
 
@@ -63,6 +63,6 @@ def test_a_managers_files_show_its_faults(tmp_path: Path, etcd_at: str, managers
 
 def test_a_member_that_has_lost_its_named_address_is_told_the_command(tmp_path: Path) -> None:
     write(tmp_path / "cluster.toml", b'host = "h2"\nunderlay_address = "2001:db8::77"\n')
-    (fault,) = condition.faults(tmp_path)
+    (fault,) = local_faults.faults(tmp_path)
     assert "2001:db8::77" in fault.problem
     assert "'plait cluster set-address'" in fault.remedy

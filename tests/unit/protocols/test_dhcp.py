@@ -14,7 +14,7 @@ from plait.protocols.dhcp import answer
 from plait.protocols.identity import FALLBACK_SERVER, service_mac
 from plait.protocols.lease import Leases, leases_of
 from plait.wire.datagram import Datagram, decode_datagram
-from plait.wire.dhcp import Kind, Message, Option, decode_message, encode_message, encode_options
+from plait.wire.dhcp import DhcpMessageType, Message, Option, decode_message, encode_message, encode_options
 from plait.wire.errors import MalformedMessage
 
 MAC = bytes.fromhex("020000000005")
@@ -52,7 +52,7 @@ def leases(
     return of_port
 
 
-def asked(kind: Kind, options: dict[int, bytes] | None = None, **fields: bytes | bool) -> Message:
+def asked(kind: DhcpMessageType, options: dict[int, bytes] | None = None, **fields: bytes | bool) -> Message:
     message = encode_message(
         kind, encode_options(options or {}), xid=XID, is_request=True, **{"mac": MAC, **fields}
     )  # type: ignore[arg-type]
@@ -69,18 +69,18 @@ def replied(message: Message, of_port: Leases | None = None) -> tuple[Datagram, 
 @pytest.mark.parametrize(
     ("message", "kind", "address"),
     [
-        (asked(Kind.DISCOVER), Kind.OFFER, OWN),
-        (asked(Kind.DISCOVER, {REQUESTED: SECOND}), Kind.OFFER, SECOND),
-        (asked(Kind.DISCOVER, {REQUESTED: OTHER}), Kind.OFFER, OWN),
-        (asked(Kind.REQUEST, {SERVER: GATEWAY, REQUESTED: OWN}), Kind.ACK, OWN),
-        (asked(Kind.REQUEST, {SERVER: GATEWAY, REQUESTED: SECOND}), Kind.ACK, SECOND),
-        (asked(Kind.REQUEST, {SERVER: GATEWAY, REQUESTED: OTHER}), Kind.NAK, bytes(4)),
-        (asked(Kind.REQUEST, {REQUESTED: OWN}), Kind.ACK, OWN),
-        (asked(Kind.REQUEST, {REQUESTED: OTHER}), Kind.NAK, bytes(4)),
-        (asked(Kind.REQUEST, {REQUESTED: b"\x0a"}), Kind.NAK, bytes(4)),
-        (asked(Kind.REQUEST, client=OWN), Kind.ACK, OWN),
-        (asked(Kind.REQUEST, client=OTHER), Kind.NAK, bytes(4)),
-        (asked(Kind.INFORM, client=OTHER), Kind.ACK, bytes(4)),
+        (asked(DhcpMessageType.DISCOVER), DhcpMessageType.OFFER, OWN),
+        (asked(DhcpMessageType.DISCOVER, {REQUESTED: SECOND}), DhcpMessageType.OFFER, SECOND),
+        (asked(DhcpMessageType.DISCOVER, {REQUESTED: OTHER}), DhcpMessageType.OFFER, OWN),
+        (asked(DhcpMessageType.REQUEST, {SERVER: GATEWAY, REQUESTED: OWN}), DhcpMessageType.ACK, OWN),
+        (asked(DhcpMessageType.REQUEST, {SERVER: GATEWAY, REQUESTED: SECOND}), DhcpMessageType.ACK, SECOND),
+        (asked(DhcpMessageType.REQUEST, {SERVER: GATEWAY, REQUESTED: OTHER}), DhcpMessageType.NAK, bytes(4)),
+        (asked(DhcpMessageType.REQUEST, {REQUESTED: OWN}), DhcpMessageType.ACK, OWN),
+        (asked(DhcpMessageType.REQUEST, {REQUESTED: OTHER}), DhcpMessageType.NAK, bytes(4)),
+        (asked(DhcpMessageType.REQUEST, {REQUESTED: b"\x0a"}), DhcpMessageType.NAK, bytes(4)),
+        (asked(DhcpMessageType.REQUEST, client=OWN), DhcpMessageType.ACK, OWN),
+        (asked(DhcpMessageType.REQUEST, client=OTHER), DhcpMessageType.NAK, bytes(4)),
+        (asked(DhcpMessageType.INFORM, client=OTHER), DhcpMessageType.ACK, bytes(4)),
     ],
     ids=[
         "discover",
@@ -97,9 +97,9 @@ def replied(message: Message, of_port: Leases | None = None) -> tuple[Datagram, 
         "inform",
     ],
 )
-def test_a_client_is_answered(message: Message, kind: Kind, address: bytes) -> None:
+def test_a_client_is_answered(message: Message, kind: DhcpMessageType, address: bytes) -> None:
     _, reply = replied(message)
-    assert (Kind(reply.kind), reply.yours) == (kind, address)
+    assert (DhcpMessageType(reply.kind), reply.yours) == (kind, address)
     assert not reply.is_request
     assert (reply.xid, reply.mac) == (XID, MAC)
     assert reply.options[SERVER] == GATEWAY
@@ -108,15 +108,15 @@ def test_a_client_is_answered(message: Message, kind: Kind, address: bytes) -> N
 @pytest.mark.parametrize(
     "message",
     [
-        asked(Kind.REQUEST, {SERVER: OTHER, REQUESTED: OWN}),
-        asked(Kind.REQUEST),
-        asked(Kind.DISCOVER, relay=b"\x0a\0\0\x0a"),
-        asked(Kind.DISCOVER, mac=bytes.fromhex("020000000006")),
-        asked(Kind.RELEASE, {SERVER: GATEWAY}, client=OWN),
-        asked(Kind.DECLINE, {SERVER: GATEWAY, REQUESTED: OWN}),
-        asked(Kind.INFORM),
-        asked(Kind.OFFER),
-        decode_message(encode_message(Kind.DISCOVER, b"", xid=XID, mac=MAC)),
+        asked(DhcpMessageType.REQUEST, {SERVER: OTHER, REQUESTED: OWN}),
+        asked(DhcpMessageType.REQUEST),
+        asked(DhcpMessageType.DISCOVER, relay=b"\x0a\0\0\x0a"),
+        asked(DhcpMessageType.DISCOVER, mac=bytes.fromhex("020000000006")),
+        asked(DhcpMessageType.RELEASE, {SERVER: GATEWAY}, client=OWN),
+        asked(DhcpMessageType.DECLINE, {SERVER: GATEWAY, REQUESTED: OWN}),
+        asked(DhcpMessageType.INFORM),
+        asked(DhcpMessageType.OFFER),
+        decode_message(encode_message(DhcpMessageType.DISCOVER, b"", xid=XID, mac=MAC)),
     ],
     ids=[
         "for another server",
@@ -135,20 +135,20 @@ def test_a_client_is_not_answered(message: Message) -> None:
 
 
 def test_a_declined_address_is_reported_if_it_was_given() -> None:
-    assert answer(leases(), asked(Kind.DECLINE, {REQUESTED: SECOND})).declined == SECOND
-    assert answer(leases(), asked(Kind.DECLINE, {REQUESTED: OTHER})).declined is None
-    assert answer(leases(), asked(Kind.RELEASE, client=OWN)).declined is None
+    assert answer(leases(), asked(DhcpMessageType.DECLINE, {REQUESTED: SECOND})).declined == SECOND
+    assert answer(leases(), asked(DhcpMessageType.DECLINE, {REQUESTED: OTHER})).declined is None
+    assert answer(leases(), asked(DhcpMessageType.RELEASE, client=OWN)).declined is None
 
 
 @pytest.mark.parametrize(
     ("message", "to", "to_mac"),
     [
-        (asked(Kind.DISCOVER), OWN, MAC),
-        (asked(Kind.DISCOVER, wants_broadcast=True), b"\xff" * 4, b"\xff" * 6),
-        (asked(Kind.REQUEST, client=OWN), OWN, MAC),
-        (asked(Kind.REQUEST, client=OTHER), b"\xff" * 4, b"\xff" * 6),
-        (asked(Kind.REQUEST, {REQUESTED: OTHER}), b"\xff" * 4, b"\xff" * 6),
-        (asked(Kind.INFORM, client=OTHER), OTHER, MAC),
+        (asked(DhcpMessageType.DISCOVER), OWN, MAC),
+        (asked(DhcpMessageType.DISCOVER, wants_broadcast=True), b"\xff" * 4, b"\xff" * 6),
+        (asked(DhcpMessageType.REQUEST, client=OWN), OWN, MAC),
+        (asked(DhcpMessageType.REQUEST, client=OTHER), b"\xff" * 4, b"\xff" * 6),
+        (asked(DhcpMessageType.REQUEST, {REQUESTED: OTHER}), b"\xff" * 4, b"\xff" * 6),
+        (asked(DhcpMessageType.INFORM, client=OTHER), OTHER, MAC),
     ],
     ids=["without address", "by broadcast", "with address", "NAK of it", "NAK", "inform"],
 )
@@ -161,7 +161,7 @@ def test_an_answer_goes_where_rfc_2131_sends_it(message: Message, to: bytes, to_
 
 
 def test_a_lease_has_all_options_of_its_address() -> None:
-    _, reply = replied(asked(Kind.DISCOVER))
+    _, reply = replied(asked(DhcpMessageType.DISCOVER))
     assert reply.options == {
         53: b"\2",
         54: GATEWAY,
@@ -182,20 +182,20 @@ def test_a_lease_has_all_options_of_its_address() -> None:
 
 
 def test_dhcp_inform_gets_all_options_but_a_lease() -> None:
-    _, offer = replied(asked(Kind.DISCOVER))
-    _, reply = replied(asked(Kind.INFORM, client=OTHER))
+    _, offer = replied(asked(DhcpMessageType.DISCOVER))
+    _, reply = replied(asked(DhcpMessageType.INFORM, client=OTHER))
     lease = {51: None, 58: None, 59: None, 53: None}
     assert {**reply.options, **lease} == {**offer.options, **lease}
     assert reply.options.keys().isdisjoint({51, 58, 59})
 
 
 def test_a_nak_says_nothing_but_who_says_it() -> None:
-    _, reply = replied(asked(Kind.REQUEST, {REQUESTED: OTHER, Option.CLIENT_ID: b"me"}))
+    _, reply = replied(asked(DhcpMessageType.REQUEST, {REQUESTED: OTHER, Option.CLIENT_ID: b"me"}))
     assert reply.options == {53: b"\6", 54: GATEWAY, 61: b"me"}
 
 
-@pytest.mark.parametrize("kind", [Kind.DISCOVER, Kind.INFORM])
-def test_a_client_identifier_comes_back(kind: Kind) -> None:
+@pytest.mark.parametrize("kind", [DhcpMessageType.DISCOVER, DhcpMessageType.INFORM])
+def test_a_client_identifier_comes_back(kind: DhcpMessageType) -> None:
     _, reply = replied(asked(kind, {Option.CLIENT_ID: b"\1\2\3"}, client=OWN))
     assert reply.options[Option.CLIENT_ID] == b"\1\2\3"
 
@@ -208,7 +208,7 @@ def test_free_options_replace_ours_and_those_of_a_port_the_subnets() -> None:
     port = msgspec.structs.replace(
         PORT, hostname="www", dhcp_options=(DhcpOption(4, 66, "63"), DhcpOption(4, 54, "01020304"))
     )
-    _, reply = replied(asked(Kind.DISCOVER), leases(subnet, port))
+    _, reply = replied(asked(DhcpMessageType.DISCOVER), leases(subnet, port))
     assert reply.options[26] == b"\x05\x78"
     assert reply.options[66] == b"c"
     assert reply.options[12] == b"www"
@@ -218,7 +218,7 @@ def test_free_options_replace_ours_and_those_of_a_port_the_subnets() -> None:
 
 def test_an_option_without_data_leaves_a_default_one_out() -> None:
     port = msgspec.structs.replace(PORT, dhcp_options=(DhcpOption(4, 3, ""), DhcpOption(4, 224, "")))
-    _, reply = replied(asked(Kind.DISCOVER), leases(port=port))
+    _, reply = replied(asked(DhcpMessageType.DISCOVER), leases(port=port))
     assert Option.ROUTER not in reply.options
     assert reply.options[224] == b""
 
@@ -245,7 +245,11 @@ def test_clients_that_boot_find_server_and_file_in_the_header(
     chosen = {66: server, 67: b"pxelinux.0", 150: addresses}
     options = tuple(DhcpOption(4, code, value.hex()) for code, value in chosen.items())
     of = leases(port=msgspec.structs.replace(PORT, dhcp_options=options))
-    for kind, wanted in ((Kind.DISCOVER, OWN), (Kind.REQUEST, OWN), (Kind.REQUEST, OTHER)):
+    for kind, wanted in (
+        (DhcpMessageType.DISCOVER, OWN),
+        (DhcpMessageType.REQUEST, OWN),
+        (DhcpMessageType.REQUEST, OTHER),
+    ):
         frame = answer(of, asked(kind, {REQUESTED: wanted})).frame
         assert frame is not None
         header = decode_datagram(frame).payload[:236]
@@ -279,13 +283,13 @@ def test_the_default_router_is_where_one_is(
     gateway: str | None, interfaces: tuple[RouterInterface, ...], router: str
 ) -> None:
     subnet = msgspec.structs.replace(SUBNET, gateway=gateway)
-    _, reply = replied(asked(Kind.DISCOVER), leases(subnet, interfaces=interfaces))
+    _, reply = replied(asked(DhcpMessageType.DISCOVER), leases(subnet, interfaces=interfaces))
     assert reply.options[3] == reply.options[54] == IPv4Address(router).packed
 
 
 def test_without_gateway_there_is_no_router_and_a_server_all_the_same() -> None:
     subnet = msgspec.structs.replace(SUBNET, gateway=None)
-    datagram, reply = replied(asked(Kind.DISCOVER), leases(subnet))
+    datagram, reply = replied(asked(DhcpMessageType.DISCOVER), leases(subnet))
     assert 3 not in reply.options
     assert reply.options[121] == bytes.fromhex("10c0a80a0000fe")
     assert datagram.source == reply.options[54] == FALLBACK_SERVER
@@ -294,12 +298,12 @@ def test_without_gateway_there_is_no_router_and_a_server_all_the_same() -> None:
 def test_a_route_leads_to_each_next_hop_outside_the_subnet() -> None:
     """Before the routes that need it."""
     subnet = msgspec.structs.replace(SUBNET, gateway="192.0.2.1", routes=())
-    _, reply = replied(asked(Kind.DISCOVER), leases(subnet))
+    _, reply = replied(asked(DhcpMessageType.DISCOVER), leases(subnet))
     assert reply.options[3] == IPv4Address("192.0.2.1").packed
     assert reply.options[121] == bytes.fromhex("20c0000201 00000000" + "00c0000201")
     routes = HostRoute("10.9.0.0/16", "10.7.0.1"), HostRoute("10.8.0.0/16", "10.7.0.1")
     subnet = msgspec.structs.replace(SUBNET, gateway="10.0.0.1", routes=routes)
-    _, reply = replied(asked(Kind.DISCOVER), leases(subnet))
+    _, reply = replied(asked(DhcpMessageType.DISCOVER), leases(subnet))
     to_hop, by_hop = "200a070001 00000000", "100a09 0a070001" + "100a08 0a070001"
     assert reply.options[121] == bytes.fromhex(to_hop + by_hop + "000a000001")
 
@@ -309,10 +313,12 @@ def test_port_with_metadata_has_a_route_to_it_where_no_router_leads_there() -> N
     for gateway, routes in ((None, "20c00002fe00000000"), ("10.0.0.1", "000a000001")):
         subnet = msgspec.structs.replace(SUBNET, gateway=gateway)
         of_port = leases_of(PORT, NETWORK, (subnet,), (), 1450, metadata=metadata)
-        _, reply = replied(asked(Kind.DISCOVER), of_port)
+        _, reply = replied(asked(DhcpMessageType.DISCOVER), of_port)
         assert reply.options[121] == bytes.fromhex(f"10c0a80a0000fe{routes}")
     bare = msgspec.structs.replace(SUBNET, gateway=None, routes=())
-    _, reply = replied(asked(Kind.DISCOVER), leases_of(PORT, NETWORK, (bare,), (), 1450, metadata=metadata))
+    _, reply = replied(
+        asked(DhcpMessageType.DISCOVER), leases_of(PORT, NETWORK, (bare,), (), 1450, metadata=metadata)
+    )
     assert reply.options[121] == bytes.fromhex("20c00002fe00000000")
 
 
@@ -328,12 +334,16 @@ LONG = msgspec.structs.replace(
 
 
 def test_a_small_client_gets_what_it_asks_for_as_far_as_it_goes_in() -> None:
-    _, reply = replied(asked(Kind.DISCOVER, {Option.PARAMETERS: bytes((225, 3, 1, 224))}), leases(LONG))
+    _, reply = replied(
+        asked(DhcpMessageType.DISCOVER, {Option.PARAMETERS: bytes((225, 3, 1, 224))}), leases(LONG)
+    )
     assert reply.options.keys() == {53, 54, 51, 58, 59, 1, 3, 224}
 
 
 def test_a_client_with_room_gets_all() -> None:
-    _, reply = replied(asked(Kind.DISCOVER, {Option.MAX_SIZE: (1500).to_bytes(2, "big")}), leases(LONG))
+    _, reply = replied(
+        asked(DhcpMessageType.DISCOVER, {Option.MAX_SIZE: (1500).to_bytes(2, "big")}), leases(LONG)
+    )
     assert {224, 225, 119, 12} <= reply.options.keys()
 
 
@@ -343,13 +353,13 @@ def test_no_answer_is_larger_than_its_client_can_take(size: int, client_id: byte
         SUBNET, dhcp_options=tuple(DhcpOption(4, code, "ab" * 255) for code in codes)
     )
     options = {Option.MAX_SIZE: size.to_bytes(2, "big"), Option.CLIENT_ID: client_id}
-    datagram, reply = replied(asked(Kind.DISCOVER, options), leases(subnet))
+    datagram, reply = replied(asked(DhcpMessageType.DISCOVER, options), leases(subnet))
     assert len(datagram.payload) + 28 <= max(576, min(size, 1450))
     assert {53, 54, 51} <= reply.options.keys()
 
 
-@given(st.binary(max_size=400), st.sampled_from(list(Kind)))
-def test_dhcp_client_gets_its_own_address_or_none_for_any_message(data: bytes, kind: Kind) -> None:
+@given(st.binary(max_size=400), st.sampled_from(list(DhcpMessageType)))
+def test_dhcp_client_gets_its_own_address_or_none_for_any_message(data: bytes, kind: DhcpMessageType) -> None:
     with suppress(MalformedMessage):
         message = decode_message(encode_message(kind, b"", xid=XID, mac=MAC, is_request=True)[:243] + data)
         if (frame := answer(leases(LONG), message).frame) is not None:

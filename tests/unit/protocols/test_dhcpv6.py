@@ -14,7 +14,15 @@ from plait.protocols.dhcpv6 import answer
 from plait.protocols.identity import link_local, server_duid, service_mac
 from plait.wire import dhcpv6
 from plait.wire.datagram import decode_datagram
-from plait.wire.dhcpv6 import Association, Kind, Message, Option, Status, decode_message, decode_options
+from plait.wire.dhcpv6 import (
+    Association,
+    Dhcpv6MessageType,
+    Message,
+    Option,
+    Status,
+    decode_message,
+    decode_options,
+)
 from plait.wire.errors import MalformedMessage
 
 MAC = bytes.fromhex("020000000005")
@@ -55,12 +63,16 @@ def na(*addresses: bytes, id: bytes = ONE) -> Association:
     return Association(Option.IA_NA, id, addresses)
 
 
-def asked(kind: Kind, *associations: Association, server: bytes | None = None, **more: object) -> Message:
+def asked(
+    kind: Dhcpv6MessageType, *associations: Association, server: bytes | None = None, **more: object
+) -> Message:
     fields = {"client_id": CLIENT, "server_id": server, "associations": associations, **more}
     return Message(kind, b"\1\2\3", **fields)  # type: ignore[arg-type]
 
 
-def replied(message: Message, assignment: Assignment | None = None) -> tuple[Kind, dict[int, list[bytes]]]:
+def replied(
+    message: Message, assignment: Assignment | None = None
+) -> tuple[Dhcpv6MessageType, dict[int, list[bytes]]]:
     frame = answer(assignment or assigned(), message, mac=MAC, source=SOURCE).frame
     assert frame is not None
     datagram = decode_datagram(frame)
@@ -73,7 +85,7 @@ def replied(message: Message, assignment: Assignment | None = None) -> tuple[Kin
     assert datagram.payload[1:4] == message.xid
     assert options.pop(Option.SERVER_ID) == [SERVER]
     assert options.pop(Option.CLIENT_ID, None) == (None if message.client_id is None else [CLIENT])
-    return Kind(datagram.payload[0]), options
+    return Dhcpv6MessageType(datagram.payload[0]), options
 
 
 def addresses(association: bytes) -> dict[bytes, int]:
@@ -90,14 +102,14 @@ def status(options: bytes) -> Status | None:
 @pytest.mark.parametrize(
     ("message", "kind"),
     [
-        (asked(Kind.SOLICIT, na()), Kind.ADVERTISE),
-        (asked(Kind.SOLICIT, na(STALE)), Kind.ADVERTISE),
-        (asked(Kind.SOLICIT, na(), wants_rapid_commit=True), Kind.REPLY),
-        (asked(Kind.REQUEST, na(), server=SERVER), Kind.REPLY),
-        (asked(Kind.REQUEST, na(OWN), server=SERVER), Kind.REPLY),
-        (asked(Kind.REQUEST, na(STALE), server=SERVER), Kind.REPLY),
-        (asked(Kind.RENEW, na(OWN), server=SERVER), Kind.REPLY),
-        (asked(Kind.REBIND, na(OWN, SECOND)), Kind.REPLY),
+        (asked(Dhcpv6MessageType.SOLICIT, na()), Dhcpv6MessageType.ADVERTISE),
+        (asked(Dhcpv6MessageType.SOLICIT, na(STALE)), Dhcpv6MessageType.ADVERTISE),
+        (asked(Dhcpv6MessageType.SOLICIT, na(), wants_rapid_commit=True), Dhcpv6MessageType.REPLY),
+        (asked(Dhcpv6MessageType.REQUEST, na(), server=SERVER), Dhcpv6MessageType.REPLY),
+        (asked(Dhcpv6MessageType.REQUEST, na(OWN), server=SERVER), Dhcpv6MessageType.REPLY),
+        (asked(Dhcpv6MessageType.REQUEST, na(STALE), server=SERVER), Dhcpv6MessageType.REPLY),
+        (asked(Dhcpv6MessageType.RENEW, na(OWN), server=SERVER), Dhcpv6MessageType.REPLY),
+        (asked(Dhcpv6MessageType.REBIND, na(OWN, SECOND)), Dhcpv6MessageType.REPLY),
     ],
     ids=[
         "solicit",
@@ -110,7 +122,7 @@ def status(options: bytes) -> Status | None:
         "rebind",
     ],
 )
-def test_a_client_gets_all_addresses_of_its_port(message: Message, kind: Kind) -> None:
+def test_a_client_gets_all_addresses_of_its_port(message: Message, kind: Dhcpv6MessageType) -> None:
     got, options = replied(message)
     assert got == kind
     assert (Option.RAPID_COMMIT in options) == message.wants_rapid_commit
@@ -120,9 +132,9 @@ def test_a_client_gets_all_addresses_of_its_port(message: Message, kind: Kind) -
     assert addresses(association) == {OWN: 3000, SECOND: 3000}
 
 
-@pytest.mark.parametrize("kind", [Kind.RENEW, Kind.REBIND])
-def test_an_address_that_the_port_has_no_more_ends_at_once(kind: Kind) -> None:
-    server = SERVER if kind is Kind.RENEW else None
+@pytest.mark.parametrize("kind", [Dhcpv6MessageType.RENEW, Dhcpv6MessageType.REBIND])
+def test_an_address_that_the_port_has_no_more_ends_at_once(kind: Dhcpv6MessageType) -> None:
+    server = SERVER if kind is Dhcpv6MessageType.RENEW else None
     _, options = replied(asked(kind, na(OWN, STALE), server=server))
     assert addresses(options[Option.IA_NA][0]) == {OWN: 3000, SECOND: 3000, STALE: 0}
 
@@ -130,8 +142,12 @@ def test_an_address_that_the_port_has_no_more_ends_at_once(kind: Kind) -> None:
 @pytest.mark.parametrize(
     ("message", "code", "expected"),
     [
-        (asked(Kind.REQUEST, na(STRANGE), server=SERVER), Option.IA_NA, Status.NOT_ON_LINK),
-        (asked(Kind.SOLICIT, na(), Association(Option.IA_PD, ONE)), Option.IA_PD, Status.NO_PREFIX),
+        (asked(Dhcpv6MessageType.REQUEST, na(STRANGE), server=SERVER), Option.IA_NA, Status.NOT_ON_LINK),
+        (
+            asked(Dhcpv6MessageType.SOLICIT, na(), Association(Option.IA_PD, ONE)),
+            Option.IA_PD,
+            Status.NO_PREFIX,
+        ),
     ],
     ids=["another link's address", "a prefix"],
 )
@@ -143,7 +159,9 @@ def test_dhcpv6_reply_has_a_status_when_an_address_can_not_be_given(
 
 
 def test_temporary_and_further_associations_get_no_addresses() -> None:
-    _, options = replied(asked(Kind.SOLICIT, na(), na(id=b"\0\0\0\2"), Association(Option.IA_TA, ONE)))
+    _, options = replied(
+        asked(Dhcpv6MessageType.SOLICIT, na(), na(id=b"\0\0\0\2"), Association(Option.IA_TA, ONE))
+    )
     first, second = options[Option.IA_NA]
     assert addresses(first).keys() == {OWN, SECOND}
     assert status(second[12:]) == Status.NO_ADDRESSES
@@ -153,13 +171,15 @@ def test_temporary_and_further_associations_get_no_addresses() -> None:
 @pytest.mark.parametrize(
     ("kind", "server", "expected"),
     [
-        (Kind.SOLICIT, None, Status.NO_ADDRESSES),
-        (Kind.REQUEST, SERVER, Status.NO_ADDRESSES),
-        (Kind.RENEW, SERVER, Status.NO_BINDING),
-        (Kind.REBIND, None, Status.NO_BINDING),
+        (Dhcpv6MessageType.SOLICIT, None, Status.NO_ADDRESSES),
+        (Dhcpv6MessageType.REQUEST, SERVER, Status.NO_ADDRESSES),
+        (Dhcpv6MessageType.RENEW, SERVER, Status.NO_BINDING),
+        (Dhcpv6MessageType.REBIND, None, Status.NO_BINDING),
     ],
 )
-def test_a_stateless_subnet_gives_no_addresses(kind: Kind, server: bytes | None, expected: Status) -> None:
+def test_a_stateless_subnet_gives_no_addresses(
+    kind: Dhcpv6MessageType, server: bytes | None, expected: Status
+) -> None:
     stateless = msgspec.structs.replace(SUBNET, ipv6_mode=Ipv6Mode.STATELESS)
     _, options = replied(asked(kind, na(OWN), server=server), assigned(stateless))
     assert status(options[Option.IA_NA][0][12:]) == expected
@@ -172,13 +192,13 @@ def test_a_stateless_subnet_gives_no_addresses(kind: Kind, server: bytes | None,
 def test_a_client_that_moved_learns_whether_its_addresses_are_right(
     confirmed: tuple[bytes, ...], expected: Status
 ) -> None:
-    kind, options = replied(asked(Kind.CONFIRM, na(*confirmed)))
-    assert kind == Kind.REPLY
+    kind, options = replied(asked(Dhcpv6MessageType.CONFIRM, na(*confirmed)))
+    assert kind == Dhcpv6MessageType.REPLY
     assert int.from_bytes(options[Option.STATUS][0][:2], "big") == expected
 
 
-@pytest.mark.parametrize("kind", [Kind.RELEASE, Kind.DECLINE])
-def test_a_release_or_decline_is_acknowledged(kind: Kind) -> None:
+@pytest.mark.parametrize("kind", [Dhcpv6MessageType.RELEASE, Dhcpv6MessageType.DECLINE])
+def test_a_release_or_decline_is_acknowledged(kind: Dhcpv6MessageType) -> None:
     message = asked(kind, na(OWN), na(STRANGE, id=b"\0\0\0\2"), server=SERVER)
     _, options = replied(message)
     assert options[Option.STATUS][0][:2] == b"\0\0"
@@ -186,15 +206,17 @@ def test_a_release_or_decline_is_acknowledged(kind: Kind) -> None:
     assert unknown[:4] == b"\0\0\0\2"
     assert status(unknown[12:]) == Status.NO_BINDING
     declined = answer(assigned(), message, mac=MAC, source=SOURCE).declined
-    assert declined == ((OWN,) if kind is Kind.DECLINE else ())
+    assert declined == ((OWN,) if kind is Dhcpv6MessageType.DECLINE else ())
 
 
 def test_dhcpv6_information_request_gets_the_requested_options() -> None:
     free = msgspec.structs.replace(SUBNET, dhcp_options=(DhcpOption(6, 59, "61"), DhcpOption(6, 2, "00")))
     port = msgspec.structs.replace(PORT, dhcp_options=(DhcpOption(6, 59, "62"),))
     everything = frozenset(range(100))
-    kind, options = replied(asked(Kind.INFORMATION_REQUEST, requested=everything), assigned(free, port))
-    assert kind == Kind.REPLY
+    kind, options = replied(
+        asked(Dhcpv6MessageType.INFORMATION_REQUEST, requested=everything), assigned(free, port)
+    )
+    assert kind == Dhcpv6MessageType.REPLY
     ntp = IPv6Address("fd00::123").packed
     assert options == {
         Option.DNS_SERVERS: [IPv6Address("fd00::53").packed],
@@ -204,26 +226,28 @@ def test_dhcpv6_information_request_gets_the_requested_options() -> None:
         Option.REFRESH_TIME: [(3000).to_bytes(4, "big")],
         59: [b"b"],
     }
-    _, options = replied(asked(Kind.INFORMATION_REQUEST, requested=frozenset({23}), client_id=None))
+    _, options = replied(
+        asked(Dhcpv6MessageType.INFORMATION_REQUEST, requested=frozenset({23}), client_id=None)
+    )
     assert options.keys() == {23}
 
 
 @pytest.mark.parametrize(
     "message",
     [
-        asked(Kind.SOLICIT, na(), server=SERVER),
-        asked(Kind.SOLICIT, na(), client_id=None),
-        asked(Kind.REQUEST, na()),
-        asked(Kind.REQUEST, na(), server=b"somebody else"),
-        asked(Kind.RENEW, na(OWN)),
-        asked(Kind.REBIND, na(OWN), server=SERVER),
-        asked(Kind.CONFIRM, na(OWN), server=SERVER),
-        asked(Kind.CONFIRM, na()),
-        asked(Kind.RELEASE, na(OWN)),
-        asked(Kind.INFORMATION_REQUEST, na()),
-        asked(Kind.INFORMATION_REQUEST, server=b"somebody else"),
-        asked(Kind.ADVERTISE, na(OWN)),
-        asked(Kind.REPLY, na(OWN)),
+        asked(Dhcpv6MessageType.SOLICIT, na(), server=SERVER),
+        asked(Dhcpv6MessageType.SOLICIT, na(), client_id=None),
+        asked(Dhcpv6MessageType.REQUEST, na()),
+        asked(Dhcpv6MessageType.REQUEST, na(), server=b"somebody else"),
+        asked(Dhcpv6MessageType.RENEW, na(OWN)),
+        asked(Dhcpv6MessageType.REBIND, na(OWN), server=SERVER),
+        asked(Dhcpv6MessageType.CONFIRM, na(OWN), server=SERVER),
+        asked(Dhcpv6MessageType.CONFIRM, na()),
+        asked(Dhcpv6MessageType.RELEASE, na(OWN)),
+        asked(Dhcpv6MessageType.INFORMATION_REQUEST, na()),
+        asked(Dhcpv6MessageType.INFORMATION_REQUEST, server=b"somebody else"),
+        asked(Dhcpv6MessageType.ADVERTISE, na(OWN)),
+        asked(Dhcpv6MessageType.REPLY, na(OWN)),
     ],
 )
 def test_dhcpv6_ignores_messages_that_rfc_8415_discards(message: Message) -> None:
@@ -231,7 +255,9 @@ def test_dhcpv6_ignores_messages_that_rfc_8415_discards(message: Message) -> Non
 
 
 def test_a_strange_mac_is_not_answered() -> None:
-    assert answer(assigned(), asked(Kind.SOLICIT, na()), mac=b"\2" * 6, source=SOURCE).frame is None
+    assert (
+        answer(assigned(), asked(Dhcpv6MessageType.SOLICIT, na()), mac=b"\2" * 6, source=SOURCE).frame is None
+    )
 
 
 @pytest.mark.parametrize("mode", [Ipv6Mode.SLAAC, Ipv6Mode.OFF])
@@ -239,9 +265,9 @@ def test_other_modes_have_no_dhcpv6(mode: Ipv6Mode) -> None:
     assert assignment_of(PORT, NETWORK, (msgspec.structs.replace(SUBNET, ipv6_mode=mode),)) is None
 
 
-@given(st.binary(max_size=300), st.sampled_from(list(Kind)), st.booleans())
+@given(st.binary(max_size=300), st.sampled_from(list(Dhcpv6MessageType)), st.booleans())
 def test_dhcpv6_client_gets_its_own_addresses_or_none_for_any_message(
-    data: bytes, kind: Kind, names_server: bool
+    data: bytes, kind: Dhcpv6MessageType, names_server: bool
 ) -> None:
     head = dhcpv6.encode_option(Option.CLIENT_ID, CLIENT)
     if names_server:
@@ -265,7 +291,9 @@ def test_the_largest_answer_fits_into_a_packet_that_every_link_carries() -> None
         PORT, addresses=tuple(FixedAddress("s1", f"fd00:10::{n:x}") for n in range(1, 33))
     )
     associations = tuple(na(*many, id=bytes((0, 0, 0, n))) for n in range(40))
-    message = asked(Kind.REBIND, *associations, requested=frozenset(range(200)), client_id=bytes(130))
+    message = asked(
+        Dhcpv6MessageType.REBIND, *associations, requested=frozenset(range(200)), client_id=bytes(130)
+    )
     frame = answer(assigned(subnet, port), message, mac=MAC, source=SOURCE).frame
     assert frame is not None
     assert len(frame) <= 14 + 1280

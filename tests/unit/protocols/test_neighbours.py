@@ -21,7 +21,7 @@ from plait.protocols.neighbours import (
     Unreachable,
     Where,
 )
-from plait.wire.resolution import Answer, Sender
+from plait.wire.resolution import ResolvedAddress, Sender
 
 ME = Sender("02:00:00:00:00:01", "203.0.113.20")
 GATEWAY = Where("ext", "203.0.113.1")
@@ -32,8 +32,8 @@ LATEST = 1.5 * REACHABLE_S
 
 def answer_of(
     mac: str | None = MAC, *, where: Where = GATEWAY, is_solicited: bool = True, is_override: bool = True
-) -> Answer:
-    return Answer(where.address, mac, is_solicited, is_override)
+) -> ResolvedAddress:
+    return ResolvedAddress(where.address, mac, is_solicited, is_override)
 
 
 class Simulation:
@@ -47,7 +47,7 @@ class Simulation:
         self.machine.missing(where, ME, frame, self.now)
         return self.machine.take_output()
 
-    def receive_answer(self, answer: Answer, network: str = "ext") -> list[Output]:
+    def receive_answer(self, answer: ResolvedAddress, network: str = "ext") -> list[Output]:
         self.machine.receive_answer(network, answer, self.now)
         return self.machine.take_output()
 

@@ -5,7 +5,7 @@ import pytest
 
 from plait.model.entities import Endpoint
 from plait.reach.api import Announced, Away, InSync, Left, ReachEvent, Withdrawn
-from plait.reach.contested import Contested
+from plait.reach.several_planes import Contested
 
 MAC, OTHER_MAC = "02:00:00:00:00:01", "02:00:00:00:00:02"
 PORT = Endpoint(network="n", port="p", mac=MAC, host="a")

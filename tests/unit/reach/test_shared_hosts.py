@@ -9,8 +9,7 @@ from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running
 from tests.unit.reach.test_hosts import A, B, hosts, live, until
 
-from plait.reach.hosts import HostDown, HostsKnown, HostUp
-from plait.reach.shared_hosts import SharedHosts
+from plait.reach.hosts import HostDown, HostsKnown, HostUp, SharedHosts
 from plait.store import keys
 from plait.store.api import Delete
 from plait.store.follow import Available, Unavailable

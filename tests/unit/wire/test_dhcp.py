@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from plait.wire.dhcp import (
     LEAST_ROOM_BYTES,
     Bootstrap,
-    Kind,
+    DhcpMessageType,
     Message,
     Option,
     classless_routes,
@@ -25,13 +25,13 @@ MAC, XID = bytes.fromhex("020000000001"), b"\1\2\3\4"
 OPTIONS = {Option.REQUESTED_ADDRESS: b"\x0a\0\0\5", Option.PARAMETERS: bytes((1, 3, 6))}
 
 
-def request(options: bytes = b"", kind: Kind = Kind.DISCOVER) -> bytes:
+def request(options: bytes = b"", kind: DhcpMessageType = DhcpMessageType.DISCOVER) -> bytes:
     return encode_message(kind, options, xid=XID, mac=MAC, is_request=True)
 
 
 def test_a_message_comes_back_as_it_was() -> None:
     encoded = encode_message(
-        Kind.REQUEST,
+        DhcpMessageType.REQUEST,
         encode_options(OPTIONS),
         xid=XID,
         mac=MAC,
@@ -41,7 +41,7 @@ def test_a_message_comes_back_as_it_was() -> None:
     )
     assert decode_message(encoded) == Message(
         is_request=True,
-        kind=Kind.REQUEST,
+        kind=DhcpMessageType.REQUEST,
         xid=XID,
         wants_broadcast=True,
         client=b"\x0a\0\0\5",
@@ -54,7 +54,7 @@ def test_a_message_comes_back_as_it_was() -> None:
 
 def test_fields_stand_where_rfc_2131_has_them() -> None:
     encoded = encode_message(
-        Kind.OFFER, b"", xid=XID, mac=MAC, client=b"\1\1\1\1", yours=b"\2\2\2\2", relay=b"\3\3\3\3"
+        DhcpMessageType.OFFER, b"", xid=XID, mac=MAC, client=b"\1\1\1\1", yours=b"\2\2\2\2", relay=b"\3\3\3\3"
     )
     assert encoded[:4] == b"\2\1\6\0"
     assert encoded[4:8] == XID
@@ -67,7 +67,7 @@ def test_fields_stand_where_rfc_2131_has_them() -> None:
 def test_names_that_do_not_fit_with_a_zero_behind_them_are_left_out() -> None:
     def fields(server_name: bytes, file: bytes) -> tuple[bytes, bytes]:
         bootstrap = Bootstrap(server_name=server_name, file=file)
-        encoded = encode_message(Kind.OFFER, b"", xid=XID, mac=MAC, bootstrap=bootstrap)
+        encoded = encode_message(DhcpMessageType.OFFER, b"", xid=XID, mac=MAC, bootstrap=bootstrap)
         assert encoded[236:240] == b"\x63\x82\x53\x63"
         return encoded[44:108].rstrip(b"\0"), encoded[108:236].rstrip(b"\0")
 

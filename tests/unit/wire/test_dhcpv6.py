@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from plait.wire import dhcpv6
-from plait.wire.dhcpv6 import Association, Kind, Message, Option, decode_message, encode_option
+from plait.wire.dhcpv6 import Association, Dhcpv6MessageType, Message, Option, decode_message, encode_option
 from plait.wire.errors import MalformedMessage
 
 DUID = bytes.fromhex("00030001020000000001")
@@ -19,7 +19,7 @@ def whole() -> bytes:
     association = Association(Option.IA_NA, b"\0\0\0\7")
     inner = dhcpv6.encode_address(ADDRESS, preferred_s=0, valid_s=0)
     return dhcpv6.encode_message(
-        Kind.REQUEST,
+        Dhcpv6MessageType.REQUEST,
         XID,
         [
             encode_option(Option.CLIENT_ID, DUID),
@@ -34,7 +34,7 @@ def whole() -> bytes:
 
 def test_a_message_comes_back_as_it_was() -> None:
     assert decode_message(whole()) == Message(
-        kind=Kind.REQUEST,
+        kind=Dhcpv6MessageType.REQUEST,
         xid=XID,
         client_id=DUID,
         server_id=b"\0\1",

@@ -2,8 +2,7 @@
 
 from plait.protocols.identity import link_local
 from plait.wire.internet import PROTO_ICMPV6, checksum
-from plait.wire.membership import decode_reports
-from plait.wire.membership_query import igmp_query, mld_query
+from plait.wire.membership import decode_reports, igmp_query, mld_query
 
 MAC = bytes.fromhex("020000000001")
 

@@ -9,7 +9,7 @@ from tests.support.traffic import crafted
 
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.errors import MalformedMessage
-from plait.wire.resolution import Answer, Sender, decode_answer, decode_question, encode_question
+from plait.wire.resolution import ResolvedAddress, Sender, decode_answer, decode_question, encode_question
 
 MAC, OTHER = "02:00:00:00:00:01", "02:00:00:00:00:aa"
 V4, V6 = Sender(MAC, "203.0.113.20"), Sender(MAC, "2001:db8:ffff::20")
@@ -83,20 +83,20 @@ def test_families_do_not_mix() -> None:
 @pytest.mark.parametrize(
     ("frame", "answer"),
     [
-        (arp(2), Answer("203.0.113.1", OTHER, True, True)),
-        (arp(2, target="203.0.113.1"), Answer("203.0.113.1", OTHER, False, True)),
-        (arp(1, target="203.0.113.1"), Answer("203.0.113.1", OTHER, False, True)),
-        (advertisement(), Answer("2001:db8:ffff::1", OTHER, True, True)),
-        (advertisement(flags=0x40), Answer("2001:db8:ffff::1", OTHER, True, False)),
-        (advertisement(options=b""), Answer("2001:db8:ffff::1", None, True, True)),
-        (advertisement(flags=0x20, to="ff02::1"), Answer("2001:db8:ffff::1", OTHER, False, True)),
+        (arp(2), ResolvedAddress("203.0.113.1", OTHER, True, True)),
+        (arp(2, target="203.0.113.1"), ResolvedAddress("203.0.113.1", OTHER, False, True)),
+        (arp(1, target="203.0.113.1"), ResolvedAddress("203.0.113.1", OTHER, False, True)),
+        (advertisement(), ResolvedAddress("2001:db8:ffff::1", OTHER, True, True)),
+        (advertisement(flags=0x40), ResolvedAddress("2001:db8:ffff::1", OTHER, True, False)),
+        (advertisement(options=b""), ResolvedAddress("2001:db8:ffff::1", None, True, True)),
+        (advertisement(flags=0x20, to="ff02::1"), ResolvedAddress("2001:db8:ffff::1", OTHER, False, True)),
         (
             advertisement(options=bytes.fromhex("0e0100000000000002010200000000aa")),
-            Answer("2001:db8:ffff::1", OTHER, True, True),
+            ResolvedAddress("2001:db8:ffff::1", OTHER, True, True),
         ),
     ],
 )
-def test_answers_and_announcements_are_understood(frame: bytes, answer: Answer) -> None:
+def test_answers_and_announcements_are_understood(frame: bytes, answer: ResolvedAddress) -> None:
     assert decode_answer(frame) == answer
 
 

@@ -16,7 +16,7 @@ from plait.dns.network_names import TASKS
 from plait.model.asking import About, Question
 from plait.model.dns_names import names_of_service
 from plait.model.services import Service
-from plait.protocols.allowance import Allowance
+from plait.protocols.token_buckets import TokenBuckets
 
 QUERIES_PER_S = 500
 """Queries of one endpoint for which the store is read; further ones get the names that are known."""
@@ -30,7 +30,7 @@ class Names:
     def __init__(self, engine: Engine, inquiries: Inquiries) -> None:
         self._engine = engine
         self._inquiries = inquiries
-        self._allowance = Allowance(QUERIES_PER_S, 1 / QUERIES_PER_S)
+        self._allowance = TokenBuckets(QUERIES_PER_S, 1 / QUERIES_PER_S)
 
     async def answer(self, ask: Ask) -> bool:
         """Return when the view has all endpoints that answer; False if it can't have them."""

@@ -8,7 +8,7 @@ from plait.agent.options.option import ConfigError, Option
 from plait.flows.alias import ALIASES_V6
 from plait.model import checks
 from plait.model.entities import Transport
-from plait.wire.membership_query import INTERVAL_S
+from plait.wire.membership import INTERVAL_S
 
 
 @dataclass(frozen=True, kw_only=True)

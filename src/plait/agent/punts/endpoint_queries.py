@@ -18,7 +18,7 @@ from plait.agent.punts.router_advertisements import Send
 from plait.model.entities import Port
 from plait.model.view.records import Attachment, Key
 from plait.protocols.identity import link_local, service_mac
-from plait.wire.membership_query import igmp_query, mld_query
+from plait.wire.membership import igmp_query, mld_query
 from plait.wire.openflow.actions import output
 from plait.wire.resolution import Sender, encode_question
 

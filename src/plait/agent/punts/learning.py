@@ -33,8 +33,8 @@ from plait.model.entities import Endpoint, Network, Port, Subnet
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local, is_made_at, is_of_another_mac, is_of_mac
 from plait.model.view.records import Change, Key, LearnedAddresses
-from plait.protocols.allowance import Allowance
 from plait.protocols.identity import service_mac
+from plait.protocols.token_buckets import TokenBuckets
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.membership import nodes_left
 from plait.wire.origin import origin_of
@@ -62,7 +62,7 @@ class Learning(Part):
     def __init__(self, engine: Engine, ask_first: AskFirst | None = None) -> None:
         self._engine = engine
         self._ask_first = ask_first
-        self._allowance = Allowance(AT_ONCE, PAUSE_S)
+        self._allowance = TokenBuckets(AT_ONCE, PAUSE_S)
         self._held: dict[tuple[str, str], tuple[str, str]] = {}
         """(network, address) -> (port, MAC)."""
         self._holding: frozenset[str] = frozenset()

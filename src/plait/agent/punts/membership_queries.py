@@ -20,8 +20,7 @@ from plait.model.view.records import Change, Key, KeyKind, Restraint, Subscripti
 from plait.protocols.identity import link_local
 from plait.protocols.querier import ROUND_S, Querier
 from plait.tasks import wait_at_most
-from plait.wire.membership import decode_reports
-from plait.wire.membership_query import igmp_query, mld_query
+from plait.wire.membership import decode_reports, igmp_query, mld_query
 from plait.wire.openflow.actions import output
 
 _RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"router", "interface", "network", "plugged in"})

@@ -37,7 +37,7 @@ from plait.agent.punts.uplink_neighbours import UplinkNeighbours, packets_to_nei
 from plait.agent.switch.link import SwitchLink
 from plait.flows.punt import Punt
 from plait.wire.icmp import IcmpError
-from plait.wire.membership_query import INTERVAL_S
+from plait.wire.membership import INTERVAL_S
 
 
 class PacketServices(Part):

@@ -29,9 +29,9 @@ from plait.flows.alias import SERVICES_MAC
 from plait.flows.zones import SPARE
 from plait.model.entities import Network, Port
 from plait.model.view.records import Attachment, Change, HostServices, Key, Uplinks
+from plait.net.isolation import seal
 from plait.net.links import LinkUnusable
 from plait.net.ovsdb import ConnectionLost
-from plait.net.sealing import seal
 from plait.net.stream import Unreachable
 from plait.net.vswitch import (
     BridgeInfo,

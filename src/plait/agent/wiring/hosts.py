@@ -17,9 +17,8 @@ from plait.agent.switch.link import SwitchLink
 from plait.model.entities import LiveHost
 from plait.model.losses import PROBES_HOSTS, Losses
 from plait.model.view.view import View
-from plait.reach.hosts import living_hosts
+from plait.reach.hosts import SharedHosts, living_hosts
 from plait.reach.refusals import Refusals
-from plait.reach.shared_hosts import SharedHosts
 from plait.store.api import Store
 
 

@@ -15,7 +15,7 @@ from plait.api.access.tokens import Token, key_of
 from plait.api.problems import TooMany, Unauthenticated, Unavailable
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.protocols.allowance import Allowance
+from plait.protocols.token_buckets import TokenBuckets
 from plait.store import keys
 from plait.store.api import Store, StoreError
 from plait.store.follow import Changes, Full, follow
@@ -36,8 +36,8 @@ class Gate:
     def __init__(self, store: Store, rate: int) -> None:
         self._store = store
         self._rate = rate
-        self._requests = Allowance(rate * BURST_S, 1 / rate)
-        self._guesses = Allowance(GUESSES_AT_ONCE, 1.0)
+        self._requests = TokenBuckets(rate * BURST_S, 1 / rate)
+        self._guesses = TokenBuckets(GUESSES_AT_ONCE, 1.0)
         self._open = Counter[str]()
         self._known: dict[str, bytes] = {}
         self._changed = asyncio.Event()

@@ -10,8 +10,8 @@ from plait.controller.docker.channel import MAX_OPEN_CALLS, Handlers
 from plait.frontends.docker.activation import EngineSocket
 from plait.frontends.http import HttpError
 from plait.net.host_links import HostLinks
+from plait.net.isolation import seal
 from plait.net.links import LinkUnusable, Reached
-from plait.net.sealing import seal
 
 _DEVICE = re.compile(r"[pc][0-9a-f]{4}-[0-9a-f]{9}")
 """The two ends of an attachment's link (`frontends/attachments.py`)."""

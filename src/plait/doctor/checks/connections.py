@@ -4,7 +4,7 @@ import asyncio
 
 from plait.agent.api.calls import call
 from plait.cluster import options
-from plait.cluster.conversation import JOIN_PORT
+from plait.cluster.join_protocol import JOIN_PORT
 from plait.doctor import firewall
 from plait.doctor.checks.certificates import member_files
 from plait.doctor.facts import Facts

@@ -16,10 +16,10 @@ from plait.intent.errors import counted, some
 from plait.net import links
 from plait.net.fastpath import junction
 from plait.net.host_services import place_of
+from plait.net.isolation import is_sealed, seal
 from plait.net.namespaces import NoSuchNamespace, inside
 from plait.net.netlink import device_mtu_bytes
 from plait.net.offloads import checksum_offload_off, has_checksum_offload
-from plait.net.sealing import is_sealed, seal
 from plait.net.vswitch.plan import moved_ports
 from plait.net.vswitch.types import Interface
 

@@ -1,6 +1,6 @@
 """This host's membership in a cluster of `plait cluster`: unfinished commands, and a manager's address."""
 
-from plait.cluster import condition, managing
+from plait.cluster import local_faults, managing
 from plait.cluster.files import Files
 from plait.doctor.checks.certificates import member_files
 from plait.doctor.facts import Facts
@@ -11,7 +11,7 @@ async def membership(facts: Facts) -> Results:
     """No `init`, `join` or `promote` is half done, and a manager has the address of its etcd."""
     files = member_files(facts.config) or Files()
     yield "manager" if files.is_manager else "member" if files.is_member else "no 'plait cluster' here"
-    for problem, remedy in condition.faults(files.folder):
+    for problem, remedy in local_faults.faults(files.folder):
         yield error(problem, remedy)
     is_administrator = member_files(facts.config) and files.administrator.certificate.exists()
     if is_administrator and not isinstance(facts.cluster, Exception):

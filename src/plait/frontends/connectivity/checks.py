@@ -33,7 +33,7 @@ from plait.model.connectivity import (
     Version,
     next_host,
 )
-from plait.net.private_namespace import PrivateNamespace
+from plait.net.namespaces import PrivateNamespace
 
 Exchange = Callable[[], Awaitable[object]]
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from plait.frontends.connectivity.listeners import RECEIPT
 from plait.model.checks import packed
-from plait.net.private_namespace import PrivateNamespace
+from plait.net.namespaces import PrivateNamespace
 from plait.protocols.identity import link_local
 from plait.wire import dhcp, dhcpv6, dns
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
@@ -117,7 +117,7 @@ async def lease(namespace: PrivateNamespace, mac: str, address: str) -> None:
 
 def _discover(mac: bytes) -> Datagram:
     message = dhcp.encode_message(
-        dhcp.Kind.DISCOVER, b"", xid=secrets.token_bytes(4), mac=mac, is_request=True
+        dhcp.DhcpMessageType.DISCOVER, b"", xid=secrets.token_bytes(4), mac=mac, is_request=True
     )
     return Datagram(mac, b"\xff" * 6, bytes(4), b"\xff" * 4, dhcp.CLIENT_PORT, dhcp.SERVER_PORT, message)
 
@@ -127,7 +127,7 @@ def _solicit(mac: bytes) -> Datagram:
         dhcpv6.encode_option(dhcpv6.Option.CLIENT_ID, dhcpv6.link_layer_duid(mac)),
         dhcpv6.encode_association(dhcpv6.Association(dhcpv6.Option.IA_NA, bytes(4)), b""),
     )
-    message = dhcpv6.encode_message(dhcpv6.Kind.SOLICIT, secrets.token_bytes(3), options)
+    message = dhcpv6.encode_message(dhcpv6.Dhcpv6MessageType.SOLICIT, secrets.token_bytes(3), options)
     source, servers = link_local(mac), packed(_DHCPV6_SERVERS)
     return Datagram(
         mac, _DHCPV6_SERVERS_MAC, source, servers, dhcpv6.CLIENT_PORT, dhcpv6.SERVER_PORT, message

@@ -8,7 +8,7 @@ import socket
 from contextlib import suppress
 from struct import Struct
 
-from plait.net.private_namespace import PrivateNamespace
+from plait.net.namespaces import PrivateNamespace
 
 RECEIPT = Struct("!HI")
 STREAM_BYTES = 128 * 1024

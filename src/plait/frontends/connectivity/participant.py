@@ -44,7 +44,7 @@ from plait.model.connectivity import (
 )
 from plait.model.entities import LiveHost
 from plait.model.segments import physical_of
-from plait.net.private_namespace import PrivateNamespace
+from plait.net.namespaces import PrivateNamespace
 from plait.store import keys
 from plait.store.api import LeaseId, Put, StoreError
 from plait.store.follow import Changes, Full, Unavailable, follow

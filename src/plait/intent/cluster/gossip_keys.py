@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from plait.intent.errors import NotFound, Stale
 from plait.model import codec
-from plait.reach.gossip.ring import KeyRing, new_key
+from plait.reach.gossip.key_ring import KeyRing, new_key
 from plait.store import keys
 from plait.store.api import Conflict, KeyAt, Put, Revision, Store
 

@@ -19,13 +19,12 @@ from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import DIAL_TIMEOUT_S, TlsFiles
 from plait.net.vswitch.applications import Application, plan_applications
 from plait.net.vswitch.collectors import collector_ports, plan_collectors
-from plait.net.vswitch.host_uplink import host_uplink_ports, plan_host_uplink
+from plait.net.vswitch.host_ports import host_uplink_ports, plan_host_uplink, plan_services, services_ofport
 from plait.net.vswitch.index import MONITORED, Difference, SwitchIndex, ovn_zones
 from plait.net.vswitch.mesh import plan_way_out
 from plait.net.vswitch.peers import peer_ofports, peers_up, plan_peers
 from plait.net.vswitch.plan import PlugPlan, plan_bridge, plan_plug, plan_records, plan_unplug
 from plait.net.vswitch.report import Report
-from plait.net.vswitch.services import plan_services, services_ofport
 from plait.net.vswitch.tunnels import plan_tunnels, rival_tunnels, tunnel_ofports, tunnel_problems
 from plait.net.vswitch.types import (
     KERNEL,

@@ -9,10 +9,9 @@ from typing import Generic, TypeVar
 from plait.flows.zones import LAST_PORT
 from plait.model.tunnels import Tunnel
 from plait.net.vswitch.collectors import collector_ports
-from plait.net.vswitch.host_uplink import host_uplink_ports
+from plait.net.vswitch.host_ports import host_uplink_ports, services_ofport
 from plait.net.vswitch.index import SwitchIndex
 from plait.net.vswitch.peers import peer_ofports, peers_up
-from plait.net.vswitch.services import services_ofport
 from plait.net.vswitch.subports import is_whole, number_taken
 from plait.net.vswitch.tunnels import tunnel_ofports
 from plait.net.vswitch.types import (

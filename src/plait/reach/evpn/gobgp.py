@@ -1,6 +1,7 @@
 """The connection to a GoBGP daemon, version 3 or 4, over gRPC."""
 
-from collections.abc import AsyncGenerator, Sequence
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterable, Sequence
 from contextlib import aclosing
 from typing import Any, TypeVar
 
@@ -8,7 +9,6 @@ import msgspec
 from google.protobuf.message import Message
 
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
-from plait.reach.evpn.portions import gathered
 from plait.reach.evpn.wrapping import InAny, InOneof, Wrapping
 from plait.store.etcd_grpc import grpc
 
@@ -19,6 +19,7 @@ _UNLIMITED = (("grpc.max_receive_message_length", -1),)
 """The first event has the whole table, about 1 KB a route."""
 
 M = TypeVar("M", bound=Message)
+T = TypeVar("T")
 
 
 class GobgpError(Exception):
@@ -158,3 +159,40 @@ def _reason(error: grpc.aio.AioRpcError) -> str:
 def _serialize(message: Message) -> bytes:
     data: bytes = message.SerializeToString()
     return data
+
+
+async def gathered(stream: AsyncIterable[T], most: int) -> AsyncGenerator[list[T], None]:
+    """Yield the items that have arrived since the last turn, in their order: at least one, at most `most`.
+
+    Ends as `stream` does, after its last item. Buffers at most `most` items while the consumer is busy.
+    """
+    arrived: list[T] = []
+    has_arrived, room = asyncio.Event(), asyncio.Event()
+
+    async def pour() -> None:
+        try:
+            async for one in stream:
+                arrived.append(one)
+                has_arrived.set()
+                while len(arrived) >= most:
+                    room.clear()
+                    await room.wait()
+        finally:
+            has_arrived.set()
+
+    pouring = asyncio.create_task(pour())
+    try:
+        while True:
+            if arrived:
+                portion, arrived[:] = arrived[:], []
+                room.set()
+                yield portion
+            elif pouring.done():
+                pouring.result()
+                return
+            else:
+                has_arrived.clear()
+                await has_arrived.wait()
+    finally:
+        pouring.cancel()
+        await asyncio.gather(pouring, return_exceptions=True)

@@ -25,10 +25,9 @@ from plait.reach.api import Away, Interest, Place, ReachEvent, ReachUnavailable,
 from plait.reach.evpn import report
 from plait.reach.evpn.codec import Withdrawal, decode, encode, encode_membership, withdrawal_of
 from plait.reach.evpn.departures import Departures
-from plait.reach.evpn.endpoint_events import EndpointEvents
+from plait.reach.evpn.endpoint_events import EndpointEvents, Listeners
 from plait.reach.evpn.gobgp import Gobgp, GobgpError
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
-from plait.reach.evpn.listeners import Listeners
 from plait.reach.evpn.neighbours import LOCAL, RESTART_S, Neighbours, is_established
 from plait.reach.evpn.own_routes import OwnRoutes
 from plait.reach.evpn.routes import Learner, MacRoute, Route, Segment, Targets

@@ -8,13 +8,13 @@
     detector.py    failure detection: SWIM with Lifeguard
     rumours.py     logs with recent changes, and how often each was sent
     exchange.py    comparing two hosts' logs, and sending the missing changes
-    lost.py        unreachable members that may return
+    unreachable.py unreachable members that may return
     outbox.py      messages, joined into packets
     node.py        one host, all of the above joined: bytes and time in, packets and events out
     shell.py       the same with sockets (net/gossip.py) and a clock
-    ring.py        the keys that encrypt packets, in the store and on disk
+    key_ring.py    the keys that encrypt packets, in the store and on disk
     identity.py    the key by which this host signs
-    living.py      the live hosts, by leases and by gossip
+    liveness.py    the live hosts, by leases and by gossip
     plane.py       the `Reach` protocol on top of it
 
 Up to node.py everything is pure: no sockets, no clock; randomness is injected. So thousands of hosts can be

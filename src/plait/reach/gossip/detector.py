@@ -20,8 +20,8 @@ from random import Random
 
 import msgspec
 
+from plait.reach.gossip.options import Timing
 from plait.reach.gossip.outbox import Outbox
-from plait.reach.gossip.timing import Timing
 from plait.wire.gossip.messages import Accusation, Ack, Nack, Ping, PingFor, encode
 
 HELPERS = 3

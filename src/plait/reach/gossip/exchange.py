@@ -16,8 +16,8 @@ import msgspec
 
 from plait.reach.gossip.knowledge import CLUSTER, Knowledge
 from plait.reach.gossip.log import Log
+from plait.reach.gossip.options import Timing
 from plait.reach.gossip.outbox import Outbox
-from plait.reach.gossip.timing import Timing
 from plait.reach.gossip.topic import ALL_PARTS, PARTS, Topic, part_of
 from plait.wire.gossip.messages import Ask, Compare, Delta, Heads, Parts, UpToDate, Want, encode
 

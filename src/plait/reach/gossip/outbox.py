@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 import msgspec
 
+from plait.wire.gossip.encryption import OVERHEAD_BYTES
 from plait.wire.gossip.messages import MAX_DATAGRAM_BYTES, encoded_name, packet
-from plait.wire.gossip.sealing import OVERHEAD_BYTES
 
 _HEAD_BYTES = 8
 MOST_DATAGRAMS = 8

@@ -35,15 +35,14 @@ from plait.reach.api import (
 )
 from plait.reach.gossip.authors import Authors
 from plait.reach.gossip.identity import identity
+from plait.reach.gossip.key_ring import KeyRing
 from plait.reach.gossip.knowledge import CLUSTER, Changed, Closed, Down, Event, Up
-from plait.reach.gossip.living import GossipLiving
+from plait.reach.gossip.liveness import GossipLiving
 from plait.reach.gossip.log import Change
 from plait.reach.gossip.members import HOST, KEYS
-from plait.reach.gossip.options import GossipOptions
+from plait.reach.gossip.options import GossipOptions, Timing
 from plait.reach.gossip.report import members_of
-from plait.reach.gossip.ring import KeyRing
 from plait.reach.gossip.shell import Gossip
-from plait.reach.gossip.timing import Timing
 from plait.reach.hosts import Living
 from plait.reach.records import PortEvent, Records
 from plait.reach.refusals import Refusals

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from plait.reach.gossip.timing import Timing
+from plait.reach.gossip.options import Timing
 from plait.wire.gossip.messages import Accusation
 
 LogKey = tuple[str, str]

@@ -13,9 +13,9 @@ from plait.reach.gossip.authors import Authors
 from plait.reach.gossip.knowledge import Contradicted, Event, Unsigned
 from plait.reach.gossip.log import Change
 from plait.reach.gossip.node import Node
-from plait.reach.gossip.timing import Timing
+from plait.reach.gossip.options import Timing
 from plait.wire.errors import MalformedMessage
-from plait.wire.gossip.sealing import Refused
+from plait.wire.gossip.encryption import Refused
 
 log = structlog.get_logger("plait.gossip")
 

@@ -1,1 +1,1 @@
-"""The messages of gossip (`messages.py`), and the key ring that encrypts them (`sealing.py`)."""
+"""The messages of gossip (`messages.py`), and the key ring that encrypts them (`encryption.py`)."""

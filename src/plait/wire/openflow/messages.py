@@ -14,18 +14,16 @@ import msgspec
 
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow import bundle, multipart, packets
+from plait.wire.openflow.error_names import error_name
 from plait.wire.openflow.framing import VERSION, MessageType, frame
-from plait.wire.openflow.layout import PAIR, put_property, take_match
+from plait.wire.openflow.layout import PAIR, put_property
 from plait.wire.openflow.mods import Mod, decode_flow_mod, decode_group_mod, decode_meter_mod
-from plait.wire.openflow.multipart import PortDesc, decode_port
 from plait.wire.openflow.nicira import NICIRA
 from plait.wire.openflow.packets import PacketIn
-from plait.wire.openflow.refusals import error_name
 
 _FEATURES: Final = Struct("!QIBB2xI4x")
 _CONFIG: Final = Struct("!HH")
 _ROLE: Final = Struct("!I4xQ")
-_FLOW_REMOVED: Final = Struct("!QHBBIIHHQQ")
 
 
 class Hello(msgspec.Struct, frozen=True):
@@ -156,29 +154,6 @@ class AsyncConfig(msgspec.Struct, frozen=True):
         return frame(MessageType.SET_ASYNC, xid, body)
 
 
-class PortStatus(msgspec.Struct, frozen=True):
-    """`reason`: 0 added, 1 deleted, 2 modified."""
-
-    reason: int
-    port: PortDesc
-
-
-class FlowRemoved(msgspec.Struct, frozen=True):
-    """A flow with SEND_FLOW_REM is gone.
-
-    `reason`: 0 idle, 1 hard timeout, 2 deleted, 3 its group, 4 its meter.
-    """
-
-    table: int
-    priority: int
-    match: bytes
-    cookie: int
-    reason: int
-    n_packets: int
-    n_bytes: int
-    duration_s: int
-
-
 class ForeignGroupChange(msgspec.Struct, frozen=True):
     """Another controller sent this group or meter modification, and it was carried out."""
 
@@ -211,8 +186,6 @@ Message = (
     | Config
     | Role
     | PacketIn
-    | PortStatus
-    | FlowRemoved
     | ForeignGroupChange
     | MultipartPart
     | bundle.BundleControl
@@ -266,18 +239,6 @@ def _error(body: bytes) -> Message:
     return OpenFlowError(kind, code, body[8:], int.from_bytes(body[4:8], "big"))
 
 
-def _port_status(body: bytes) -> Message:
-    if len(body) < 8:
-        raise MalformedMessage("port_status", len(body), "no port")
-    return PortStatus(body[0], decode_port(body[8:]))
-
-
-def _flow_removed(body: bytes) -> Message:
-    cookie, priority, reason, table, duration_s, _, _, _, packets_, bytes_ = _FLOW_REMOVED.unpack_from(body)
-    match, _ = take_match(body, _FLOW_REMOVED.size, len(body))
-    return FlowRemoved(table, priority, match, cookie, reason, packets_, bytes_, duration_s)
-
-
 def _requestforward(body: bytes) -> Message:
     _, kind, length, _, command, _, number = _FORWARDED.unpack_from(body)
     if kind not in (MessageType.GROUP_MOD, MessageType.METER_MOD) or length != len(body):
@@ -314,8 +275,6 @@ _DECODERS: Final[dict[int, Callable[[bytes], Message]]] = {
     MessageType.FLOW_MOD: decode_flow_mod,
     MessageType.GROUP_MOD: decode_group_mod,
     MessageType.METER_MOD: decode_meter_mod,
-    MessageType.FLOW_REMOVED: _flow_removed,
-    MessageType.PORT_STATUS: _port_status,
     MessageType.MULTIPART_REPLY: _part,
     MessageType.ROLE_REPLY: lambda body: Role(*_ROLE.unpack_from(body)),
     MessageType.REQUESTFORWARD: _requestforward,

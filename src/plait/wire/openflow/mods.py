@@ -16,7 +16,7 @@ from plait.wire.internet import PROTO_ICMPV6
 from plait.wire.openflow.framing import LONGEST_BYTES, VERSION, MessageType, frame, too_long
 from plait.wire.openflow.layout import PADDING, decoder, put_property, take_match
 from plait.wire.openflow.nicira import NICIRA
-from plait.wire.openflow.ports import ALL_TABLES, ANY, ANY_GROUP, NO_BUFFER
+from plait.wire.openflow.ports import ANY, ANY_GROUP, NO_BUFFER
 
 _FLOW_MOD: Final = Struct("!BBHIQQBBHHHIIIHHHH")
 _FLOW_MOD_BODY: Final = Struct("!QQBBHHHIIIHH")
@@ -69,16 +69,6 @@ class MeterCommand(IntEnum):
     ADD = 0
     MODIFY = 1
     DELETE = 2
-
-
-class FlowFlag(IntEnum):
-    """OFPFF_*; OpenFlow 1.4.0, 7.3.4.1."""
-
-    SEND_FLOW_REM = 1
-    CHECK_OVERLAP = 2
-    RESET_COUNTS = 4
-    NO_PACKET_COUNTS = 8
-    NO_BYTE_COUNTS = 16
 
 
 class MeterFlag(IntEnum):
@@ -253,11 +243,6 @@ def drop_band(rate: int, *, burst: int = 0) -> bytes:
     Without a burst the switch takes, and prints, the rate.
     """
     return BAND.pack(1, BAND.size, rate, burst or rate)
-
-
-def delete_all_flows(*, cookie: int = 0, cookie_mask: int = 0, table: int = ALL_TABLES) -> FlowMod:
-    """Delete every flow of a table whose cookie equals `cookie` under `cookie_mask`."""
-    return FlowMod(FlowCommand.DELETE, table, cookie=cookie, cookie_mask=cookie_mask)
 
 
 @decoder("flow_mod")

@@ -1,4 +1,4 @@
-"""Multipart requests and replies: flows, groups, meters, ports and the rest.
+"""Multipart requests and replies: flows, groups, meters and the switch's description.
 
 Every kind of request has `encode(xid)`, and a decoder from the body of one part to a list of entries; the
 parts of a reply are independent, the last one has no "more" flag. Source: OpenFlow 1.4.0, 7.3.5.
@@ -13,7 +13,7 @@ import msgspec
 
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow.framing import MessageType, frame
-from plait.wire.openflow.layout import decoder, put_match, take_properties
+from plait.wire.openflow.layout import decoder, put_match
 from plait.wire.openflow.ports import ALL_METERS, ALL_TABLES, ANY, ANY_GROUP
 
 MORE: Final = 1
@@ -22,14 +22,10 @@ HEADER: Final = Struct("!HH4x")
 _FLOW_REQUEST: Final = Struct("!B3xII4xQQ")
 _FLOW: Final = Struct("!HBxIIHHHHH2xQQQHH")
 _FLOW_HEAD_BYTES: Final = 48
-_AGGREGATE: Final = Struct("!QQI4x")
-_TABLE: Final = Struct("!B3xIQQ")
 _GROUP: Final = Struct("!HBxI")
 _METER: Final = Struct("!HHI")
 _METER_STATS: Final = Struct("!IH6xIQQII")
 _BAND_STATS: Final = Struct("!QQ")
-_PORT: Final = Struct("!IH2x6s2x16sII")
-_ETHERNET: Final = Struct("!4x6I")
 _DESC: Final = (256, 256, 256, 32, 256)
 
 
@@ -38,12 +34,9 @@ class MultipartType(IntEnum):
 
     DESC = 0
     FLOW = 1
-    AGGREGATE = 2
-    TABLE = 3
     GROUP_DESC = 7
     METER = 9
     METER_CONFIG = 10
-    PORT_DESC = 13
     FLOW_MONITOR = 16
 
 
@@ -75,23 +68,6 @@ class FlowStats(msgspec.Struct, frozen=True):
     duration_ns: int
 
 
-class Aggregate(msgspec.Struct, frozen=True):
-    """The number of flows that matched the request, and of the packets and bytes that matched them."""
-
-    n_packets: int
-    n_bytes: int
-    n_flows: int
-
-
-class TableStats(msgspec.Struct, frozen=True):
-    """The number of a table's flows, lookups and matches."""
-
-    table: int
-    n_flows: int
-    n_lookups: int
-    n_matches: int
-
-
 class GroupDesc(msgspec.Struct, frozen=True):
     """A group as the switch has it; `buckets` are bytes, as `GroupMod` takes them."""
 
@@ -118,18 +94,6 @@ class MeterStats(msgspec.Struct, frozen=True):
     n_dropped_bytes: int
 
 
-class PortDesc(msgspec.Struct, frozen=True):
-    """A port; speeds in kbit/s. `config` bit 0: taken down by the administrator; `state` bit 0: no link."""
-
-    number: int
-    mac: bytes
-    name: str
-    config: int
-    state: int
-    current_kbps: int = 0
-    maximum_kbps: int = 0
-
-
 class SwitchDesc(msgspec.Struct, frozen=True):
     """The switch's description; 256 bytes each, the serial number 32 (OpenFlow 1.4.0, 7.3.5.1)."""
 
@@ -141,16 +105,11 @@ class SwitchDesc(msgspec.Struct, frozen=True):
 
 
 def flow_request(
-    *,
-    cookie: int = 0,
-    cookie_mask: int = 0,
-    table: int = ALL_TABLES,
-    match: bytes = b"",
-    aggregate: bool = False,
+    *, cookie: int = 0, cookie_mask: int = 0, table: int = ALL_TABLES, match: bytes = b""
 ) -> MultipartRequest:
     """Ask for the flows of a table whose cookie equals `cookie` under `cookie_mask`."""
     body = _FLOW_REQUEST.pack(table, ANY, ANY_GROUP, cookie, cookie_mask) + put_match(match)
-    return MultipartRequest(MultipartType.AGGREGATE if aggregate else MultipartType.FLOW, body)
+    return MultipartRequest(MultipartType.FLOW, body)
 
 
 def meter_request(meter_id: int = ALL_METERS) -> MultipartRequest:
@@ -164,9 +123,7 @@ def meter_stats_request(meter_id: int = ALL_METERS) -> MultipartRequest:
 
 
 DESC_REQUEST: Final = MultipartRequest(MultipartType.DESC)
-TABLE_REQUEST: Final = MultipartRequest(MultipartType.TABLE)
 GROUP_REQUEST: Final = MultipartRequest(MultipartType.GROUP_DESC)
-PORT_REQUEST: Final = MultipartRequest(MultipartType.PORT_DESC)
 
 
 @decoder("flow")
@@ -222,19 +179,6 @@ def decode_flows(body: bytes) -> list[FlowStats]:
     return flows
 
 
-@decoder("aggregate")
-def decode_aggregate(body: bytes) -> list[Aggregate]:
-    """The one entry of an answer."""
-    return [Aggregate(*_AGGREGATE.unpack_from(body))]
-
-
-def decode_tables(body: bytes) -> list[TableStats]:
-    """The tables in one part of an answer."""
-    if len(body) % _TABLE.size:
-        raise MalformedMessage("table", 0, f"{len(body)} bytes are no multiple of {_TABLE.size}")
-    return [TableStats(*entry) for entry in _TABLE.iter_unpack(body)]
-
-
 @decoder("group")
 def decode_groups(body: bytes) -> list[GroupDesc]:
     """The groups in one part of an answer."""
@@ -266,31 +210,6 @@ def decode_meter_stats(body: bytes) -> list[MeterStats]:
         )
         offset += length
     return meters
-
-
-@decoder("port")
-def decode_ports(body: bytes) -> list[PortDesc]:
-    """The ports in one part of an answer."""
-    ports: list[PortDesc] = []
-    offset = 0
-    while offset < len(body):
-        _, length = _PORT.unpack_from(body, offset)[:2]
-        _check_entry("port", offset, length, _PORT.size, len(body))
-        ports.append(decode_port(body[offset : offset + length]))
-        offset += length
-    return ports
-
-
-@decoder("port")
-def decode_port(data: bytes) -> PortDesc:
-    """One port, with its length field and its properties."""
-    number, length, mac, name, config, state = _PORT.unpack_from(data)
-    _check_entry("port", 0, length, _PORT.size, len(data))
-    current = maximum = 0
-    for kind, value in take_properties(data[:length], _PORT.size):
-        if kind == 0:
-            *_, current, maximum = _ETHERNET.unpack_from(value)
-    return PortDesc(number, mac, _text(name), config, state, current, maximum)
 
 
 def decode_desc(body: bytes) -> list[SwitchDesc]:

@@ -23,7 +23,6 @@ from plait.wire.openflow.messages import (
     Config,
     Echo,
     Features,
-    FlowRemoved,
     ForeignGroupChange,
     Fragments,
     Hello,
@@ -32,7 +31,6 @@ from plait.wire.openflow.messages import (
     OpenFlowError,
     Other,
     Plain,
-    PortStatus,
     Role,
     decode,
 )
@@ -58,7 +56,7 @@ class Ready(msgspec.Struct, frozen=True):
     features: Features
 
 
-class Answer(msgspec.Struct, frozen=True):
+class SwitchReply(msgspec.Struct, frozen=True):
     """The answer to a request: a list of entries for a multipart one, the reply otherwise."""
 
     xid: int
@@ -78,18 +76,10 @@ class Lost(msgspec.Struct, frozen=True):
     reason: str
 
 
-SwitchEvent = (
-    PacketIn
-    | ForeignFlowChange
-    | ForeignGroupChange
-    | FlowRemoved
-    | PortStatus
-    | MonitorPaused
-    | MonitorResumed
-)
+SwitchEvent = PacketIn | ForeignFlowChange | ForeignGroupChange | MonitorPaused | MonitorResumed
 """Messages that the switch sends without a request."""
 
-Event = Ready | Answer | Refusal | BatchDone | Lost | SwitchEvent
+Event = Ready | SwitchReply | Refusal | BatchDone | Lost | SwitchEvent
 
 Request = MultipartRequest | Plain | Role
 Post = PacketOut | Resume | SetPacketInFormat | AsyncConfig | Config
@@ -98,12 +88,9 @@ Outgoing = Hello | Echo | Request | Post
 _PART_DECODERS: Final[dict[int, Callable[[bytes], list[Any]]]] = {
     MultipartType.DESC: multipart.decode_desc,
     MultipartType.FLOW: multipart.decode_flows,
-    MultipartType.AGGREGATE: multipart.decode_aggregate,
-    MultipartType.TABLE: multipart.decode_tables,
     MultipartType.GROUP_DESC: multipart.decode_groups,
     MultipartType.METER: multipart.decode_meter_stats,
     MultipartType.METER_CONFIG: multipart.decode_meters,
-    MultipartType.PORT_DESC: multipart.decode_ports,
     MultipartType.FLOW_MONITOR: decode_monitor,
 }
 
@@ -195,7 +182,7 @@ class Session:
             self._events.append(Lost(reason))
 
     def request(self, message: Request) -> int:
-        """Send a request that gets an `Answer` or a `Refusal`; returns the xid that both carry.
+        """Send a request that gets an `SwitchReply` or a `Refusal`; returns the xid that both carry.
 
         Raises ValueError for a multipart request whose answer this codec can't read.
         """
@@ -260,7 +247,7 @@ class Session:
                 self._learn(message)
             case MultipartPart():
                 self._take_part(xid, message)
-            case PacketIn() | PortStatus() | FlowRemoved() | ForeignGroupChange():
+            case PacketIn() | ForeignGroupChange():
                 self._events.append(message)
             case Other(MessageType.ROLE_STATUS):
                 # The switch changes a role by itself only from master to slave (OpenFlow 1.4.0, 7.4.4).
@@ -299,7 +286,7 @@ class Session:
 
     def _answer(self, xid: int, message: Message) -> None:
         if self._pending.pop(xid, None) is not None:
-            self._events.append(Answer(xid, message))
+            self._events.append(SwitchReply(xid, message))
             return
         for batch in self._batches:
             if batch.owns(xid):
@@ -322,4 +309,4 @@ class Session:
         pending.entries.extend(_PART_DECODERS[part.type](part.body))
         if not part.has_more:
             del self._pending[xid]
-            self._events.append(Answer(xid, pending.entries))
+            self._events.append(SwitchReply(xid, pending.entries))

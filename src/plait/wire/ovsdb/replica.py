@@ -9,15 +9,54 @@ Rule 2: a monitor that begins again replaces everything, and reports only what d
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from enum import Enum
 from typing import Any
 
 from plait.wire.errors import MalformedMessage
-from plait.wire.ovsdb.schema import Kind, Schema
 from plait.wire.ovsdb.values import EMPTY, Atom, Uuid, Value, as_map, as_set, decode_row
 
 Row = Mapping[str, Value]  # columns that hold their type's default may be left out
 
 _NO_ROW: Row = {}
+
+
+class ColumnKind(Enum):
+    """The type of a column, which decides how its changes are written."""
+
+    VALUE = "one value, or one or none"
+    SET = "a set of several"
+    MAP = "a map"
+
+
+Schema = Mapping[str, Mapping[str, ColumnKind]]
+
+
+def decode_schema(raw: Any) -> Schema:
+    """table -> column -> kind, of the reply to `get_schema`. Raises MalformedMessage."""
+    match raw:
+        case {"tables": dict(tables)}:
+            return {name: _decode_table(name, table) for name, table in tables.items()}
+    raise MalformedMessage("schema", 0, "no tables")
+
+
+def _decode_table(name: str, raw: Any) -> Mapping[str, ColumnKind]:
+    match raw:
+        case {"columns": dict(columns)}:
+            return {column: _decode_kind(f"{name}.{column}", value) for column, value in columns.items()}
+    raise MalformedMessage(f"schema.{name}", 0, "no columns")
+
+
+def _decode_kind(name: str, raw: Any) -> ColumnKind:
+    match raw:
+        case {"type": str()}:
+            return ColumnKind.VALUE
+        case {"type": {"value": _}}:
+            return ColumnKind.MAP
+        case {"type": {"max": most}} if most != 1:
+            return ColumnKind.SET
+        case {"type": dict()}:
+            return ColumnKind.VALUE
+    raise MalformedMessage(f"schema.{name}", 0, "no type")
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +137,7 @@ class Replica:
         kinds = self._schema.get(table, {})
         new = dict(old)
         for column, difference in differences.items():
-            new[column] = _PATCH[kinds.get(column, Kind.VALUE)](old.get(column), difference)
+            new[column] = _PATCH[kinds.get(column, ColumnKind.VALUE)](old.get(column), difference)
         return new
 
 
@@ -124,10 +163,10 @@ def _patch_map(old: Value | None, difference: Value) -> Value:
     return new
 
 
-_PATCH: Mapping[Kind, Callable[[Value | None, Value], Value]] = {
-    Kind.VALUE: _patch_value,
-    Kind.SET: _patch_set,
-    Kind.MAP: _patch_map,
+_PATCH: Mapping[ColumnKind, Callable[[Value | None, Value], Value]] = {
+    ColumnKind.VALUE: _patch_value,
+    ColumnKind.SET: _patch_set,
+    ColumnKind.MAP: _patch_map,
 }
 
 

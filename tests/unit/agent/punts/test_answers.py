@@ -33,7 +33,7 @@ from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Claim
 from plait.wire.announcement import Announcement, decode_announcement
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
-from plait.wire.dhcp import Kind, decode_message, encode_message
+from plait.wire.dhcp import DhcpMessageType, decode_message, encode_message
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow.actions import output
 from plait.wire.openflow.oxm import match
@@ -88,7 +88,7 @@ async def engine() -> Engine:
 
 def discover(number: int) -> bytes:
     mac = bytes((2, 0, 0, 0, 0, number))
-    question = encode_message(Kind.DISCOVER, b"", xid=b"abcd", mac=mac, is_request=True)
+    question = encode_message(DhcpMessageType.DISCOVER, b"", xid=b"abcd", mac=mac, is_request=True)
     return encode_datagram(Datagram(mac, b"\xff" * 6, bytes(4), b"\xff" * 4, 68, 67, question))
 
 

@@ -2,7 +2,7 @@
 
 import random
 
-from plait.reach.evpn.ledger import Ledger
+from plait.reach.evpn.own_routes import Ledger
 from plait.reach.evpn.routes import Key, MacRoute, Route
 
 from .routes import route, vtep

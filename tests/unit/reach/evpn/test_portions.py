@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from plait.reach.evpn.portions import gathered
+from plait.reach.evpn.gobgp import gathered
 
 
 class Broken(Exception):

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from msgspec.structs import replace
 
 from plait.model.entities import LiveHost
-from plait.reach.gossip.living import Gossiped, GossipLiving, HostStates
+from plait.reach.gossip.liveness import Gossiped, GossipLiving, HostStates
 from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp
 from plait.store.follow import Available, Unavailable
 

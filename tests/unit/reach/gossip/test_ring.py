@@ -12,7 +12,7 @@ from plait.intent.cluster import gossip_keys
 from plait.intent.cluster.gossip_keys import Held
 from plait.intent.errors import NotFound
 from plait.model.checks import Invalid
-from plait.reach.gossip.ring import KeyRing, rings
+from plait.reach.gossip.key_ring import KeyRing, rings
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore

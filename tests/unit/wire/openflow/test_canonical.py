@@ -13,6 +13,7 @@ from plait.wire.openflow.actions import (
     resubmit,
     set_field,
 )
+from plait.wire.openflow.error_names import error_name
 from plait.wire.openflow.framing import MessageType, frame
 from plait.wire.openflow.mods import (
     FlowCommand,
@@ -26,7 +27,6 @@ from plait.wire.openflow.mods import (
     bucket,
     drop_band,
 )
-from plait.wire.openflow.refusals import error_name
 from plait.wire.openflow.text import flow_text, group_text
 
 from .canonical_flows import CASES

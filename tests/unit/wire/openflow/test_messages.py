@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.openflow import FlowFlag
 
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow import multipart
@@ -19,21 +20,18 @@ from plait.wire.openflow.messages import (
     Config,
     Echo,
     Features,
-    FlowRemoved,
     ForeignGroupChange,
     Hello,
     MultipartPart,
     OpenFlowError,
     Other,
     Plain,
-    PortStatus,
     Role,
     RoleKind,
     decode,
 )
 from plait.wire.openflow.mods import (
     FlowCommand,
-    FlowFlag,
     FlowMod,
     FlushConnections,
     FlushZone,
@@ -125,13 +123,10 @@ PRINTED: list[tuple[Any, list[str]]] = [
     (SetPacketInFormat(), ["NXT_SET_PACKET_IN_FORMAT", "format=nxt_packet_in2"]),
     (BundleControl(5, BundleStep.OPEN_REQUEST), ["bundle_id=0x5 type=OPEN_REQUEST flags=atomic ordered"]),
     (multipart.DESC_REQUEST, ["OFPST_DESC request"]),
-    (multipart.TABLE_REQUEST, ["OFPST_TABLE request"]),
     (multipart.GROUP_REQUEST, ["OFPST_GROUP_DESC request"]),
-    (multipart.PORT_REQUEST, ["OFPST_PORT_DESC request"]),
     (multipart.meter_request(), ["OFPST_METER_CONFIG request", "meter=all"]),
     (multipart.meter_stats_request(5), ["OFPST_METER request", "meter=5"]),
     (multipart.flow_request(table=4, match=IP), ["OFPST_FLOW request", "table=4", "ip"]),
-    (multipart.flow_request(aggregate=True), ["OFPST_AGGREGATE request"]),
     (monitor_request(), ["OFPST_FLOW_MONITOR request", "flags=add,delete,modify,actions"]),
 ]
 
@@ -222,14 +217,6 @@ RECEIVED: list[tuple[int, bytes, Any]] = [
     (MessageType.GET_CONFIG_REPLY, bytes.fromhex("0000ffff"), Config()),
     (MessageType.ROLE_REPLY, bytes.fromhex("00000002 00000000 0000000000000009"), Role(2, 9)),
     (MessageType.PORT_STATUS, bytes.fromhex("0200000000000000") + PORT, None),
-    (
-        MessageType.FLOW_REMOVED,
-        bytes.fromhex(
-            "000000000000005a 0064 02 07 00000003 00000000 003c 012c 0000000000000001 0000000000000040"
-        )
-        + put_match(IP),
-        FlowRemoved(7, 100, IP, 0x5A, 2, 1, 64, 3),
-    ),
     (MessageType.REQUESTFORWARD, GROUP.encode(3), ForeignGroupChange(False, 0, 9, GROUP.encode(3))),
     (MessageType.REQUESTFORWARD, METER.encode(3), ForeignGroupChange(True, 1, 4, METER.encode(3))),
     (MessageType.MULTIPART_REPLY, bytes.fromhex("0001000100000000ab"), MultipartPart(1, True, b"\xab")),
@@ -243,15 +230,6 @@ RECEIVED: list[tuple[int, bytes, Any]] = [
 def test_switch_messages_are_decoded(kind: int, body: bytes, meant: Any) -> None:
     decoded = decode(kind, body)
     assert meant is None or decoded == meant
-
-
-def test_a_port_is_understood_with_its_speed() -> None:
-    status = decode(MessageType.PORT_STATUS, bytes.fromhex("0200000000000000") + PORT)
-    assert isinstance(status, PortStatus)
-    assert status.reason == 2
-    assert status.port == multipart.PortDesc(
-        3, bytes.fromhex("020000000001"), "tap-eth0", 1, 4, 0x989680, 0x989681
-    )
 
 
 def test_a_packet_in_of_either_kind_is_understood() -> None:
@@ -354,12 +332,9 @@ METER_STATS = bytes.fromhex(
 )
 DECODERS: list[tuple[Any, bytes]] = [
     (multipart.decode_flows, FLOWS_PART),
-    (multipart.decode_aggregate, bytes(24)),
-    (multipart.decode_tables, bytes(48)),
     (multipart.decode_groups, bytes.fromhex("0008010000000007") * 2),
     (multipart.decode_meters, bytes.fromhex("0018000100000007") + drop_band(5)),
     (multipart.decode_meter_stats, METER_STATS),
-    (multipart.decode_ports, PORT),
     (multipart.decode_desc, b"Nicira".ljust(1056, b"\0")),
     (decode_monitor, UPDATES),
     (decode_match, FLOW.match),
@@ -420,7 +395,6 @@ def test_damaged_messages_are_malformed_or_understood(index: int, data: st.DataO
     [
         (multipart.decode_flows, FLOWS_PART),
         (multipart.decode_groups, bytes.fromhex("0008010000000007") * 2),
-        (multipart.decode_ports, PORT),
         (decode_monitor, UPDATES),
         (decode_match, FLOW.match),
         (decode_instructions, FLOW.instructions),

@@ -9,16 +9,11 @@ from hypothesis import strategies as st
 from plait.wire.openflow.batch import BatchDone
 from plait.wire.openflow.bundle import BundleControl, BundleStep
 from plait.wire.openflow.framing import HEADER, Framer, MessageType, frame
-from plait.wire.openflow.messages import (
-    Echo,
-    Hello,
-    PortStatus,
-    decode,
-)
+from plait.wire.openflow.messages import Echo, Hello, decode
 from plait.wire.openflow.mods import FlowCommand, FlowMod, FlushZone, GroupMod, MeterMod
 from plait.wire.openflow.monitor import ForeignFlowChange
 from plait.wire.openflow.multipart import GROUP_REQUEST, MultipartRequest, flow_request
-from plait.wire.openflow.session import Answer, Lost, Ready, Refusal, Session, State
+from plait.wire.openflow.session import Lost, Ready, Refusal, Session, State, SwitchReply
 
 FEATURES = bytes.fromhex("0000000000000009 00000000 fe 00 0000 0000024f 00000000".replace(" ", ""))
 MODS = [FlowMod(FlowCommand.ADD, 0, 10 + i) for i in range(3)]
@@ -174,7 +169,7 @@ def test_an_answer_in_parts_is_put_together() -> None:
         group = bytes.fromhex("00080000") + number.to_bytes(4, "big")
         switch.send(MessageType.MULTIPART_REPLY, xid, bytes((0, 7, 0, flags)) + bytes(4) + group)
     [answer] = switch.session.events()
-    assert isinstance(answer, Answer)
+    assert isinstance(answer, SwitchReply)
     assert answer.xid == xid
     assert [group.group_id for group in answer.value] == [1, 2, 3]
 
@@ -184,7 +179,7 @@ def test_answers_find_their_questions_in_any_order() -> None:
     first, second = switch.session.request(flow_request()), switch.session.request(GROUP_REQUEST)
     switch.send(MessageType.MULTIPART_REPLY, second, bytes.fromhex("0007000000000000"))
     switch.send(MessageType.MULTIPART_REPLY, first, bytes.fromhex("0001000000000000"))
-    assert switch.session.events() == [Answer(second, []), Answer(first, [])]
+    assert switch.session.events() == [SwitchReply(second, []), SwitchReply(first, [])]
 
 
 def test_an_answer_of_the_wrong_kind_loses_the_switch() -> None:
@@ -351,7 +346,7 @@ def test_each_modification_is_either_sent_or_an_error(mods: list[Any], is_bundle
     assert not refused & sent
 
 
-def test_unrequested_messages_become_events() -> None:
+def test_a_foreign_change_becomes_an_event_and_a_port_status_is_ignored() -> None:
     switch = Switch().greet()
     update = bytes.fromhex(
         "0020 0001 0300 0000 0000 0064 00000000 000000000000005a 0001 0004 00000000".replace(" ", "")
@@ -359,11 +354,9 @@ def test_unrequested_messages_become_events() -> None:
     port = bytes.fromhex("00000003 0028 0000 020000000001 0000".replace(" ", "")) + bytes(24)
     switch.send(MessageType.MULTIPART_REPLY, 0, bytes.fromhex("0010000000000000") + update)
     switch.send(MessageType.PORT_STATUS, 0, bytes(8) + port)
-    change, status = switch.session.events()
+    (change,) = switch.session.events()
     assert isinstance(change, ForeignFlowChange)
     assert (change.kind, change.table, change.priority, change.cookie) == ("added", 3, 100, 0x5A)
-    assert isinstance(status, PortStatus)
-    assert status.port.number == 3
 
 
 def test_broken_bytes_lose_the_switch_and_nothing_is_sent_afterwards() -> None:

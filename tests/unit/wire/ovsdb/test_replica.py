@@ -7,11 +7,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from plait.wire.errors import MalformedMessage
-from plait.wire.ovsdb.replica import Replica, RowChange
-from plait.wire.ovsdb.schema import Kind, decode_schema
+from plait.wire.ovsdb.replica import ColumnKind, Replica, RowChange, decode_schema
 from plait.wire.ovsdb.values import Uuid, as_map, as_set, encode_value
 
-SCHEMA = {"Bridge": {"name": Kind.VALUE, "ports": Kind.SET, "ids": Kind.MAP, "tag": Kind.VALUE}}
+SCHEMA = {
+    "Bridge": {
+        "name": ColumnKind.VALUE,
+        "ports": ColumnKind.SET,
+        "ids": ColumnKind.MAP,
+        "tag": ColumnKind.VALUE,
+    }
+}
 
 
 def difference_of_sets(old: frozenset[Any], new: frozenset[Any]) -> Any:
@@ -141,5 +147,9 @@ def test_the_schema_says_which_columns_hold_several_values() -> None:
     kinds = decode_schema({"tables": {"T": {"columns": columns}}})["T"]
 
     assert kinds == {
-        "name": Kind.VALUE, "ofport": Kind.VALUE, "ports": Kind.SET, "flood_vlans": Kind.SET, "ids": Kind.MAP,
-    }  # fmt: skip
+        "name": ColumnKind.VALUE,
+        "ofport": ColumnKind.VALUE,
+        "ports": ColumnKind.SET,
+        "flood_vlans": ColumnKind.SET,
+        "ids": ColumnKind.MAP,
+    }

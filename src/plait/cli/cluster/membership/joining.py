@@ -64,8 +64,8 @@ def init(
     """
     from plait.cli.cluster import mesh_options
     from plait.cluster import docker, options
+    from plait.cluster.bootstrap import Founder, has_store
     from plait.cluster.files import Files
-    from plait.cluster.founding import Founder, has_store
     from plait.cluster.starting import MIGRATE, OFF, WIREGUARD
 
     files = Files()
@@ -127,9 +127,9 @@ def join(
     """
     from plait.cli.cluster import mesh_options
     from plait.cluster import docker, joining, options, starting, tokens
+    from plait.cluster.address_change import follow_managers
     from plait.cluster.files import Files
     from plait.cluster.managing import NewManager, is_promotion_due
-    from plait.cluster.readdressing import follow_managers
 
     address = address and str(checks.ip(address))
     files, host, read = Files(), name or hostname(), tokens.parse(token)

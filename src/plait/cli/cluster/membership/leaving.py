@@ -21,13 +21,13 @@ from plait.operations.results import named
 def leave(session: Session, force: bool, is_dry: bool) -> None:
     """Remove this host from the cluster, and revoke its certificate."""
     from plait.cli.cluster.removal import agent_options, leave_mesh
-    from plait.cluster import condition, docker, etcd
+    from plait.cluster import docker, etcd, local_faults
     from plait.cluster.files import Files
     from plait.cluster.leaving import Leaver, undo_steps
 
     files = Files()
     with refusals():
-        unfinished = condition.unfinished(files.folder)
+        unfinished = local_faults.unfinished(files.folder)
     stays = "the data of the etcd that 'plait cluster init' took over" if etcd.has_earlier_data(files) else ""
     if files.is_member:
         name, options = member_name(files), agent_options()

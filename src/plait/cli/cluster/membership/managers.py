@@ -53,12 +53,12 @@ def demote(session: Session, host: str | None, is_dry: bool) -> None:
 
     This also undoes a promotion that has not finished. HOST may be the address of its etcd.
     """
-    from plait.cluster import condition, managing
+    from plait.cluster import local_faults, managing
     from plait.cluster.files import Files
 
     files = Files()
     with refusals():
-        if not (host or files.is_manager) and condition.unfinished(files.folder) in ("promote", "demote"):
+        if not (host or files.is_manager) and local_faults.unfinished(files.folder) in ("promote", "demote"):
             with running(files, "demote", is_dry=is_dry):
                 session.send(named({"name": member_name(files)}))  # It has no manager's keys to remove.
             return
@@ -99,6 +99,6 @@ def replace_authority(session: Session) -> None:
     Afterwards the old CA is no longer trusted. This takes half an hour, because members poll a manager every
     ten minutes. If it is interrupted, run it again on the same host.
     """
-    from plait.cluster.replacing import replace
+    from plait.cluster.ca_rotation import replace
 
     run(replace(manager_files(), say))

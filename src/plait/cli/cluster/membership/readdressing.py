@@ -20,16 +20,16 @@ def set_address(session: Session, address: str | None, is_dry: bool) -> None:
 
     Run this after the address has changed on a manager, or on a host that joined with --address.
     """
-    from plait.cluster import condition, options
+    from plait.cluster import local_faults, options
+    from plait.cluster.address_change import NewAddress
     from plait.cluster.files import Files
-    from plait.cluster.readdressing import NewAddress
     from plait.net.netlink import device_with_address
 
     files = Files()
     if not files.is_member:
         raise click.ClickException("this host is not a member of a cluster: run 'plait cluster join TOKEN'")
     check_machine()
-    former = condition.etcd_address(files.folder)
+    former = local_faults.etcd_address(files.folder)
     kept = former if former and device_with_address(former) else None
     own, name = own_address(address or kept, session.store_url), member_name(files)
     with running(files, "set-address", is_dry=is_dry):

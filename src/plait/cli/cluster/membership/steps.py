@@ -25,9 +25,9 @@ dry_run_option = click.option(
 @contextmanager
 def running(files: "Files", command: str, *, is_dry: bool) -> Iterator[None]:
     """Record `command` as unfinished until the block succeeds, and refuse a second command meanwhile."""
-    from plait.cluster import condition
+    from plait.cluster import local_faults
 
-    with refusals(), nullcontext() if is_dry else condition.running(files.folder, command):
+    with refusals(), nullcontext() if is_dry else local_faults.running(files.folder, command):
         yield
 
 
@@ -52,8 +52,8 @@ def run(work: Coroutine[Any, Any, R]) -> R:
 @contextmanager
 def refusals() -> Iterator[None]:
     """Raise ClickException for the errors of this machine, and for a manager's refusal."""
-    from plait.cluster.condition import Busy
-    from plait.cluster.conversation import NotAdmitted
+    from plait.cluster.join_protocol import NotAdmitted
+    from plait.cluster.local_faults import Busy
     from plait.cluster.services import MachineError
 
     try:

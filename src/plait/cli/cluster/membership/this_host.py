@@ -66,9 +66,9 @@ def own_address(address: str | None, store: str) -> str:
 
 def manager_address(files: "Files", address: str | None, store: str) -> str:
     """Return the address for this host's etcd. Only `set-address` changes a manager's address."""
-    from plait.cluster import condition, options
+    from plait.cluster import local_faults, options
 
-    present = condition.etcd_address(files.folder)
+    present = local_faults.etcd_address(files.folder)
     if present is None or present not in options.managers(files):
         return own_address(address, store)
     if (own := own_address(address or present, store)) != present:

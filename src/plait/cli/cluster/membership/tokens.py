@@ -63,7 +63,7 @@ def token(
     address: str | None,
 ) -> None:
     """Create a join token, and print the command that joins other hosts. Run this on a manager."""
-    from plait.cluster import admission, condition, etcd
+    from plait.cluster import admission, etcd, local_faults
 
     if withdraw:
         refuse_given("for_managers", "lasts_s", "uses", "address", beside="--withdraw")
@@ -77,15 +77,15 @@ def token(
         count = run(work())
         session.printer.answer({"withdrawn": count}, [f"{count} tokens withdrawn"])
         return
-    own = own_address(address or condition.etcd_address(files.folder), session.store_url)
+    own = own_address(address or local_faults.etcd_address(files.folder), session.store_url)
     invite(session, own, lasts_s=lasts_s, uses=uses, for_managers=for_managers)
 
 
 def invite(session: Session, address: str, *, lasts_s: float, uses: int | None, for_managers: bool) -> None:
     """Print the command that joins other hosts, and the ports that firewalls must allow."""
     from plait.cluster import admission, certificates, etcd
-    from plait.cluster.conversation import JOIN_PORT
     from plait.cluster.files import Files
+    from plait.cluster.join_protocol import JOIN_PORT
     from plait.cluster.tokens import Token
 
     files = Files()

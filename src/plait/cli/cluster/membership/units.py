@@ -15,7 +15,7 @@ from plait.cli.session import Session
 def renew(session: Session) -> None:
     """Renew this host's certificate if that is due, and update the managers' addresses. A timer runs this."""
     from plait.cluster.files import Files
-    from plait.cluster.renewing import renew as renew_files
+    from plait.cluster.renewal import renew as renew_files
 
     run(renew_files(Files(), time.time()))
 

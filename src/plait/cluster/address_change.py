@@ -3,9 +3,9 @@
 from contextlib import suppress
 from dataclasses import dataclass
 
-from plait.cluster import conversation, etcd, joining, options, services, starting
-from plait.cluster.conversation import Admitted, AskToRenew, NotAdmitted
+from plait.cluster import etcd, join_protocol, joining, options, services, starting
 from plait.cluster.files import Files
+from plait.cluster.join_protocol import Admitted, AskToRenew, NotAdmitted
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.cluster.tokens import Token
@@ -56,7 +56,7 @@ async def follow_managers(files: Files, token: Token) -> None:
     question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True)
     trusted = files.authorities.read_text()
     with suppress(NotAdmitted):
-        told = await conversation.ask(
+        told = await join_protocol.ask(
             token.address, token.port, question, Admitted, trusted=trusted, member=files.host
         )
         if options.change(files, {"store": options.store_url(files, told.managers)}):

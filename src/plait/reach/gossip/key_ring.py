@@ -19,7 +19,7 @@ from plait.reach.gossip.secrets_on_disk import read_secret, write_secret
 from plait.store import keys
 from plait.store.api import ABSENT, KeyAt, Put, Store, StoreError
 from plait.store.follow import Changes, Full, follow
-from plait.wire.gossip.sealing import KEY_BYTES, key_id
+from plait.wire.gossip.encryption import KEY_BYTES, key_id
 
 log = structlog.get_logger("plait.gossip")
 

@@ -5,9 +5,10 @@ which loses no packet. etcd reloads certificates by itself, but reads the CAs on
 members restart one at a time.
 """
 
-from plait.cluster import certificates, conversation, etcd, joining, options, services, starting
+from plait.cluster import certificates, etcd, join_protocol, joining, options, services, starting
 from plait.cluster.certificates import Identity
-from plait.cluster.conversation import (
+from plait.cluster.files import Files, write
+from plait.cluster.join_protocol import (
     JOIN_PORT,
     Admitted,
     AskForAuthority,
@@ -15,7 +16,6 @@ from plait.cluster.conversation import (
     Authority,
     NotAdmitted,
 )
-from plait.cluster.files import Files, write
 from plait.cluster.steps import carry_out
 from plait.store import keys
 from plait.store.api import ABSENT, Conflict, KeyAt, Put
@@ -77,7 +77,7 @@ async def _fetch_key(files: Files, signing: bytes) -> None:
     """Fetch the signing CA's key from the manager that has it. After a failure, the next run retries."""
     for manager in options.managers(files):
         try:
-            told = await conversation.ask(
+            told = await join_protocol.ask(
                 manager,
                 JOIN_PORT,
                 AskForAuthority(),

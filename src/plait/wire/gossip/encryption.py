@@ -45,7 +45,7 @@ class Refused(StrEnum):
     REPLAYED = "it is a replay of an earlier message"
 
 
-class Unsealable(Exception):
+class Undecryptable(Exception):
     """The packet was refused at decryption; `reason` is one of a few, so that it can be counted."""
 
     def __init__(self, reason: Refused) -> None:
@@ -76,7 +76,7 @@ class _Session:
             self.seen |= 1 << -ahead
 
 
-class Seal:
+class PacketCipher:
     """One host's keys and sessions. `session`: SESSION_BYTES that were never used before."""
 
     def __init__(self, keys: Sequence[bytes], session: bytes) -> None:
@@ -103,18 +103,18 @@ class Seal:
     def open(self, data: bytes) -> bytes:
         """Return the packet's content. Raises Unsealable."""
         if len(data) < OVERHEAD_BYTES:
-            raise Unsealable(Refused.SHORT)
+            raise Undecryptable(Refused.SHORT)
         id, name, number = _HEAD.unpack_from(data)
         key = self._ring.get(id)
         if key is None:
-            raise Unsealable(Refused.UNKNOWN_KEY)
+            raise Undecryptable(Refused.UNKNOWN_KEY)
         session = self._sessions.get((id, name)) or _Session(_derived(key, name))
         if not session.is_new(number):
-            raise Unsealable(Refused.REPLAYED)
+            raise Undecryptable(Refused.REPLAYED)
         try:
             opened = session.cipher.decrypt(_nonce(number), data[_HEAD.size :], data[: _HEAD.size])
         except InvalidTag:
-            raise Unsealable(Refused.FORGED) from None
+            raise Undecryptable(Refused.FORGED) from None
         # Only authentic packets may use memory here.
         session.take(number)
         self._sessions[id, name] = session

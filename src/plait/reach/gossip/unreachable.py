@@ -10,8 +10,8 @@ from random import Random
 from plait.reach.gossip.exchange import Exchange, hint
 from plait.reach.gossip.knowledge import CLUSTER, Knowledge
 from plait.reach.gossip.members import AT
+from plait.reach.gossip.options import Timing
 from plait.reach.gossip.outbox import Outbox
-from plait.reach.gossip.timing import Timing
 from plait.wire.gossip.messages import Accusation, Ping, encode
 
 _AT_ONCE = 5

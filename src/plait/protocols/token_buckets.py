@@ -1,7 +1,7 @@
 """How often something may happen, for each of many: some times at once, then once in a while. No clock."""
 
 
-class Allowance:
+class TokenBuckets:
     """Allows `at_once` events without a pause, then one in `pause_s`. A forgotten key starts anew."""
 
     def __init__(self, at_once: int, pause_s: float) -> None:
