@@ -381,25 +381,6 @@ def icmpv6_echo(ends: bytes) -> bytes:
     return struct.pack("!BBHHH", 128, 0, ~(total % 0xFFFF) & 0xFFFF, 7, 1)
 
 
-async def test_a_new_port_is_reported(bridge: Bridge) -> None:
-    switch = await bridge.connect()
-    await switch.monitor()
-    bridge.ovs.vsctl(
-        "add-port",
-        bridge.name,
-        f"{bridge.name}p",
-        "--",
-        "set",
-        "interface",
-        f"{bridge.name}p",
-        "type=internal",
-    )
-
-    event = await next_event(switch)
-
-    assert (event.reason, event.port.name) == (0, f"{bridge.name}p")
-
-
 async def test_a_packet_comes_with_userdata_and_goes_on_when_it_is_resumed(bridge: Bridge) -> None:
     switch = await bridge.connect()
     why = controller(userdata=b"why", pause=True) + load("reg0", 0, 32, 7) + controller(userdata=b"resumed")

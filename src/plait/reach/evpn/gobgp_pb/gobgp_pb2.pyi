@@ -358,3 +358,67 @@ class RouterMacExtended(_message.Message):
     MAC_FIELD_NUMBER: _ClassVar[int]
     mac: str
     def __init__(self, mac: _Optional[str] = ...) -> None: ...
+
+class NLRIOneof(_message.Message):
+    __slots__ = ("EVPNMACIPAdvertisementRoute", "EVPNInclusiveMulticastEthernetTagRoute", "EVPNIPPrefixRoute", "RouteTargetMembershipNLRI")
+    EVPNMACIPADVERTISEMENTROUTE_FIELD_NUMBER: _ClassVar[int]
+    EVPNINCLUSIVEMULTICASTETHERNETTAGROUTE_FIELD_NUMBER: _ClassVar[int]
+    EVPNIPPREFIXROUTE_FIELD_NUMBER: _ClassVar[int]
+    ROUTETARGETMEMBERSHIPNLRI_FIELD_NUMBER: _ClassVar[int]
+    EVPNMACIPAdvertisementRoute: bytes
+    EVPNInclusiveMulticastEthernetTagRoute: bytes
+    EVPNIPPrefixRoute: bytes
+    RouteTargetMembershipNLRI: bytes
+    def __init__(self, EVPNMACIPAdvertisementRoute: _Optional[bytes] = ..., EVPNInclusiveMulticastEthernetTagRoute: _Optional[bytes] = ..., EVPNIPPrefixRoute: _Optional[bytes] = ..., RouteTargetMembershipNLRI: _Optional[bytes] = ...) -> None: ...
+
+class AttributeOneof(_message.Message):
+    __slots__ = ("UnknownAttribute", "OriginAttribute", "NextHopAttribute", "MpReachNLRIAttribute", "ExtendedCommunitiesAttribute", "PmsiTunnelAttribute")
+    UNKNOWNATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
+    ORIGINATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
+    NEXTHOPATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
+    MPREACHNLRIATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
+    EXTENDEDCOMMUNITIESATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
+    PMSITUNNELATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
+    UnknownAttribute: bytes
+    OriginAttribute: bytes
+    NextHopAttribute: bytes
+    MpReachNLRIAttribute: bytes
+    ExtendedCommunitiesAttribute: bytes
+    PmsiTunnelAttribute: bytes
+    def __init__(self, UnknownAttribute: _Optional[bytes] = ..., OriginAttribute: _Optional[bytes] = ..., NextHopAttribute: _Optional[bytes] = ..., MpReachNLRIAttribute: _Optional[bytes] = ..., ExtendedCommunitiesAttribute: _Optional[bytes] = ..., PmsiTunnelAttribute: _Optional[bytes] = ...) -> None: ...
+
+class ExtendedCommunityOneof(_message.Message):
+    __slots__ = ("TwoOctetAsSpecificExtended", "IPv4AddressSpecificExtended", "FourOctetAsSpecificExtended", "EncapExtended", "MacMobilityExtended", "RouterMacExtended")
+    TWOOCTETASSPECIFICEXTENDED_FIELD_NUMBER: _ClassVar[int]
+    IPV4ADDRESSSPECIFICEXTENDED_FIELD_NUMBER: _ClassVar[int]
+    FOUROCTETASSPECIFICEXTENDED_FIELD_NUMBER: _ClassVar[int]
+    ENCAPEXTENDED_FIELD_NUMBER: _ClassVar[int]
+    MACMOBILITYEXTENDED_FIELD_NUMBER: _ClassVar[int]
+    ROUTERMACEXTENDED_FIELD_NUMBER: _ClassVar[int]
+    TwoOctetAsSpecificExtended: bytes
+    IPv4AddressSpecificExtended: bytes
+    FourOctetAsSpecificExtended: bytes
+    EncapExtended: bytes
+    MacMobilityExtended: bytes
+    RouterMacExtended: bytes
+    def __init__(self, TwoOctetAsSpecificExtended: _Optional[bytes] = ..., IPv4AddressSpecificExtended: _Optional[bytes] = ..., FourOctetAsSpecificExtended: _Optional[bytes] = ..., EncapExtended: _Optional[bytes] = ..., MacMobilityExtended: _Optional[bytes] = ..., RouterMacExtended: _Optional[bytes] = ...) -> None: ...
+
+class RouteDistinguisherOneof(_message.Message):
+    __slots__ = ("RouteDistinguisherTwoOctetASN", "RouteDistinguisherIPAddress", "RouteDistinguisherFourOctetASN")
+    ROUTEDISTINGUISHERTWOOCTETASN_FIELD_NUMBER: _ClassVar[int]
+    ROUTEDISTINGUISHERIPADDRESS_FIELD_NUMBER: _ClassVar[int]
+    ROUTEDISTINGUISHERFOUROCTETASN_FIELD_NUMBER: _ClassVar[int]
+    RouteDistinguisherTwoOctetASN: bytes
+    RouteDistinguisherIPAddress: bytes
+    RouteDistinguisherFourOctetASN: bytes
+    def __init__(self, RouteDistinguisherTwoOctetASN: _Optional[bytes] = ..., RouteDistinguisherIPAddress: _Optional[bytes] = ..., RouteDistinguisherFourOctetASN: _Optional[bytes] = ...) -> None: ...
+
+class RouteTargetOneof(_message.Message):
+    __slots__ = ("TwoOctetAsSpecificExtended", "IPv4AddressSpecificExtended", "FourOctetAsSpecificExtended")
+    TWOOCTETASSPECIFICEXTENDED_FIELD_NUMBER: _ClassVar[int]
+    IPV4ADDRESSSPECIFICEXTENDED_FIELD_NUMBER: _ClassVar[int]
+    FOUROCTETASSPECIFICEXTENDED_FIELD_NUMBER: _ClassVar[int]
+    TwoOctetAsSpecificExtended: bytes
+    IPv4AddressSpecificExtended: bytes
+    FourOctetAsSpecificExtended: bytes
+    def __init__(self, TwoOctetAsSpecificExtended: _Optional[bytes] = ..., IPv4AddressSpecificExtended: _Optional[bytes] = ..., FourOctetAsSpecificExtended: _Optional[bytes] = ...) -> None: ...
