@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from tests.support.stored import stored_with
 
 from plait.compile import Compiler, compile_all
 from plait.diagnose.path import Path, Site, trace_path
@@ -84,13 +85,15 @@ def dead(name: str) -> MemberHealth:
 
 def stored(*healths: MemberHealth, chains=(INSPECT,), functions=(WALL, IDS), ports=()) -> Stored:
     everybody = PORTS | {each.id: each for each in ports}
-    return Stored(
-        hosts={name: LiveHost(name=name, vtep=vtep) for name, vtep in VTEPS.items()},
-        networks={name: Network(id=name, name=name, vni=100 * number) for name, number in NETWORKS.items()},
-        ports=everybody,
-        claims=tuple(endpoint_of(each, each.host or "", ()) for each in everybody.values()),
-        routers={"r": Router(id="r", name="r", vni=1000)},
-        interfaces=tuple(
+    # A security group names its chains, as `plait chain create` writes it.
+    of_group = {id: tuple(each.id for each in chains if id in each.groups) for id in ("clients", "servers")}
+    return stored_with(
+        *(LiveHost(name=name, vtep=vtep) for name, vtep in VTEPS.items()),
+        *(Network(id=name, name=name, vni=100 * number) for name, number in NETWORKS.items()),
+        *everybody.values(),
+        *(endpoint_of(each, each.host or "", ()) for each in everybody.values()),
+        Router(id="r", name="r", vni=1000),
+        *(
             RouterInterface(
                 router="r", network=name, subnet=f"{name}{len(one)}", prefix=prefix, address=one, mac=GATEWAY
             )
@@ -100,10 +103,10 @@ def stored(*healths: MemberHealth, chains=(INSPECT,), functions=(WALL, IDS), por
                 (f"fd00:{third}::/64", f"fd00:{third}::1"),
             )
         ),
-        groups={id: Group(id=id, name=id, ingress=Action.ALLOW) for id in ("clients", "servers")},
-        chains={each.id: each for each in chains},
-        functions={each.id: each for each in functions},
-        member_healths=healths,
+        *(Group(id=id, name=id, ingress=Action.ALLOW, chains=named) for id, named in of_group.items()),
+        *chains,
+        *functions,
+        *healths,
     )
 
 

@@ -5,12 +5,14 @@ from itertools import permutations
 
 import pytest
 from msgspec.structs import replace
+from tests.support.stored import stored_with
 from tests.trace.scenes.direct_scene import (
     CLUSTER,
     HOSTS,
     NETWORKS,
     PHYSICAL,
     PORTS,
+    THINGS,
     datagram,
     link_of,
     site,
@@ -34,7 +36,7 @@ from plait.model.view.records import Change
 from plait.wire.internet import TCP_ACK
 
 both_families = pytest.mark.parametrize("family", [0, 1], ids=["IPv4", "IPv6"])
-IN_TUNNELS = replace(CLUSTER, networks={id: replace(each, is_direct=False) for id, each in NETWORKS.items()})
+IN_TUNNELS = stored_with(*THINGS, *(replace(each, is_direct=False) for each in NETWORKS.values()))
 
 
 def transport(path: Path) -> str:
@@ -157,7 +159,7 @@ def test_both_ways_take_the_tunnel_when_a_host_takes_no_part(stored: Stored) -> 
 @both_families
 def test_a_network_may_ask_for_the_mtu_of_the_underlay(family: int) -> None:
     networks = {**NETWORKS, "red": replace(NETWORKS["red"], mtu_bytes=9000)}
-    stored = replace(with_host("h4", direct=link_of(4)), networks=networks)
+    stored = stored_with(*THINGS, replace(HOSTS["h4"], direct=link_of(4)), *networks.values())
 
     def is_carried(size_bytes: int, stored: Stored, target: str = "red2") -> bool:
         return bool(way("red1", datagram("red1", target, family, size_bytes=size_bytes), stored).arrivals)
@@ -165,7 +167,7 @@ def test_a_network_may_ask_for_the_mtu_of_the_underlay(family: int) -> None:
     assert (is_carried(1500, stored), is_carried(1501, stored)) == (True, False)
     assert (is_carried(1450, stored, "red4"), is_carried(1451, stored, "red4")) == (True, False)
     assert (is_carried(1450, CLUSTER), is_carried(1451, CLUSTER)) == (True, False)
-    assert replace(CLUSTER, networks=networks).view("h1").mtu_bytes(networks["red"]) == 1450
+    assert stored_with(*THINGS, *networks.values()).view("h1").mtu_bytes(networks["red"]) == 1450
 
 
 @pytest.mark.parametrize(
@@ -281,13 +283,8 @@ def test_a_number_does_not_join_two_tenants() -> None:
 
 
 def test_two_hosts_behind_one_nat_use_tunnels() -> None:
-    stored = replace(
-        NUMBERED,
-        hosts={
-            **NUMBERED.hosts,
-            "h2": replace(HOSTS["h2"], direct=replace(SINGLE, ranges=SINGLE.ranges[:1])),
-        },
-    )
+    behind_nat = replace(HOSTS["h2"], direct=replace(SINGLE, ranges=SINGLE.ranges[:1]))
+    stored = stored_with(*THINGS, NUMBERED.hosts["h3"], behind_nat)
 
     assert transport(way("red3", datagram("red3", "red1", 0), stored)) == "vxlan"
 

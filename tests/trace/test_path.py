@@ -5,6 +5,7 @@ from itertools import permutations, product
 
 import msgspec
 import pytest
+from tests.support.stored import stored_with
 
 from plait.diagnose.path import Arrival, Path, Site, trace_path
 from plait.flows import packet as packets
@@ -57,7 +58,8 @@ PORTS = {
     for number, host in enumerate(("h1", "h1", "h2", "h3"), 1)
     for each in [port(network, number, host)]
 }
-CLUSTER = Stored(HOSTS, NETWORKS, PORTS, tuple(map(claim, PORTS.values())))
+THINGS = (*NETWORKS.values(), *PORTS.values(), *map(claim, PORTS.values()))
+CLUSTER = stored_with(*HOSTS.values(), *THINGS)
 
 
 def way(stored: Stored, source: Port, packet: packets.Packet) -> Path:
@@ -94,13 +96,13 @@ def test_multicast_reaches_every_subscriber_once_wherever_it_is(network: str) ->
 
 def test_a_port_that_moved_is_where_the_newest_word_says() -> None:
     moved = port("red", 3, "h3", sequence=1)
-    stored = Stored(HOSTS, NETWORKS, {**PORTS, moved.id: moved}, (*CLUSTER.claims, claim(moved)))
+    stored = stored_with(*HOSTS.values(), *THINGS, moved, claim(moved))
     for source, version in product((PORTS["red1"], PORTS["red4"]), (0, 1)):
         assert way(stored, source, ping(source, moved, version)).arrivals == (Arrival("h3", "red3"),)
 
 
 def test_the_ports_of_a_dead_host_are_not_reached() -> None:
-    stored = msgspec.structs.replace(CLUSTER, hosts={name: HOSTS[name] for name in ("h1", "h2")})
+    stored = stored_with(HOSTS["h1"], HOSTS["h2"], *THINGS)
     path = way(stored, PORTS["red1"], ping(PORTS["red1"], PORTS["red4"], 0))
     assert not path.arrivals
     assert str(path.losses[0]).startswith("dropped in L2 on h1: unknown unicast")
@@ -108,7 +110,7 @@ def test_the_ports_of_a_dead_host_are_not_reached() -> None:
 
 def test_a_host_without_the_networks_transport_lets_nothing_in() -> None:
     deaf = msgspec.structs.replace(HOSTS["h2"], transports=(Transport.GENEVE,))
-    stored = msgspec.structs.replace(CLUSTER, hosts={**HOSTS, "h2": deaf})
+    stored = stored_with(*HOSTS.values(), deaf, *THINGS)
     path = way(stored, PORTS["red1"], ping(PORTS["red1"], PORTS["red3"], 0))
     assert [leg.host for leg in path.legs] == ["h1", "h2"]
     assert str(path.losses[0]) == (

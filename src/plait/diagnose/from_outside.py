@@ -32,6 +32,7 @@ from plait.model.topology import span
 from plait.model.verdict import ECHO_REQUEST, Attempt
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.view_loader import ExitsSource, NetworkSource, RouterSource
 
 
 class Entering(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,8 +75,8 @@ async def enter(store: Store, records: QuestionRecords, asked: Asked) -> Enterin
     StoreError."""
     externals = await external_networks(store)
     await records.reading.hosts()
-    await records.reading.networks(externals)
-    stored = records.reading.stored()
+    await records.reading.objects(NetworkSource, externals)
+    stored = records.stored
     entering = Entering(
         client=asked.client, address=asked.address, protocol=asked.protocol, number=asked.number
     )
@@ -170,8 +171,8 @@ async def _shared(
 ) -> Entering:
     """An address that the gateway hosts of a router have."""
     assert floating.router is not None
-    await records.reading.routers([floating.router])
-    stored = records.reading.stored()
+    await records.reading.objects(RouterSource, [floating.router])
+    stored = records.stored
     router = stored.routers.get(floating.router)
     if router is None:
         return msgspec.structs.replace(entering, reason=f"router {floating.router} is not known")
@@ -190,8 +191,8 @@ async def _shared(
 
 async def _published(records: QuestionRecords, entering: Entering, network: Network, host: str) -> Entering:
     entering = msgspec.structs.replace(entering, host=host, leads_to=f"the address of host {host!r}")
-    stored = records.reading.stored()
-    await records.reading.exits([host])
+    stored = records.stored
+    await records.reading.objects(ExitsSource, [host])
     if host not in stored.hosts:
         return msgspec.structs.replace(entering, reason=f"host {host!r} is not alive: start its agent")
     if entering.protocol is Protocol.ICMP:
@@ -215,14 +216,14 @@ async def _by_host_uplink(
     if entering.protocol is Protocol.ICMP:
         return entering
     asked = Listener(entering.protocol, entering.address, entering.number)
-    publication = host_uplink.published_at(records.reading.stored(), uplink, host.name, asked)
+    publication = host_uplink.published_at(records.stored, uplink, host.name, asked)
     if publication is None:
         reason = f"nothing is published at {asked} of host {host.name!r}: the host itself gets it"
         return msgspec.structs.replace(entering, reason=reason)
-    await records.reading.exits([host.name])
+    await records.reading.objects(ExitsSource, [host.name])
     if publication.service is not None:
         await records.service(publication.service)
-    stored = records.reading.stored()
+    stored = records.stored
     service = stored.services.get(publication.service or "")
     inside = publication.inside if service is None else tuple(service.ips)
     link = host_uplink.on_link(stored, publication, host.name, entering.client, inside)
@@ -251,7 +252,7 @@ async def _by_number(
     publication = next(
         (
             each
-            for each in records.reading.stored().publications.values()
+            for each in records.stored.publications.values()
             if (each.network, each.protocol, each.number) == (network.id, entering.protocol, entering.number)
             and each.holder in holders
         ),
@@ -274,7 +275,7 @@ async def _to_service(
 ) -> Entering:
     assert publication.service is not None
     await records.service(publication.service)
-    service = records.reading.stored().services.get(publication.service)
+    service = records.stored.services.get(publication.service)
     if service is None:
         return msgspec.structs.replace(entering, reason="it is forwarded to a service that is deleted")
     version = 6 if ":" in entering.client else 4
@@ -285,7 +286,7 @@ async def _to_service(
     attempt = Attempt(
         source=entering.client, target=address, protocol=entering.protocol, number=publication.target_port
     )
-    check = ServiceCheck(records.reading.stored(), await records.unready())
+    check = ServiceCheck(records.stored, await records.unready())
     served = check.from_outside(service, network, attempt)
     return msgspec.structs.replace(entering, served=served, attempt=attempt, reason=served.reason)
 
@@ -314,8 +315,8 @@ async def _routed(
     """An endpoint's own IPv6 address, if a router connects it to the external network without NAT."""
     prefix = keys.gateway_prefix(network)
     routers = [key.removeprefix(prefix) for key in (await store.snapshot(prefix)).items]
-    await records.reading.routers(routers)
-    stored = records.reading.stored()
+    await records.reading.objects(RouterSource, routers)
+    stored = records.stored
     for interface in stored.interfaces:
         router = stored.routers.get(interface.router)
         gateway = None if router is None else router.gateway
@@ -334,7 +335,7 @@ async def _routed(
         if not ports:
             return _unassigned(entering, "")
         entering = await _to_port(records, entering, external, ports[0], entering.address, entering.number)
-        condition = route_back(records.reading.stored(), router, ports[0], entering.address)
+        condition = route_back(records.stored, router, ports[0], entering.address)
         return msgspec.structs.replace(entering, condition=condition)
     return None
 
@@ -355,7 +356,7 @@ async def _to_port(
         number=number,
         icmp_type=ECHO_REQUEST[ip_address(inside).version] if entering.protocol is Protocol.ICMP else 0,
     )
-    stored, unready = records.reading.stored(), await records.unready()
+    stored, unready = records.stored, await records.unready()
     check = ConnectionCheck(stored, unready)
     arrival = check.arrive(port, attempt)
     if port.network == network.id:

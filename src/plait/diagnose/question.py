@@ -13,7 +13,7 @@ from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.targets import Target, resolve
 from plait.intent.lookup import names
 from plait.intent.lookup.outside import external_networks
-from plait.intent.lookup.reading import Reading, decoded
+from plait.intent.lookup.reading import Reading, decoded, port_keys
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import AddressPair, Endpoint, Health, Port, Subnet
 from plait.model.topology import span
@@ -21,6 +21,7 @@ from plait.model.view.autoconfiguration import is_autonomous
 from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys
 from plait.store.api import Item, Store
+from plait.store.view_loader import SOURCES, ExitsSource
 
 
 def same_family(port: Port, address: str) -> str | None:
@@ -38,8 +39,9 @@ class QuestionRecords:
         self._store = store
         self._foreign_endpoints = knowledge.foreign_endpoints
         self.reading = Reading(store)
-        self.reading.peers = knowledge.peers
-        self.reading.learned = knowledge.learned
+        self.stored = self.reading.stored
+        self.stored.peers = knowledge.peers
+        self.stored.learned = knowledge.learned
         self._ports: dict[str, Port] = {}
         self.taken_for_up: frozenset[str] = frozenset()
 
@@ -48,7 +50,7 @@ class QuestionRecords:
         resolved = await resolve(self.reading, self._store, project, sender, target)
         if resolved.address and (id := await self._service_at(resolved.address)) is not None:
             return Target(service=await self.reading.service(id), address=resolved.address)
-        for each in self._foreign_endpoints_at(self.reading.stored().networks, [resolved.address]):
+        for each in self._foreign_endpoints_at(self.stored.networks, [resolved.address]):
             note = f"{resolved.address} is behind VTEP {each.host.vtep}, which is treated as a Plait host"
             return msgspec.structs.replace(resolved, note=note)
         return resolved
@@ -59,39 +61,39 @@ class QuestionRecords:
         self._ports |= {port.id: port for port in new}
         for port in new:
             await self.reading.endpoint(port)
-        await self.reading.surroundings(new)
-        await self.reading.groups({group for port in new for group in port.groups})
-        if members := await self.reading.chains(new):
-            await self.at(members)
+        known = self.stored.functions
+        await self.reading.surroundings(new, SOURCES)
+        if members := port_keys(each for id, each in self.stored.functions.items() if id not in known):
+            await self.at(decoded(Port, await self.read(members)))
 
     async def between(self, sender: Port, source: str, target: str) -> list[Port]:
         """Read the ports with these addresses or those of next hops on the path; return those at its end."""
-        await self._holders(self.reading.stored().networks, (source, target))
-        _, way = ConnectionCheck(self.reading.stored(), {}).places(sender, source, target)
+        await self._holders(self.stored.networks, (source, target))
+        _, way = ConnectionCheck(self.stored, {}).places(sender, source, target)
         for network, address in way.hops:
             await self._holders([network], (address,))
-        return ConnectionCheck(self.reading.stored(), {}).holders(way.hops)
+        return ConnectionCheck(self.stored, {}).holders(way.hops)
 
     async def holders(self, network: str, address: str) -> list[Port]:
         """Return the ports that have an address in a network that was looked at."""
         await self._holders([network], (address,))
-        return ConnectionCheck(self.reading.stored(), {}).holders([(network, address)])
+        return ConnectionCheck(self.stored, {}).holders([(network, address)])
 
     async def subscribers(self, sender: Port) -> None:
         """The ports that a sender's multicast may reach, and the groups of those that subscribed to any."""
-        stored = self.reading.stored()
-        routers = {each.router for each in stored.places(sender.network)}
+        stored = self.stored
+        routers = {each.router for each in stored.interfaces if each.network == sender.network}
         routing = {id for id in routers & stored.routers.keys() if stored.routers[id].multicast}
         routed = (each.network for each in stored.interfaces if each.router in routing)
         await self.reading.endpoints([sender.network, *routed])
-        subscribed = (each for each in self.reading.stored().claims if each.multicast)
+        subscribed = (each for each in self.stored.claims if each.multicast)
         await self.reading.groups({group for each in subscribed for group in each.groups})
 
     async def service(self, service: str) -> None:
         """A service, its backends, and whatever concerns these."""
         if await self.reading.service(service) is None:
             return
-        backends = [each for each in self.reading.stored().backends if each.service == service]
+        backends = [each for each in self.stored.backends if each.service == service]
         records = [keys.port(each.network, each.port) for each in backends]
         await self.at(decoded(Port, await names.read_all(self._store, records)))
 
@@ -99,7 +101,9 @@ class QuestionRecords:
         """The addresses outside that the hosts of the ports have that are asked about, and gateway hosts."""
         await self.reading.hosts()
         hosts = {port.host for port in self._ports.values() if port.host is not None}
-        await self.reading.exits(hosts.union(*map(gateway_hosts, self.reading.stored().routers.values())))
+        await self.reading.objects(
+            ExitsSource, hosts.union(*map(gateway_hosts, self.stored.routers.values()))
+        )
 
     async def is_ours_outside(self, address: str) -> bool:
         """Whether an address of any physical network is a port's, a floating, a host's or a router's."""
@@ -134,7 +138,7 @@ class QuestionRecords:
     async def unready(self) -> dict[str, str]:
         """Return by id why ports can't be reached; reachable ones are missing."""
         await self.reading.hosts()
-        hosts = self.reading.stored().hosts
+        hosts = self.stored.hosts
         statuses = await read_statuses(self._store, self._ports.values())
         reasons = {port.id: not_ready(port, hosts, statuses.get(port.id)) for port in self._ports.values()}
         return {id: reason for id, reason in reasons.items() if reason and id not in self.taken_for_up}
@@ -155,7 +159,7 @@ class QuestionRecords:
 
     async def _that_made(self, network: str, addresses: Iterable[str]) -> set[str]:
         """Return the ids of ports whose endpoints generated one of the addresses; only hosts record that."""
-        subnets = [each for each in self.reading.stored().subnets.values() if each.network == network]
+        subnets = [each for each in self.stored.subnets.values() if each.network == network]
         asked = {each for each in addresses if is_autonomous(subnets, each)}
         if not asked:
             return set()
@@ -171,7 +175,7 @@ class QuestionRecords:
 
     def _claims(self, networks: Container[str] | None, addresses: Iterable[str]) -> Iterator[str]:
         """Where addresses are claimed in networks (None: in all that were read)."""
-        for subnet in self.reading.stored().subnets.values():
+        for subnet in self.stored.subnets.values():
             if networks is None or subnet.network in networks:
                 for address in addresses:
                     if span(subnet.prefix).covers(span(address)):

@@ -75,7 +75,7 @@ async def of_project(store: Store, project: str, target: str) -> Target | None:
 
 
 async def _by_name(reading: Reading, store: Store, sender: Port, target: str) -> Target | None:
-    stored = reading.stored()
+    stored = reading.stored
     joined = await reading.surroundings([sender])
     networks = [stored.networks[id] for id in joined if id in stored.networks]
     networks.sort(key=lambda each: (each.id != sender.network, each.project != sender.project, each.id))
@@ -84,7 +84,7 @@ async def _by_name(reading: Reading, store: Store, sender: Port, target: str) ->
         wanted = name.removeprefix(TASKS)
         # The nearest network that has the name counts; in one network no port and no service share one.
         place, service = next(
-            ((at, id) for at, each in enumerate(within) if (id := _service(reading, each, wanted))),
+            ((at, id) for at, each in enumerate(within) if (id := stored.service_named(each.id, wanted))),
             (len(within), ""),
         )
         if wanted != name:
@@ -113,10 +113,6 @@ def _candidates(
                 yield within, [network]
 
 
-def _service(reading: Reading, network: Network, name: str) -> str | None:
-    return reading.services_called.get(network.id, {}).get(name)
-
-
 async def _ports(store: Store, networks: Sequence[Network], name: str) -> list[Port]:
     """Those of the first network in which ports go by this name."""
     prefixes = [keys.called_prefix(network.id, name) for network in networks]
@@ -138,7 +134,7 @@ async def _ports(store: Store, networks: Sequence[Network], name: str) -> list[P
 async def _tasks(reading: Reading, store: Store, service: str, target: str) -> Target | None:
     """The first of the endpoints behind a service."""
     await reading.service(service)
-    backends = [each for each in reading.stored().backends if each.service == service]
+    backends = [each for each in reading.stored.backends if each.service == service]
     records = await names.read_all(store, [keys.port(each.network, each.port) for each in backends])
     ports = sorted(decoded(Port, records), key=lambda each: each.name)
     if not ports:

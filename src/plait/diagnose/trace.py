@@ -86,7 +86,7 @@ async def trace(
         await records.at([resolved.port])
     has = resolved.service.ips if resolved.service is not None else ()
     if resolved.port is not None:
-        has = records.reading.stored().ips_of(resolved.port)
+        has = records.stored.ips_of(resolved.port)
     address = resolved.address or next((each for each in has if same_family(sender, each) is not None), "")
     resolved = msgspec.structs.replace(resolved, address=address)
     own = same_family(sender, address) if address else None
@@ -107,7 +107,7 @@ async def trace(
     notes = [
         note for each in features.DIAGNOSIS for note in await each.trace_notes(store, sender, resolved.port)
     ]
-    stored = records.reading.stored()
+    stored = records.stored
     return _Tracing(stored, unready, sender, resolved, probe, is_ours_outside=is_ours).verdict(notes)
 
 
@@ -203,9 +203,7 @@ class _Tracing:
         leaving = leave(self._stored, self._source, own, self._address, way.router)
         gateway = way.router.gateway
         if gateway is not None and leaving.next_hop:
-            neighbour = Neighbour(gateway.network, leaving.next_hop, MAC_OUTSIDE)
-            self._stored = msgspec.structs.replace(self._stored, neighbours=(neighbour,))
-            self._passages.stored = self._stored
+            self._stored.neighbours = (Neighbour(gateway.network, leaving.next_hop, MAC_OUTSIDE),)
         self._notes += [each for each in (leaving.reason, leaving.note) if each]
 
     def _is_elsewhere(self) -> bool:

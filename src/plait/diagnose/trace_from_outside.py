@@ -39,11 +39,9 @@ async def trace_in(store: Store, client: str, address: str, probe: Probe) -> Ver
     entering = await enter(store, records, asked)
     await records.outside()
     if (link := entering.on_link) is None:
-        return _TracingIn(records.reading.stored(), entering, probe).verdict()
+        return _TracingIn(records.stored, entering, probe).verdict()
     behind = msgspec.structs.replace(entering, client=link.client, address=link.address)
-    verdict = _TracingIn(
-        records.reading.stored(), behind, msgspec.structs.replace(probe, number=link.number)
-    ).verdict()
+    verdict = _TracingIn(records.stored, behind, msgspec.structs.replace(probe, number=link.number)).verdict()
     note = f"host {entering.host!r} translates {entering.address} to {link.address}, its switch's address"
     return msgspec.structs.replace(
         verdict, client=entering.client, address=entering.address, notes=(note, *verdict.notes)
@@ -60,8 +58,7 @@ class _TracingIn:
         self._external = next((each for each in networks if each.name == entering.network), None)
         self._gateway = "" if self._external is None else _gateway(stored, self._external, entering.client)
         if self._external is not None and self._gateway:
-            neighbour = Neighbour(self._external.id, self._gateway, MAC_OUTSIDE)
-            stored = msgspec.structs.replace(stored, neighbours=(neighbour,))
+            stored.neighbours = (Neighbour(self._external.id, self._gateway, MAC_OUTSIDE),)
         self._stored = stored
         self._passages = Passages(stored, is_tracked=True)
         self._notes: list[str] = []

@@ -126,12 +126,12 @@ async def why(
             return await _to_service(records, sender, resolved, resolved.service, question)
         if resolved.port is not None:
             await records.at([resolved.port])
-        attempt = _attempt(records.reading.stored(), sender, resolved, question)
+        attempt = _attempt(records.stored, sender, resolved, question)
         if attempt is not None:
             await records.between(sender, attempt.source, attempt.target)
         await records.outside()
         unready = await records.unready()
-        answer = _answer(records.reading.stored(), unready, sender, resolved, attempt)
+        answer = _answer(records.stored, unready, sender, resolved, attempt)
         return await _entering_again(store, records, answer)
 
     found = resolved.port or resolved.service
@@ -169,7 +169,7 @@ async def why_from_outside(
             served=entering.served,
             entering=entering,
             reason=entering.reason,
-            stored=records.reading.stored(),
+            stored=records.stored,
         )
 
     return await _completed(records, ask)
@@ -239,7 +239,7 @@ async def _to_service(
 ) -> Answer:
     wanted = question.to_address if not resolved.address else resolved.address
     question = msgspec.structs.replace(question, to_address=wanted)
-    attempt = _attempt(records.reading.stored(), sender, resolved, question)
+    attempt = _attempt(records.stored, sender, resolved, question)
     await records.service(service.id)
     await records.outside()
     notes = tuple(note for note in (resolved.note,) if note)
@@ -251,10 +251,10 @@ async def _to_service(
             attempt=None,
             reason=reason,
             notes=notes,
-            stored=records.reading.stored(),
+            stored=records.stored,
         )
     unready = await records.unready()
-    stored = records.reading.stored()
+    stored = records.stored
     served = ServiceCheck(stored, unready).from_inside(sender, service, attempt)
     if not attempt.protocol.has_ports and not served.reason:
         notes += ("the sender's host answers pings of a service; --port asks about its backends",)
@@ -283,11 +283,11 @@ async def _entering_again(store: Store, records: QuestionRecords, answer: Answer
             client=leaving.source, address=attempt.target, protocol=attempt.protocol, number=attempt.number
         )
         entering = await enter(store, records, asked)
-    stored = records.reading.stored()
+    stored = records.stored
     if receiver is not None and (entering is None or entering.port != receiver):
         start = f"router {leaving.router!r}" if leaving.router else f"port {there.sender.name!r}"
         reason = f"{start} has no route to {receiver.name!r}: it leaves for network {leaving.network!r}"
-        return msgspec.structs.replace(answer, reason=reason, stored=stored)
+        return msgspec.structs.replace(answer, reason=reason)
     if entering is None or not (is_ours or receiver is not None or entering.on_link is not None):
         return answer
     if not entering.reason and entering.attempt is None and _stays_in_switch(leaving, entering):
@@ -300,9 +300,7 @@ async def _entering_again(store: Store, records: QuestionRecords, answer: Answer
         and _shares_group(there.sender, entering, stored)
     ):
         notes += ("it comes in from outside, where its sender is a member of no security group",)
-    return msgspec.structs.replace(
-        answer, entering=entering, reason=entering.reason, notes=notes, stored=stored
-    )
+    return msgspec.structs.replace(answer, entering=entering, reason=entering.reason, notes=notes)
 
 
 def _stays_in_switch(leaving: Leaving, entering: Entering) -> bool:

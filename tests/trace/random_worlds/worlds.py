@@ -11,6 +11,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import TypeVar
 
 import msgspec
+from tests.support.stored import stored_with
 from tests.trace.scenes.scene import VTEPS
 
 from plait.intent.lookup.stored_view import Stored
@@ -74,19 +75,9 @@ class World(msgspec.Struct):
             for port in self.ports.values()
             if port.host is not None
         ]
-        return Stored(
-            self.hosts,
-            self.networks,
-            self.ports,
-            tuple(claims),
-            self.subnets,
-            self.routers,
-            tuple(self.interfaces),
-            tuple(self.peerings),
-            self.groups,
-            self.rules,
-            tuple(self.entries),
-        )
+        by_id = self.hosts, self.networks, self.ports, self.subnets, self.routers, self.groups, self.rules
+        things = (thing for each in by_id for thing in each.values())
+        return stored_with(*things, *claims, *self.interfaces, *self.peerings, *self.entries)
 
 
 def random_world(seed: int) -> World:

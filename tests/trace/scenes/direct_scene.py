@@ -10,6 +10,7 @@ Each network has a port on each host: red1 is on h1.
 from functools import cache
 
 from msgspec.structs import replace
+from tests.support.stored import stored_with
 
 from plait.diagnose.path import Path, Site, trace_path
 from plait.flows import packet as packets
@@ -86,23 +87,24 @@ NETWORKS = {
     for place, name in enumerate(SUBNETS)
 }
 PORTS = {f"{network}{number}": _port(network, number) for network in NETWORKS for number in (1, 2, 3, 4)}
-CLUSTER = Stored(
-    HOSTS,
-    NETWORKS,
-    PORTS,
-    tuple(map(_claim, PORTS.values())),
-    routers={"r": Router(id="r", name="r", vni=500)},
-    interfaces=tuple(
+THINGS = (
+    *HOSTS.values(),
+    *NETWORKS.values(),
+    *PORTS.values(),
+    *map(_claim, PORTS.values()),
+    Router(id="r", name="r", vni=500),
+    *(
         _interface(network, start, bits)
         for network in ("red", "green", "grey")
         for start, bits in ((f"10.{SUBNETS[network]}.0.", 24), (f"fd00:{SUBNETS[network]}::", 64))
     ),
 )
+CLUSTER = stored_with(*THINGS)
 
 
 def with_host(name: str, **fields: object) -> Stored:
     """Return the cluster in which a host's record has other fields."""
-    return replace(CLUSTER, hosts={**HOSTS, name: replace(HOSTS[name], **fields)})
+    return stored_with(*THINGS, replace(HOSTS[name], **fields))
 
 
 @cache

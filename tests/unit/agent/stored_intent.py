@@ -100,11 +100,13 @@ def entry(group: str, prefix: str) -> AddressEntry:
 class Host:
     """One host's intent above a store that counts; `disk` is what a run before left."""
 
-    def __init__(self, memory: MemoryStore | None = None, disk: dict[str, bytes] | None = None) -> None:
+    def __init__(
+        self, memory: MemoryStore | None = None, disk: dict[str, bytes] | None = None, *, name: str = "h1"
+    ) -> None:
         self.memory = memory or MemoryStore()
         self.store = FaultyStore(self.memory)
         self.disk = dict(disk or {})
-        self.engine, self.interest = Engine("h1", self._remember), Interest()
+        self.engine, self.interest = Engine(name, self._remember), Interest()
         self.view = self.engine.view
         self.engine.change(list(from_disk(self.disk)))
         self.away: list[str] = []

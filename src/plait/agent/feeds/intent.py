@@ -1,47 +1,27 @@
 """Read intent from the store: this host's ports, all live hosts, and the objects that its ports need.
 
-    own ports --> their networks, and their security groups
-    networks --> routers --> joined routers and networks (model/view/needs.py)
-    groups --> rules --> address groups
-    groups, and own networks with a function --> chains --> the networks of their functions
-    own ports --> the metadata of their guests
-    networks --> services; uplinks --> external networks --> ports published there
-
-Each object that another one names is followed in turn, until none names it any more (prefixes.py).
+Each object that another one names (`store/view_loader.py`) is followed in turn, until none names it any more
+(`prefixes.py`).
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Set
+from collections.abc import Callable, Set
 from contextlib import aclosing
 from functools import partial
 
 from plait.agent.engine import Engine
 from plait.agent.feeds.prefixes import PrefixFollower
-from plait.agent.feeds.sources import (
-    AddressesSource,
-    ChainSource,
-    ExitsSource,
-    ExternalSource,
-    GatewaysSource,
-    GroupSource,
-    MetadataSource,
-    NetworkSource,
-    PortsSource,
-    RouterSource,
-    ServiceSource,
-    Source,
-    SourceId,
-    interfaces_known,
-)
+from plait.agent.feeds.sources import AGENT_SOURCES, ExternalSource, PortsSource, ReportingDecoder
 from plait.agent.part import Part
 from plait.model import host_uplink
 from plait.model.entities import LiveHost, Network
-from plait.model.view.needs import Needs, Place, needs
-from plait.model.view.records import Change, Key, Uplinks
+from plait.model.view.needs import Needs
+from plait.model.view.records import Change, Key
 from plait.reach.api import Interest
 from plait.reach.hosts import HostDown, HostsKnown, HostUp, Living, living_hosts
 from plait.store.api import Store
 from plait.store.follow import Available, Unavailable
+from plait.store.view_loader import ExitsSource, GatewaysSource, GroupSource, Source, SourceId, ViewLoader
 
 HOSTS = "hosts"
 
@@ -82,8 +62,10 @@ class IntentFeed(Part):
         self._asked = asked
         self._unplugged = (host_uplink.PHYSICAL,) if can_have_host_uplink else ()
         self._joined: frozenset[str] = frozenset()
+        self._decoder = ReportingDecoder(engine.faults)
+        self._loader = ViewLoader(engine.view, AGENT_SOURCES, self._decoder)
         self._follower = PrefixFollower(
-            store, engine, self._wanted, on_complete=self._recheck_ports, on_store=on_store
+            store, engine, self._loader, self._wanted, on_complete=self._recheck_ports, on_store=on_store
         )
         here = engine.view.host
         self._of_uplinks: tuple[SourceId, ...] = (
@@ -100,11 +82,11 @@ class IntentFeed(Part):
     @property
     def refused(self) -> dict[str, str]:
         """Records that can't be read, and why."""
-        return self._follower.records.refused
+        return self._decoder.refused
 
     def is_group_complete(self, group: str) -> bool:
         """Whether the security group is in the view with all its rules, or is known not to exist."""
-        return self._follower.is_complete(GroupSource.named(group))
+        return self._loader.is_complete(GroupSource.named(group))
 
     async def run(self) -> None:
         """Run for ever, through restarts and outages of the store."""
@@ -116,31 +98,11 @@ class IntentFeed(Part):
 
     # -- the sources to follow
 
-    def _wanted(self) -> Iterator[SourceId]:
-        view = self._engine.view
+    def _wanted(self) -> set[SourceId]:
         needed = self._needs()
         self._follow_endpoints(needed.joined)
-        yield PortsSource, view.host
-        yield from ((NetworkSource, id) for id in needed.networks)
-        yield from ((RouterSource, id) for id in needed.routers)
-        yield from ((ServiceSource, id) for id in needed.services)
-        yield from ((MetadataSource, id) for id in view.sets("has metadata"))
-        if view.get(Uplinks, "") is not None:
-            yield from self._of_uplinks
-        elif self._unplugged:
-            yield ExternalSource, ""
-        groups = set(view.sets("ports of group"))
-        if isinstance(ports := self._follower.get(PortsSource.named(view.host)), PortsSource):
-            groups |= ports.groups_waited_for()
-        addresses = set(view.sets("rules by address group"))
-        chains = set(view.sets("groups of chain")).union(*map(self._chains, view.sets("ports of network")))
-        for id in groups:
-            yield GroupSource, id
-            if isinstance(group := self._follower.get(GroupSource.named(id)), GroupSource):
-                addresses |= group.addresses_waited_for()
-                chains |= group.chains_waited_for()
-        yield from ((ChainSource, id) for id in chains)
-        yield from ((AddressesSource, id) for id in addresses)
+        wanted = self._loader.wanted(needed)
+        return wanted | {(ExternalSource, "")} if self._unplugged else wanted
 
     def _follow_uplinks(self, dirty: set[Key]) -> None:
         """Keep the gate closed until the external networks are read, too."""
@@ -149,31 +111,8 @@ class IntentFeed(Part):
             self._follower.recompute()
 
     def _needs(self) -> Needs:
-        return needs(self._engine.view, self._places, self._services, self._external(), self._gateways())
-
-    def _services(self, network: str) -> Iterable[str]:
-        source = self._follower.get(NetworkSource.named(network))
-        if isinstance(source, NetworkSource):
-            return source.services()
-        return self._engine.view.members("services", network)
-
-    def _chains(self, network: str) -> set[str]:
-        source = self._follower.get(NetworkSource.named(network))
-        return source.chains() if isinstance(source, NetworkSource) else set()
-
-    def _external(self) -> Iterable[str]:
-        source = self._follower.get(ExternalSource.named(""))
-        return source.networks(self._unplugged) if isinstance(source, ExternalSource) else ()
-
-    def _gateways(self) -> Iterable[str]:
-        source = self._follower.get(GatewaysSource.named(self._engine.view.host))
-        return source.routers() if isinstance(source, GatewaysSource) else ()
-
-    def _places(self, network: str) -> list[Place]:
-        source = self._follower.get(NetworkSource.named(network))
-        if isinstance(source, NetworkSource):
-            return source.places()
-        return interfaces_known(self._engine.view, network)
+        external = self._loader.get(ExternalSource, "")
+        return self._loader.needs(() if external is None else external.networks(self._unplugged))
 
     def _follow_new_networks(self, dirty: set[Key]) -> None:
         if any(key.kind == "network" and key.id not in self._interest.networks for key in dirty):

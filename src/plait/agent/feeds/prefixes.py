@@ -15,13 +15,13 @@ from collections.abc import Callable, Iterable
 from contextlib import aclosing
 
 from plait.agent.engine import MOMENT_S, Engine
-from plait.agent.feeds.records import Records
-from plait.agent.feeds.sources import Items, PortsSource, Source, SourceId, of_view
+from plait.agent.feeds.sources import PortsSource
 from plait.model.services import Backend
 from plait.model.view.records import Change
 from plait.retry import Retry
 from plait.store.api import Store, StoreError
 from plait.store.follow import Available, Changes, Full, Together, Unavailable, follow, read_together
+from plait.store.view_loader import Items, Source, SourceId, ViewLoader
 
 
 class PrefixFollower:
@@ -36,18 +36,19 @@ class PrefixFollower:
         self,
         store: Store,
         engine: Engine,
+        loader: ViewLoader,
         wanted: Callable[[], Iterable[SourceId]],
         *,
         on_complete: Callable[[list[Source]], None],
         on_store: Callable[[str], None],
     ) -> None:
-        self.records = Records(engine.faults)
         self._store = store
         self._engine = engine
+        self._loader = loader
         self._wanted = wanted
         self._on_complete = on_complete
         self._on_store = on_store
-        self._sources: dict[str, Source] = {}
+        self._sources = loader.sources
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._fresh: dict[str, Source] = {}
         self._incomplete: set[str] = set()
@@ -55,15 +56,6 @@ class PrefixFollower:
         self._wake = asyncio.Event()
         self._is_recompute_due = False
         self._later: asyncio.TimerHandle | None = None
-
-    def get(self, name: str) -> Source | None:
-        """The source of that name, while it is followed."""
-        return self._sources.get(name)
-
-    def is_complete(self, name: str) -> bool:
-        """Whether the view has all records of a source."""
-        source = self._sources.get(name)
-        return source is not None and source.is_complete
 
     def recompute(self) -> None:
         """Note that the set of needed sources may have changed."""
@@ -73,8 +65,7 @@ class PrefixFollower:
     async def run(self) -> None:
         """Run for ever, through restarts and outages of the store."""
         # Sources of the last view count as followed, so that those that are not needed any more are removed.
-        for kind, id in of_view(self._engine.view):
-            self._sources[kind.named(id)] = kind(id, self._engine.view, self.records)
+        self._loader.open(self._loader.in_view())
         async with asyncio.TaskGroup() as tasks:
             self._follow_wanted(tasks)
             while True:
@@ -116,7 +107,7 @@ class PrefixFollower:
     def _released(self) -> list[Change]:
         """Return the changes that the updated sources release. Those that still wait are polled next time."""
         fresh = sorted(self._fresh.values(), key=lambda source: source.rank)
-        changes = [change for source in fresh for change in source.release(self.is_complete)]
+        changes = [change for source in fresh for change in source.release(self._loader.is_complete)]
         self._fresh = {source.name: source for source in fresh if source.is_waiting}
         return changes
 
@@ -125,11 +116,9 @@ class PrefixFollower:
         another one, so repeat until none is dropped."""
         while (all_wanted := set(self._wanted())) != self._are_followed:
             self._are_followed = all_wanted
-            wanted = {kind.named(id): (kind, id) for kind, id in all_wanted}
-            fresh = wanted.keys() - self._tasks.keys()
-            for name in fresh - self._sources.keys():
-                kind, id = wanted[name]
-                self._sources[name] = kind(id, self._engine.view, self.records)
+            self._loader.open(all_wanted)
+            wanted = {kind.named(id) for kind, id in all_wanted}
+            fresh = wanted - self._tasks.keys()
             self._engine.gate.wait_for(*fresh)
             self._incomplete |= fresh
             begin = [self._sources[name] for name in sorted(fresh)]
@@ -137,7 +126,7 @@ class PrefixFollower:
             for source in begin:
                 following = self._follow_source(source, first[source.prefix])
                 self._tasks[source.name] = tasks.create_task(following, name=source.name)
-            if left := self._sources.keys() - wanted.keys():
+            if left := self._sources.keys() - wanted:
                 self._leave(left)
 
     def _leave(self, names: set[str]) -> None:
@@ -151,7 +140,7 @@ class PrefixFollower:
         self._engine.gate.drop(*names)
 
     def _report_complete(self) -> None:
-        complete = [self._sources[name] for name in self._incomplete if self.is_complete(name)]
+        complete = [self._sources[name] for name in self._incomplete if self._loader.is_complete(name)]
         if complete:
             names = [source.name for source in complete]
             self._incomplete.difference_update(names)
@@ -175,14 +164,16 @@ class PrefixFollower:
 
     async def _take(self, source: Source, items: Items, *, is_full: bool) -> None:
         named = {key.removeprefix(source.prefix): value for key, value in items.items()}
-        rests = await self._checked(source, named, is_full=is_full)
+        rests = (
+            await self._checked(source, named, is_full=is_full) if isinstance(source, PortsSource) else named
+        )
         # A cancelled task may still hold changes.
         if self._sources.get(source.name) is source:
             source.take(rests, is_full=is_full)
             self._fresh[source.name] = source
             self._wake.set()
 
-    async def _checked(self, source: Source, items: Items, *, is_full: bool) -> Items:
+    async def _checked(self, source: PortsSource, items: Items, *, is_full: bool) -> Items:
         has_failed = False
         async for _ in Retry():
             try:

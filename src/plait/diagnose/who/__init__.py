@@ -64,8 +64,8 @@ async def _read(store: Store, port: Port) -> tuple[Stored, list[Port]]:
     await reading.endpoint(port)
     joined = {port.network, *await reading.surroundings([port])}
     await reading.endpoints(joined)
-    ports = list(reading.stored().ports.values())
+    ports = list(reading.stored.ports.values())
     # A sender's rules count members in all networks that are joined with the sender's.
     await reading.endpoints(await reading.surroundings({each.network: each for each in ports}.values()))
     await reading.groups({group for each in ports for group in each.groups})
-    return reading.stored(), [each for each in ports if each.id != port.id]
+    return reading.stored, [each for each in ports if each.id != port.id]

@@ -4,21 +4,20 @@ A port counts as plugged in once its host has announced it, since the host does 
 place. Port and tunnel numbers are local to the switch and not in the store, so made-up numbers replace them.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import count
-from typing import Final
-
-import msgspec
+from typing import Any, Final, TypeVar
 
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.model.chains import Chain, Function, MemberHealth, Step
-from plait.model.entities import Endpoint, LiveHost, Network, Port, Subnet, Titled, Transport
+from plait.model.entities import Endpoint, Entity, LiveHost, Network, Port, Subnet, Titled, Transport
 from plait.model.external import Exit, FloatingAddress, Publication
 from plait.model.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.view.autoconfiguration import replaced
-from plait.model.view.needs import Needs, Place, collectors, needs
+from plait.model.view.needs import Needs, collectors
 from plait.model.view.numbering import renumber
 from plait.model.view.records import (
     Attachment,
@@ -42,6 +41,9 @@ from plait.model.view.router_peers import gateway_hosts, peers
 from plait.model.view.view import DIRECT, View
 from plait.reach.records import Records
 from plait.store import keys
+from plait.store.view_loader import RecordDecoder, ViewLoader, subject_at
+
+E = TypeVar("E", bound=Entity)
 
 FIRST_TUNNEL: Final = 0xFE01
 """The number of the first tunnel port; own ports count from 1."""
@@ -61,38 +63,70 @@ GATEWAY_MAC: Final = "02:00:00:00:00:fe"
 TUNNEL_OFPORTS: Mapping[Transport, int] = {each: FIRST_TUNNEL + i for i, each in enumerate(Transport)}
 
 
-class Stored(msgspec.Struct, frozen=True):
-    """All living hosts, and of everything else a part: by ids, or as many as were read."""
+class Stored:
+    """The records that a command has read: all living hosts, and a part of everything else.
 
-    hosts: Mapping[str, LiveHost]
-    networks: Mapping[str, Network]
-    ports: Mapping[str, Port]
-    claims: tuple[Endpoint, ...]
-    subnets: Mapping[str, Subnet] = {}
-    routers: Mapping[str, Router] = {}
-    interfaces: tuple[RouterInterface, ...] = ()
-    peerings: tuple[Peering, ...] = ()
-    groups: Mapping[str, Group] = {}
-    rules: Mapping[str, Rule] = {}
-    entries: tuple[AddressEntry, ...] = ()
-    address_groups: Mapping[str, AddressGroup] = {}
-    services: Mapping[str, Service] = {}
-    backends: tuple[Backend, ...] = ()
-    healths: tuple[BackendHealth, ...] = ()
-    chains: Mapping[str, Chain] = {}
-    functions: Mapping[str, Function] = {}
-    member_healths: tuple[MemberHealth, ...] = ()
-    floating: Mapping[str, FloatingAddress] = {}
-    publications: Mapping[str, Publication] = {}
-    exits: tuple[Exit, ...] = ()
-    of_features: Mapping[str, Sequence[Change]] = {}
-    """The features' records, by the prefix of the store that they were read from."""
-    neighbours: tuple[Neighbour, ...] = ()
-    """SNAT addresses with placeholders for their MACs, which hosts resolve themselves."""
-    learned: tuple[RemotePrefix, ...] = ()
-    """Prefixes that routers learned by BGP."""
-    peers: Mapping[str, PeerStates] = {}
-    """The hosts that each host found alive by BFD. Hosts that were not asked are missing."""
+    `of(type)` has the objects of a type by id; the attributes are short for that.
+    """
+
+    def __init__(self) -> None:
+        self._folders: defaultdict[str, dict[str, bytes]] = defaultdict(dict)
+        self._objects: defaultdict[type[Entity], dict[str, Any]] = defaultdict(dict)
+        self.hosts = self.of(LiveHost)
+        self.networks = self.of(Network)
+        self.subnets = self.of(Subnet)
+        self.ports = self.of(Port)
+        self.routers = self.of(Router)
+        self.groups = self.of(Group)
+        self.rules = self.of(Rule)
+        self.address_groups = self.of(AddressGroup)
+        self.services = self.of(Service)
+        self.floating = self.of(FloatingAddress)
+        self.publications = self.of(Publication)
+        self.claims = self.of(Endpoint).values()
+        self.interfaces = self.of(RouterInterface).values()
+        self.peerings = self.of(Peering).values()
+        self.entries = self.of(AddressEntry).values()
+        self.backends = self.of(Backend).values()
+        self.healths = self.of(BackendHealth).values()
+        self.exits = self.of(Exit).values()
+        self.chains = self.of(Chain)
+        self.member_healths = self.of(MemberHealth).values()
+        self.neighbours: tuple[Neighbour, ...] = ()
+        """SNAT addresses with placeholders for their MACs, which hosts resolve themselves."""
+        self.learned: tuple[RemotePrefix, ...] = ()
+        """Prefixes that routers learned by BGP."""
+        self.peers: Mapping[str, PeerStates] = {}
+        """The hosts that each host found alive by BFD. Hosts that were not asked are missing."""
+
+    @property
+    def functions(self) -> dict[str, Function]:
+        return {step.function.id: step.function for step in self.of(Step).values()}
+
+    def of(self, kind: type[E]) -> dict[str, E]:
+        return self._objects[kind]
+
+    def add(self, records: Mapping[str, bytes]) -> None:
+        """Add records of the store, and decode the readable ones that a view has use for."""
+        decoder = RecordDecoder()
+        for key, value in records.items():
+            self._folders[_folder(key)][key] = value
+            if (subject := subject_at(key)) is not None and (change := decoder.change(*subject, value)):
+                self._objects[subject[0]][change.id] = change.value
+
+    def announce(self, endpoints: Iterable[Endpoint]) -> None:
+        """Add locations of ports to the `claims`."""
+        self.of(Endpoint).update((keys.reach(each.network, each.port, each.host), each) for each in endpoints)
+
+    def below(self, prefix: str) -> dict[str, bytes]:
+        """Return the records below a prefix of one object, by their keys without it."""
+        records = self._folders[_folder(prefix)].items()
+        return {key.removeprefix(prefix): value for key, value in records if key.startswith(prefix)}
+
+    def service_named(self, network: str, name: str) -> str | None:
+        """Return the id of the service that a name resolves to in a network."""
+        services = self.below(keys.services_on_network_prefix(network)).items()
+        return next((id for id, names in services if name in names.decode(errors="replace").split()), None)
 
     def name_of(self, kind: str, id: str) -> str:
         """Return the name of an owner of flows; its id if it is unknown, "" for the switch."""
@@ -175,19 +209,15 @@ class Stored(msgspec.Struct, frozen=True):
             if (link := self.hosts[host].direct) is not None:
                 gateways = tuple((each.gateway, GATEWAY_MAC) for each in link.ranges if each.gateway)
                 changes.append(Change(DirectHere, "", DirectHere(link, gateways)))
-        changes += [Change(Exit, each.id, each) for each in self.exits if each.host == host]
         changes += [Change(Neighbour, each.id, each) for each in self.neighbours]
         changes += [Change(RemotePrefix, each.id, each) for each in self.learned]
         changes.append(Change(Uplinks, "", self._uplinks(host)))
         states = self.peers.get(host, PeerStates(tuple(sorted(self.hosts.keys() - {host}))))
         changes.append(Change(PeerStates, "", states))
         changes += self._own_ports(host)
-        changes += self._chains(host)
         dirty = view.apply(changes)
-        joined = self._surround(view, dirty)
-        changes = [Change(Endpoint, each.port, each) for each in self._winners(joined)]
-        changes += self._policies(view)
-        dirty |= view.apply(changes)
+        joined = self._load(view, dirty)
+        dirty |= view.apply([Change(Endpoint, each.port, each) for each in self._winners(joined)])
         numbered = enumerate(sorted(collectors(view)), FIRST_COLLECTOR)
         view.apply([Change(CollectorPorts, "", CollectorPorts(tuple((each, at) for at, each in numbered)))])
         dirty |= view.apply([Change(PeerPorts, "", self._watched(view, states))])
@@ -237,21 +267,6 @@ class Stored(msgspec.Struct, frozen=True):
                 addresses = tuple((each, macs.get(each, announced[id].mac)) for each in made)
                 yield Change(LearnedAddresses, id, LearnedAddresses(id, addresses))
 
-    def _chains(self, host: str) -> Iterator[Change]:
-        """The chains of the groups of own ports, and those with a function in their networks."""
-        own = [port for port in self.ports.values() if port.host == host]
-        groups, networks = {id for port in own for id in port.groups}, {port.network for port in own}
-        wanted = {id for id, chain in self.chains.items() if chain.groups & groups}
-        wanted |= {
-            each.chain for each in self.functions.values() if each.chain and networks & {*each.networks}
-        }
-        yield from (Change(Chain, id, chain) for id, chain in self.chains.items() if id in wanted)
-        steps = (Step(chain=each.chain, function=each) for each in self.functions.values() if each.chain)
-        yield from (Change(Step, each.id, each) for each in steps if each.chain in wanted)
-        yield from (
-            Change(MemberHealth, each.id, each) for each in self.member_healths if each.chain in wanted
-        )
-
     def _uplinks(self, host: str) -> Uplinks:
         """The host's ports to the outside: where it has an address, or a port, it has one of these."""
         here = {each.network for each in self.exits if each.host == host}
@@ -263,69 +278,15 @@ class Stored(msgspec.Struct, frozen=True):
         names = sorted(each for each in segments if each is not None)
         return Uplinks(tuple((name, FIRST_UPLINK + i) for i, name in enumerate(names)), physicals)
 
-    def _surround(self, view: View, dirty: set[Key]) -> frozenset[str]:
-        """Add the routers, networks, services and external entries that the host needs; return the ids of the
-        networks whose endpoints it can reach."""
-        external = [each.network for each in self.exits if each.host == view.host]
-        gateways = [each.id for each in self.routers.values() if view.host in gateway_hosts(each)]
-        known: Needs | None = None
-        while True:
-            needed = needs(view, self.places, self._services_of, external, gateways)
-            if needed == known:
-                return needed.joined
-            known = needed
-            changes = [Change(Network, id, self.networks.get(id)) for id in needed.networks]
-            changes += [
-                Change(Subnet, id, subnet)
-                for id, subnet in self.subnets.items()
-                if subnet.network in needed.networks
-            ]
-            changes += [Change(Router, id, self.routers.get(id)) for id in needed.routers]
-            changes += [
-                Change(RouterInterface, each.id, each)
-                for each in self.interfaces
-                if each.router in needed.routers
-            ]
-            changes += [
-                Change(Peering, each.id, each) for each in self.peerings if each.router in needed.routers
-            ]
-            changes += self._translated(needed)
-            for id in needed.networks:
-                changes += self.of_features.get(keys.network_prefix(id), ())
-            dirty |= view.apply(changes)
-
-    def _translated(self, needed: Needs) -> Iterator[Change]:
-        """Services, floating IPs and published ports."""
-        for service in needed.services & self.services.keys():
-            yield Change(Service, service, self.services[service])
-        yield from (
-            Change(Backend, each.id, each) for each in self.backends if each.service in needed.services
-        )
-        for health in self.healths:
-            if health.service in needed.services:
-                yield Change(BackendHealth, health.id, health)
-        for id, floating in self.floating.items():
-            if (floating.port_network if floating.router is None else floating.network) in needed.networks:
-                yield Change(FloatingAddress, id, floating)
-        for id, publication in self.publications.items():
-            if publication.network in needed.networks:
-                yield Change(Publication, id, publication)
-
-    def _services_of(self, network: str) -> Iterator[str]:
-        return (each.id for each in self.services.values() if each.network == network)
-
-    def places(self, network: str) -> Iterator[Place]:
-        """Yield the routers on a network, with their addresses there."""
-        return (Place(each.router, each.address) for each in self.interfaces if each.network == network)
-
-    def _policies(self, view: View) -> Iterator[Change]:
-        """The groups of own ports with their rules, and the groups that these refer to."""
-        wanted = {group for port in view.all(Port) for group in port.groups}
-        yield from (Change(Group, id, group) for id, group in self.groups.items() if id in wanted)
-        rules = [rule for rule in self.rules.values() if rule.group in wanted]
-        yield from (Change(Rule, rule.id, rule) for rule in rules)
-        sets = {rule.address_group for rule in rules}
-        yield from (Change(AddressEntry, each.id, each) for each in self.entries if each.group in sets)
+    def _load(self, view: View, dirty: set[Key]) -> frozenset[str]:
+        """Add the records that the host needs; return the networks whose endpoints it can reach."""
+        # A question reads routers, but not their index by gateway host.
+        own = (id for id, router in self.routers.items() if view.host in gateway_hosts(router))
+        self.add({keys.gateway_host(view.host, id): b"" for id in own})
+        loader = ViewLoader(view)
+        while sources := loader.open(loader.wanted(needed := host_needs(loader))):
+            dirty |= loader.load(sources, self.below)
+        return needed.joined
 
     def _winners(self, networks: frozenset[str]) -> Iterator[Endpoint]:
         records = Records()
@@ -335,3 +296,13 @@ class Stored(msgspec.Struct, frozen=True):
             records.put(claim)
         for network in sorted(networks):
             yield from records.winners(network)
+
+
+def host_needs(loader: ViewLoader) -> Needs:
+    """Return what a host needs, if its external networks are those where it has a SNAT address."""
+    return loader.needs(each.network for each in loader.view.all(Exit))
+
+
+def _folder(key: str) -> str:
+    """Return the first two words of a key behind the root, which name an object."""
+    return "/".join(key.removeprefix(keys.ROOT).split("/", 2)[:2])

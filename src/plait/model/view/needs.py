@@ -61,22 +61,29 @@ def needs(
     `places` are the routers on a network, `services` the ids of those there; `external` the external networks
     that this host has an uplink to, `gateways` the routers that it is a gateway host of.
     """
+    gateways = frozenset(gateways)
+    routed = routing_needs(view, places)
+    routers = routed.routers | gateways
+    outside = frozenset(external) | _gateways(view, routers)
+    published, targets = _published(view, outside)
+    wanted = published.union(*(services(network) for network in routed.joined))
+    backends = _backends(view, published)
+    leaving = {interface.network for id in gateways for interface in view.topology.interfaces(id)}
+    joined = routed.joined.union(targets, backends, leaving, view.sets("steps of network"))
+    joined = joined.union(*(each.networks(view) for each in features.VIEW))
+    return Needs(routers, joined, joined | routed.networks | outside, wanted)
+
+
+def routing_needs(view: View, places: Callable[[str], Iterable[Place]]) -> Needs:
+    """Return the routers that the packets of own ports may pass, and the networks that they lead to."""
     own = frozenset(view.sets("ports of network"))
     search = _Search(view, places)
-    gateways = frozenset(gateways)
     for network in own:
         for place in places(network):
             search.lead_through(place.router, (Span(4, 0, 0), Span(6, 0, 0)))
     joined = own.union(*(view.topology.joined(network) for network in own))
-    search.routers |= gateways
-    outside = frozenset(external) | _gateways(view, search.routers)
-    published, targets = _published(view, outside)
-    wanted = published.union(*(services(network) for network in joined))
-    backends = _backends(view, published)
-    leaving = {interface.network for id in gateways for interface in view.topology.interfaces(id)}
-    joined |= targets | backends | leaving | {*view.sets("steps of network")}
-    joined = joined.union(*(each.networks(view) for each in features.VIEW))
-    return Needs(frozenset(search.routers), joined, joined | search.networks | outside, wanted)
+    networks = joined | search.networks | _gateways(view, search.routers)
+    return Needs(frozenset(search.routers), joined, networks, frozenset())
 
 
 def _gateways(view: View, routers: Iterable[str]) -> frozenset[str]:
