@@ -1,8 +1,9 @@
-"""Two ways to wait that asyncio lacks: for an event with a timeout, and for tasks that end together."""
+"""Ways to wait that asyncio lacks: for an event with a timeout, for tasks that end together, for notices."""
 
 import asyncio
-from collections.abc import Coroutine
-from contextlib import suppress
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from socket import socket
 from typing import Any
 
 
@@ -25,3 +26,19 @@ async def until_one_ends(*works: Coroutine[Any, Any, None]) -> None:
     for outcome in outcomes:
         if isinstance(outcome, Exception):
             raise outcome
+
+
+@contextmanager
+def notices(readers: Mapping[Callable[[], socket], Callable[[socket], None]]) -> Iterator[None]:
+    """Open sockets for the kernel's notices, and call their readers inside the block.
+
+    A socket that can't be opened is left out: a kernel without netfilter, say, refuses the rules, too.
+    """
+    loop = asyncio.get_running_loop()
+    with ExitStack() as stack:
+        for subscribe, read in readers.items():
+            with suppress(OSError):
+                changes = stack.enter_context(subscribe())
+                loop.add_reader(changes, read, changes)
+                stack.callback(loop.remove_reader, changes)
+        yield

@@ -20,6 +20,7 @@ from plait.agent.options.switch import BridgeMapping
 from plait.agent.report.exits import Exits
 from plait.agent.resolver.entries import EntryFeed
 from plait.agent.switch import database, tunnel_ports
+from plait.agent.switch.underlay import Vtep
 from plait.dns.book import Book
 from plait.intent import Intent, PortSpec
 from plait.intent.external.publishing import PortNumber
@@ -105,7 +106,7 @@ class Host:
             dns=False,
             bridge_mappings=(BridgeMapping("office:br-office"),),
         )
-        self.agent = Agent(config, store, DiskView(folder / "view"), "192.0.2.1").driver
+        self.agent = Agent(config, store, DiskView(folder / "view"), Vtep("192.0.2.1")).driver
         self.engine = self.agent.engine
         self.names, self.book = EntryFeed(self.engine, lambda: None), Book("plait")
         self.switch = FakeSwitch()

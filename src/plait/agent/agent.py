@@ -2,52 +2,45 @@
 
 import asyncio
 import signal
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from pathlib import Path
 
 from plait.agent.api.calls import listening
 from plait.agent.last_view_journal import DiskView
-from plait.agent.mesh.entry import Entered, MeshSettings, enter, leave
 from plait.agent.options.config import Config
 from plait.agent.resolver.options import socket_of
 from plait.agent.resolver.supervisor import end_resolver
 from plait.agent.shutdown import host_is_shutting_down
 from plait.agent.switch.access import LocalSwitch
+from plait.agent.switch.underlay import Vtep
 from plait.agent.wiring.driver import Driver, Extension
 from plait.agent.wiring.own_machine import own_machine
-from plait.model.mesh import Encryption
-from plait.net.host_services import digest_of
 from plait.net.notify import Notifier
 from plait.store.api import Store
 from plait.store.open import open_store
-from plait.store.seal import Unsealed
+
+ChooseVtep = Callable[[Config, Store, Vtep], Awaitable[Vtep]]
+"""Returns the host's end of tunnels in place of the plain one, before the driver exists."""
 
 
 class Agent:
     """All parts that run on one host for one switch, including those of `extensions`."""
 
     def __init__(
-        self,
-        config: Config,
-        store: Store,
-        disk: DiskView,
-        underlay_address: str,
-        extensions: Iterable[Extension] = (),
-        mesh: Entered | None = None,
+        self, config: Config, store: Store, disk: DiskView, vtep: Vtep, extensions: Iterable[Extension] = ()
     ) -> None:
         self._config = config
         self._notifier = Notifier()
         self.driver = Driver(
             config,
             store,
-            address=underlay_address,
+            vtep=vtep,
             access=LocalSwitch(config.ovsdb, config.openflow, config.tls),
             last_view=disk,
             boot=Path("/proc/sys/kernel/random/boot_id").read_text().strip(),
-            machine=partial(own_machine, entered=mesh, notifier=self._notifier),
+            machine=partial(own_machine, notifier=self._notifier),
             extensions=extensions,
-            mesh=mesh,
         )
 
     async def run(self) -> bool:
@@ -73,31 +66,19 @@ class Agent:
         self.driver.stop()
 
 
-async def run(config: Config, underlay_address: str, extensions: Iterable[Extension] = ()) -> bool:
+async def run(
+    config: Config, underlay_address: str, extensions: Iterable[Extension], choose_vtep: ChooseVtep
+) -> bool:
     """Run the agent, and return True if it has to be restarted.
 
     Raises StoreError, or OSError for the state directory. The message includes the remedy.
     """
     store = open_store(config.store)
     try:
-        mesh = None
-        settings = MeshSettings(
-            state_dir=config.state_dir,
-            outside=underlay_address,
-            port=config.mesh_port,
-            network=config.mesh,
-            migrates=config.encryption is Encryption.MIGRATE,
-            ovs_rundir=config.ovs_rundir,
-            digest=digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host),
-        )
-        if config.encryption is Encryption.OFF:
-            await leave(Unsealed(store), config.host, settings)
-        else:
-            mesh = await enter(Unsealed(store), config.host, settings)
-            underlay_address = mesh.vtep
+        vtep = await choose_vtep(config, store, Vtep(underlay_address))
         disk = DiskView(Path(config.state_dir) / "view")
         try:
-            return await Agent(config, store, disk, underlay_address, extensions, mesh).run()
+            return await Agent(config, store, disk, vtep, extensions).run()
         finally:
             disk.close()
     finally:

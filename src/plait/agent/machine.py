@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Protocol
 
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.part import Part
@@ -10,19 +9,6 @@ from plait.agent.shares.budgets import Budgets
 from plait.agent.switch.fast_path import FastPath
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.dns.protocol import Report
-from plait.net.vswitch import Underlay, Vswitch
-
-
-class Mesh(Protocol):
-    """The path of encrypted tunnels to other hosts."""
-
-    async def lead(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
-        """Set up the path. Raises SwitchMisconfigured, and the errors of `vswitch`."""
-        ...
-
-    def fit(self, underlay: Underlay) -> Underlay:
-        """Return the underlay with the path's present MTU."""
-        ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +19,6 @@ class Machine:
     rundir: str | None = None
     """The folder of the switch's control socket."""
     services: HostServicesPlace | None = None
-    mesh: Mesh | None = None
     fast_path: FastPath | None = None
     budgets: Budgets | None = None
     host_uplink: HostUplink | None = None

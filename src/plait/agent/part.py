@@ -80,6 +80,13 @@ class Part:
 
     # -- the switch's database
 
+    async def set_up_underlay(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+        """Create the path of tunnels, after the bridge. Raises SwitchMisconfigured, and as `vswitch`."""
+
+    def fit_underlay(self, underlay: Underlay) -> Underlay:
+        """Return the underlay as that path carries packets now."""
+        return underlay
+
     def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
         """Use the bridge, which runs now. This is repeated before each `describe`."""
 

@@ -12,6 +12,7 @@ from plait.agent.part import Part
 from plait.agent.report.presence import Tenure
 from plait.agent.switch import flows
 from plait.agent.switch.database import SwitchTrouble
+from plait.agent.switch.underlay import Vtep
 from plait.agent.wiring.driver import Driver
 from plait.controller.calling_switch import CallingSwitch
 from plait.controller.docker.far_docker import FarDocker
@@ -85,7 +86,7 @@ class DrivenHost:
         driver = Driver(
             config,
             self._store,
-            address=self._host.underlay_address,
+            vtep=Vtep(self._host.underlay_address),
             access=self._access,
             last_view=memory,
             boot="",

@@ -14,5 +14,5 @@ def far_machine(driver: Driver) -> Machine:
     names = Names(driver.engine, driver.switch, settings_of(driver.config), driver.ask.names.answer)
     parts: list[Part] = [names]
     if driver.config.datapath == USERSPACE:
-        parts.append(TunnelNeighbours(driver.engine, driver.switch, driver.address))
+        parts.append(TunnelNeighbours(driver.engine, driver.switch, driver.vtep.address))
     return Machine(parts=parts, names_report=lambda: names.report)

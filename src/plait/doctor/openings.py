@@ -8,14 +8,13 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from plait.agent.mesh import questions, relays
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
 from plait.cluster.etcd import ETCD_PORT, PEER_PORT
 from plait.cluster.join_protocol import JOIN_PORT
 from plait.model.entities import LiveHost
 from plait.model.host_uplink import version_of
-from plait.model.mesh import Encryption
+from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, QUESTIONS_PORT, Encryption
 from plait.model.tunnels import Tunnel, own_ports
 from plait.net import mesh_way
 from plait.net.firewall.openings import Needs, Opening
@@ -27,7 +26,7 @@ from plait.reach.opening import Plane
 TO_MANAGERS = Opening("tcp", JOIN_PORT), Opening("tcp", ETCD_PORT)
 BETWEEN_MANAGERS = (Opening("tcp", PEER_PORT),)
 OF_MANAGERS = *TO_MANAGERS, *BETWEEN_MANAGERS
-RELAYS = Opening("udp", relays.FIRST_PORT, relays.LAST_PORT)
+RELAYS = Opening("udp", FIRST_RELAY_PORT, LAST_RELAY_PORT)
 
 
 def between_hosts(config: Config, living: Collection[LiveHost]) -> list[Opening]:
@@ -48,7 +47,7 @@ def needs(config: Config, living: Collection[LiveHost], *, is_manager: bool = Fa
     ports = [*between_hosts(config, living), *(OF_MANAGERS if is_manager else ())]
     if config.encryption is Encryption.OFF:
         return on_underlay(config, ports)
-    inside = [*_plain(config, living), Opening("udp", questions.PORT)]
+    inside = [*_plain(config, living), Opening("udp", QUESTIONS_PORT)]
     digest = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
     devices = {
         Opening(device=name): [Packet(each.protocol, each.port, name, str(config.mesh[1])) for each in inside]

@@ -111,6 +111,7 @@ FEATURES = (
         (RECORDS, VIEW, PORT_TAPS, PARTS, API, MANIFEST, DIAGNOSIS),
         (Command("mirror", "Port mirroring to another port or a collector.", _ENDPOINTS, before="group"),),
     ),
+    Feature("encryption", (PARTS,)),
     Feature("metrics", (PARTS,)),
 )
 

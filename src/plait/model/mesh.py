@@ -20,6 +20,9 @@ NEW_NETWORK = "198.19.0.0/18"
 The option's default is in 100.64.0.0/10, which Tailscale's firewall drops. Private ranges belong to clouds,
 VPNs and Docker's pools, and proxies with fake addresses begin at 198.18.0.0.
 """
+QUESTIONS_PORT = 51821
+"""The UDP port inside the mesh at which agents answer each other."""
+FIRST_RELAY_PORT, LAST_RELAY_PORT = 51822, 51921
 KEY_BYTES = 32
 """The length of a Curve25519 key."""
 KEY_LASTS_S = 90 * 86400

@@ -11,15 +11,21 @@ Rule 3: a host whose table can't be restored gives up its address in the mesh, a
 Source: ip-route(8); nft(8); ip-xfrm(8); Linux, ip-sysctl.rst, `disable_policy`.
 """
 
+import re
 import socket
+from contextlib import suppress
 from ipaddress import IPv4Network
+from pathlib import Path
 
 from plait.net import links, nftables
-from plait.net.mesh_way import LAST_RESORT, MeshPath, blocked_addresses, exempt_from_policy
+from plait.net.appctl import appctl
+from plait.net.mesh_way import BRIDGE, LAST_RESORT, MeshPath, blocked_addresses, exempt_from_policy
 from plait.net.namespaces import NamespaceUnusable, run
 from plait.net.netlink_messages import messages
+from plait.net.stream import Unreachable
 
 _RTM_DELROUTE = 25
+_OWN = re.compile(rf"^User: (\S+) dev {BRIDGE} GW (\S+) SRC (\S+)", re.MULTILINE)
 
 
 class Guards:
@@ -76,3 +82,26 @@ def is_concerned(changes: socket.socket, digest: str, network: IPv4Network) -> b
         return digest.encode() in notice
     prefix = network.network_address.packed
     return any(kind == _RTM_DELROUTE and prefix in body for kind, body in messages(notice))
+
+
+async def set_switch_route(rundir: Path, way: MeshPath | None) -> None:
+    """Give the switch exactly the route of `way`; None removes it. Raises AppctlError, Unreachable.
+
+    The userspace datapath routes tunnels by a copy of the kernel's routes, which leaves out `unreachable`
+    ones, and its packets never pass nftables. Without the kernel's route into the mesh, it would send tunnels
+    unencrypted by a default route on one of its bridges. A route of its own has precedence over all copied
+    ones, and lasts as long as the process. Source: Open vSwitch, lib/route-table.c and lib/ovs-router.c.
+    """
+    actual = _OWN.findall(await appctl(rundir, "ovs/route/show"))
+    if actual == ([] if way is None else [(str(way.network), way.gateway, way.address)]):
+        return
+    for prefix, _, _ in actual:
+        await appctl(rundir, "ovs/route/del", prefix)
+    if way is not None:
+        await appctl(rundir, "ovs/route/add", str(way.network), BRIDGE, way.gateway)
+
+
+async def remove_switch_route(rundir: Path) -> None:
+    """Remove the route. A switch that does not run has none. Raises AppctlError."""
+    with suppress(Unreachable):
+        await set_switch_route(rundir, None)

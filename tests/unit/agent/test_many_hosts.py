@@ -13,6 +13,7 @@ from plait.agent.last_view_journal import DiskView
 from plait.agent.machine import Machine
 from plait.agent.options.config import Config
 from plait.agent.switch.access import LocalSwitch
+from plait.agent.switch.underlay import Vtep
 from plait.agent.wiring.driver import Driver
 from plait.model import codec
 from plait.model.entities import LiveHost
@@ -33,7 +34,7 @@ class Cluster:
         self.driver = Driver(
             Config(host="here", state_dir=folder),
             self.store,
-            address="192.0.2.2",
+            vtep=Vtep("192.0.2.2"),
             access=LocalSwitch(f"unix:{folder}/db.sock", f"unix:{folder}/bridge.sock"),
             last_view=self.disk,
             boot="",

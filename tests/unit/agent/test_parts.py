@@ -15,6 +15,7 @@ from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts
 from plait.agent.punts.punted import Service
 from plait.agent.switch.access import LocalSwitch
+from plait.agent.switch.underlay import Vtep
 from plait.agent.wiring.driver import Driver
 from plait.flows.punt import Punt
 from plait.store.memory import MemoryStore
@@ -42,7 +43,7 @@ class Added(Part):
 async def test_confirmations_reach_the_datapath_before_reports_and_barriers_last(tmp_path: Path) -> None:
     config = Config(host="h1", underlay_address="192.0.2.1", state_dir=tmp_path, ovs_rundir=tmp_path)
     with closing(DiskView(tmp_path / "view")) as disk:
-        kinds = [type(part) for part in Agent(config, MemoryStore(), disk, "192.0.2.1").driver.parts]
+        kinds = [type(part) for part in Agent(config, MemoryStore(), disk, Vtep("192.0.2.1")).driver.parts]
     assert [each.__name__ for each in kinds if each.confirmed is not Part.confirmed] == [
         "WaitingPackets",
         *("FastPath", "CachedFlows", "SwitchSockets", "KernelPackets", "HostUplink"),
@@ -58,7 +59,7 @@ async def test_the_part_of_an_extension_runs_answers_and_is_notified(tmp_path: P
         driver = Driver(
             Config(host="h1", state_dir=tmp_path),
             MemoryStore(),
-            address="192.0.2.1",
+            vtep=Vtep("192.0.2.1"),
             access=LocalSwitch(f"unix:{tmp_path}/db.sock", f"unix:{tmp_path}/bridge.sock"),
             last_view=disk,
             boot="",

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 
 from msgspec.structs import replace
-from tests.unit.agent.mesh.test_peers import host, key
 from tests.unit.cli.conftest import Cli
+from tests.unit.features.encryption.test_peers import host, key
 
 from plait.model.codec import decode, encode
 from plait.model.entities import Contact, Health, LiveHost

@@ -44,7 +44,7 @@ class IntentFeed(Part):
         on_store: Callable[[str], None],
         *,
         living: Living | None = None,
-        reaches: Callable[[LiveHost], bool] | None = None,
+        reaches: Callable[[LiveHost], bool] = lambda host: not host.encryption,
         on_strangers: Callable[[Set[str]], None] = lambda names: None,
         asked: Callable[[], frozenset[str]] = frozenset,
         can_have_host_uplink: bool = False,
@@ -54,7 +54,7 @@ class IntentFeed(Part):
         self._engine = engine
         self._interest = interest
         self._on_store = on_store
-        self.reaches = reaches or (lambda host: not host.encryption)
+        self._reaches = reaches
         self._strangers: frozenset[str] = frozenset()
         self._on_strangers = on_strangers
         self._host_changes: list[Change] = []
@@ -136,7 +136,7 @@ class IntentFeed(Part):
     # -- hosts
 
     def _is_stranger(self, host: LiveHost) -> bool:
-        return host.name != self._engine.view.host and not self.reaches(host)
+        return host.name != self._engine.view.host and not self._reaches(host)
 
     def _note_stranger(self, name: str, *, is_stranger: bool) -> None:
         before = self._strangers

@@ -9,8 +9,7 @@ Rule 2: a host of a cluster without the host uplink is not touched.
 
 import asyncio
 import socket
-from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from time import monotonic
 
@@ -35,7 +34,7 @@ from plait.net.host_services import digest_of
 from plait.net.host_uplink import firewalls, link
 from plait.net.threads import to_its_end
 from plait.net.vswitch import Vswitch
-from plait.tasks import wait_at_most
+from plait.tasks import notices, wait_at_most
 
 log = structlog.get_logger("plait.uplink")
 
@@ -157,7 +156,8 @@ class HostUplink(Part):
             await self._wake.wait()
             self._wake.clear()
             if self._is_userspace is not None and self._desired() is not None:
-                with self._notices():
+                of_links, of_rules = partial(self._notice, "link"), partial(self._notice, "rules")
+                with notices({link.subscribe: of_links, nftables.subscribe: of_rules}):
                     await self._keep()
             if self._is_userspace is not None and self._is_linked is not False:
                 await self._remove()
@@ -254,19 +254,8 @@ class HostUplink(Part):
             self._addresses = addresses
             self._on_addresses()
 
-    @contextmanager
-    def _notices(self) -> Iterator[None]:
-        """Note other programs' changes of links and rules."""
-        loop = asyncio.get_running_loop()
-        with ExitStack() as stack:
-            for part, subscribe in (("link", link.subscribe), ("rules", nftables.subscribe)):
-                with suppress(OSError):  # A kernel without netfilter refuses the rules, too.
-                    changes = stack.enter_context(subscribe())
-                    loop.add_reader(changes, self._notice, part, changes)
-                    stack.callback(loop.remove_reader, changes)
-            yield
-
     def _notice(self, part: str, changes: socket.socket) -> None:
+        """Note another program's change of links or rules."""
         try:
             notice = changes.recv(1 << 16)
         except OSError:  # ENOBUFS: notices were lost.

@@ -124,7 +124,7 @@ class Presence(Part):
         self._problems = problems
         self._wake.set()
 
-    def speak(self, contacts: tuple[Contact, ...]) -> None:
+    def report_contacts(self, contacts: tuple[Contact, ...]) -> None:
         """Set this host's contacts with other hosts in the mesh."""
         self._contacts = contacts
         self._wake.set()

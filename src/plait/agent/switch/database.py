@@ -94,7 +94,6 @@ class SwitchDatabase(Part):
         self._services = machine.services
         self._offered = config.dns, config.metadata_addresses
         self._junctions = None if machine.fast_path is None else machine.fast_path.junctions
-        self._mesh = machine.mesh
         self._configured_io = config.port_io
         self._io = PortIo.PACKET
         self._on_bridge = on_bridge
@@ -178,8 +177,8 @@ class SwitchDatabase(Part):
         bridge = await vswitch.ensure_bridge(dataclasses.replace(self._config, services=services))
         self._unsealed |= set() if services is None else {services}
         self._is_userspace = bridge.datapath_type == USERSPACE
-        if self._mesh is not None:
-            await self._mesh.lead(vswitch, is_userspace=self._is_userspace)
+        for part in self._parts:
+            await part.set_up_underlay(vswitch, is_userspace=self._is_userspace)
         self._on_bridge(self._access.underlay(vswitch, self._underlay_address), bridge)
         _warn_of_shared_zones(vswitch, self._engine.faults)
         self._engine.components.set(COMPONENT, self._choose_io(vswitch))

@@ -34,6 +34,27 @@ REFRESH_S = 240.0
 """Well below the 15 minutes, with a margin for lost probes."""
 
 
+class Vtep:
+    """This host's end of plain tunnels, at its own address `outside`. Encryption derives another from it."""
+
+    def __init__(self, outside: str) -> None:
+        self.outside = outside
+
+    @property
+    def address(self) -> str:
+        """The address that other hosts are to send tunnels to."""
+        return self.outside
+
+    @property
+    def next_hops(self) -> dict[str, str | None]:
+        """The addresses that tunnels leave from, each with its next hop if that is the same for all."""
+        return {self.outside: None}
+
+    def reaches(self, host: LiveHost) -> bool:
+        """Return whether tunnels may be sent to another host."""
+        return not host.encryption
+
+
 class _Neighbour(msgspec.Struct):
     """One entry of `ip -j neigh`."""
 

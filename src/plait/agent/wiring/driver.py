@@ -26,7 +26,6 @@ from plait.agent.health.gossip import UnheardHosts
 from plait.agent.health.members import MemberProbes
 from plait.agent.health.paths import PathProbes
 from plait.agent.machine import Machine
-from plait.agent.mesh.entry import Entered
 from plait.agent.observe.observations import Observations
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts, Task
@@ -50,12 +49,14 @@ from plait.agent.switch.mappings import Mappings
 from plait.agent.switch.removed_backends import RemovedBackends
 from plait.agent.switch.tunnel_ports import SOURCE as TUNNELS
 from plait.agent.switch.tunnel_ports import TunnelPorts
+from plait.agent.switch.underlay import Vtep
 from plait.agent.wiring.hosts import FollowedHosts
 from plait.agent.wiring.planes import ReachPlanes, open_planes
 from plait.agent.wiring.recall import LastView, RecalledView
 from plait.intent.errors import some
 from plait.model.chains import CHAINS
 from plait.model.entities import CONFIRMS, DISABLES, LiveHost, Port
+from plait.model.mesh import Encryption
 from plait.model.observation import OBSERVES
 from plait.model.routers import ROUTES_MULTICAST
 from plait.model.tunnels import ANSWERS_PROBES, RETURNS_ECHOES
@@ -76,7 +77,7 @@ Extension = Callable[["Driver"], Iterable[Part]]
 
 
 class Driver:
-    """Drives the switch of the host at the underlay `address`, by its `parts`.
+    """Drives the switch of the host whose tunnels end at `vtep`, by its `parts`.
 
     store --> KnownStore --> IntentFeed --+              +--> FlowProgramming --> flows, groups, meters
     reach planes ----------> ReachFeed ---+--> engine ---+          |
@@ -98,23 +99,21 @@ class Driver:
         config: Config,
         store: Store,
         *,
-        address: str,
+        vtep: Vtep,
         access: SwitchAccess,
         last_view: LastView,
         boot: str,
         machine: Callable[["Driver"], Machine],
         extensions: Iterable[Extension] = (),
-        mesh: Entered | None = None,
         tenure: Tenure | None = None,
     ) -> None:
         self.config = config
-        self.address = address
+        self.vtep = vtep
         self.parts = Parts()
         self.switch = SwitchLink()
         self.restarts = False
         """Whether it has stopped because another driver has to begin."""
-        self._entered = mesh
-        self._has_two_underlays = mesh is not None and mesh.accepts_plain
+        self._has_two_underlays = len(vtep.next_hops) > 1
         self._stop = asyncio.Event()
         self._is_store_away = False
         self._leaves_by: tuple[Underlay, BridgeInfo] | None = None
@@ -143,7 +142,7 @@ class Driver:
         self.presence = Presence(
             self.store,
             config.host,
-            address=self.address,
+            address=self.vtep.address,
             ttl_s=config.lease_ttl_s,
             stopped_ttl_s=config.stopped_ttl_s,
             components=self.engine.components,
@@ -164,7 +163,7 @@ class Driver:
             self.engine.view,
             may_probe=tenure is None,
             switch=self.switch,
-            reaches=lambda host: self._intent.reaches(host),
+            reaches=self.vtep.reaches,
             testify=self.presence.testify,
             refusals=self.engine.faults.refusals("hosts"),
         )
@@ -174,7 +173,7 @@ class Driver:
             self.store,
             self.engine,
             leased=self._hosts.living,
-            address=self.address,
+            address=self.vtep.address,
             at_any_address=self._has_two_underlays,
             on_state=self._reach_state,
             on_gone=self._record_of_host.lose,
@@ -187,7 +186,7 @@ class Driver:
             interest,
             self._store_state,
             living=self.planes.living,
-            reaches=None if self._entered is None else self._entered.reaches,
+            reaches=self.vtep.reaches,
             on_strangers=self._report_strangers,
             asked=self.ask.networks.wanted,
             can_have_host_uplink=tenure is None,
@@ -218,7 +217,7 @@ class Driver:
         engine, parts, config = self.engine, self.parts, self.config
         tunnels = TunnelPorts(
             engine,
-            address=self.address,
+            address=self.vtep.address,
             at_any_address=self._has_two_underlays,
             is_local=access.is_local,
             transports=config.transports,
@@ -232,7 +231,7 @@ class Driver:
             access,
             config=config,
             machine=self.machine,
-            address=self.address,
+            address=self.vtep.address,
             tunnels=tunnels,
             on_bridge=self._appear,
         )
@@ -324,7 +323,7 @@ class Driver:
         problem = (
             f"{some('host', sorted(names))} can't be reached, because option encryption differs from this "
             f"host's {str(self.config.encryption)!r}: set the same value on all hosts"
-            + (", and the same mesh_network" if self._entered else "")
+            + ("" if self.config.encryption is Encryption.OFF else ", and the same mesh_network")
         )
         self.engine.components.set("encryption", problem if names else "ok")
 
@@ -375,8 +374,8 @@ class Driver:
 
     def _appear(self, underlay: Underlay, bridge: BridgeInfo) -> None:
         self._leaves_by = underlay, bridge
-        if self.machine.mesh is not None:
-            underlay = self.machine.mesh.fit(underlay)
+        for part in self.parts:
+            underlay = part.fit_underlay(underlay)
         for part in self.parts:
             part.use_datapath(underlay, is_userspace=bridge.datapath_type == USERSPACE)
         here = LiveHost(

@@ -8,9 +8,6 @@ from plait.agent.health.checks import HealthChecks
 from plait.agent.health.published import PublishedListeners
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.machine import Machine
-from plait.agent.mesh.entry import Entered
-from plait.agent.mesh.mesh import Mesh
-from plait.agent.mesh.migration import Migration
 from plait.agent.metadata.guests import Guests
 from plait.agent.metadata.nova import Nova
 from plait.agent.metadata.server import MetadataServer
@@ -32,19 +29,19 @@ from plait.agent.switch.underlay import UnderlayNeighbours
 from plait.agent.wiring.driver import Driver
 from plait.dns.protocol import Report
 from plait.model.entities import Port
+from plait.model.mesh import Encryption
 from plait.net.fastpath.shares import Rates
 from plait.net.host_services import place_of
 from plait.net.notify import Notifier
 from plait.net.vswitch import PortIo
 
 
-def own_machine(driver: Driver, *, entered: Entered | None, notifier: Notifier) -> Machine:
+def own_machine(driver: Driver, *, notifier: Notifier) -> Machine:
     """Return the machine that this process runs on, for the `driver` of its switch.
 
     FastPath     lets established connections go past the switch, and forgets them when flows change
     Guards       end floods of ports that have no fast path
     CachedFlows  flushes the userspace datapath's cache after changes
-    Mesh         encrypts tunnels, if the host has `entered` it
     HostUplink   provides egress through the host's own routes, and ingress at its addresses
     names, health checks and metadata live in the namespace of `HostServicesPlace`
     """
@@ -85,14 +82,11 @@ def own_machine(driver: Driver, *, entered: Entered | None, notifier: Notifier) 
             port_share=config.port_connections_percent / 100,
             project_share=config.project_connections_percent / 100,
         ),
-        *_underlay_parts(driver, entered),
+        *_underlay_parts(driver),
     ]
     if config.self_checks:
         parts.append(PublishedListeners(engine))
-    mesh = services = names = None
-    if entered is not None:
-        mesh, migration = _mesh_parts(driver, entered)
-        parts += mesh, migration
+    services = names = None
     if config.host_services:
         place = place_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
         services = HostServicesPlace(engine, place)
@@ -104,7 +98,6 @@ def own_machine(driver: Driver, *, entered: Entered | None, notifier: Notifier) 
         parts=parts,
         rundir=rundir,
         services=services,
-        mesh=mesh,
         fast_path=fast_path,
         budgets=budgets,
         host_uplink=host_uplink,
@@ -112,22 +105,14 @@ def own_machine(driver: Driver, *, entered: Entered | None, notifier: Notifier) 
     )
 
 
-def _underlay_parts(driver: Driver, entered: Entered | None) -> Iterator[Part]:
-    engine, config = driver.engine, driver.config
-    yield SmallMtus(engine, checks_routes=entered is None and config.ovsdb.startswith("unix:"))
-    next_hops = {driver.address: None} if entered is None else entered.next_hops
-    yield from (UnderlayNeighbours(engine, address, next_hop=hop) for address, hop in next_hops.items())
-    if config.underlay_address is None:
-        outside = driver.address if entered is None else entered.settings.outside
-        yield OwnAddress(outside, config.store, driver.restart)
-
-
-def _mesh_parts(driver: Driver, entered: Entered) -> tuple[Mesh, Migration]:
-    engine, store, restart = driver.engine, driver.store, driver.restart
-    mesh = Mesh(
-        engine, store, entered, on_mtu=driver.appear_again, on_contacts=driver.presence.speak, restart=restart
+def _underlay_parts(driver: Driver) -> Iterator[Part]:
+    engine, config, vtep = driver.engine, driver.config, driver.vtep
+    yield SmallMtus(
+        engine, checks_routes=config.encryption is Encryption.OFF and config.ovsdb.startswith("unix:")
     )
-    return mesh, Migration(entered, mesh, engine=engine, store=store, switch=driver.switch, restart=restart)
+    yield from (UnderlayNeighbours(engine, address, next_hop=hop) for address, hop in vtep.next_hops.items())
+    if config.underlay_address is None:
+        yield OwnAddress(vtep.outside, config.store, driver.restart)
 
 
 def _resolver(driver: Driver, namespace: str) -> supervisor.ResolverSupervisor:

@@ -49,6 +49,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     # The imports below are heavy: a wrong option is reported before them.
     from plait.agent import log
     from plait.agent.agent import run
+    from plait.features.encryption.membership import choose_vtep
     from plait.net.unix_socket import SocketUnusable
     from plait.store.api import StoreError
 
@@ -58,7 +59,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     gc.set_threshold(5000)  # The view has few cycles, and bulk work would have it searched again and again.
     try:
         address = _own_address(config)
-        begins_anew = asyncio.run(run(config, address, extensions))
+        begins_anew = asyncio.run(run(config, address, extensions, choose_vtep))
     except* (StoreError, OSError, SocketUnusable) as group:
         _refuse("; ".join(str(error) for error in group.exceptions), code=1)
     if begins_anew:

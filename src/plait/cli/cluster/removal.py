@@ -7,7 +7,6 @@ from pathlib import Path
 import click
 
 from plait.agent.host_uplink import uplink
-from plait.agent.mesh.switch_route import remove_switch_route
 from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError
 from plait.agent.resolver.options import socket_of
@@ -21,6 +20,7 @@ from plait.net.appctl import AppctlError
 from plait.net.fastpath import junction
 from plait.net.host_services import digest_of, place_of
 from plait.net.host_uplink import link
+from plait.net.mesh_guards import remove_switch_route
 from plait.net.namespaces import NamespaceUnusable, run
 from plait.net.vswitch.index import OWNED
 

@@ -1,34 +1,107 @@
-"""The start of an agent: its host enters the mesh, or leaves it if the option is off."""
+"""This host's part in the mesh: it enters when its agent starts, or leaves if the option is off.
 
+Its part and the other hosts' are kept on disk, so that neither needs the store:
+
+<state_dir>/mesh-key        the private key; the file's time is its age
+<state_dir>/mesh-key.next   its successor, until the store has that
+<state_dir>/mesh            the host's own record, and the others' as the device has them
+"""
+
+import binascii
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
 from ipaddress import IPv4Network, ip_address
 from pathlib import Path
 
+import msgspec
 import structlog
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from msgspec.structs import replace
 
-from plait.agent.mesh.membership import Membership, made_at, public_key, remember, remembered
-from plait.agent.mesh.switch_route import remove_switch_route
+from plait.agent.options.config import Config
+from plait.agent.switch.underlay import Vtep
 from plait.intent.cluster.host_states import host_states
 from plait.intent.cluster.mesh import join_mesh, leave_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost
-from plait.model.mesh import IN_FRAGMENTS, MeshHost, endpoint_text
+from plait.model.mesh import IN_FRAGMENTS, Encryption, MeshHost, endpoint_text
 from plait.net import mesh_way
 from plait.net.appctl import AppctlError
+from plait.net.host_services import digest_of
+from plait.net.mesh_guards import remove_switch_route
 from plait.net.mesh_way import UNUSABLE
 from plait.net.threads import to_its_end
 from plait.reach.gossip.secrets_on_disk import read_secret, write_secret
 from plait.retry import Retry
 from plait.store.api import Store, StoreError
+from plait.store.seal import Unsealed
 
 log = structlog.get_logger("plait.mesh")
 
 AGAIN_S = 2.0
 """The longest pause between attempts to write this host's record."""
+
+
+class Membership(msgspec.Struct, frozen=True):
+    """The record of this host, and of those that are peers of its device."""
+
+    here: MeshHost
+    peers: tuple[MeshHost, ...] = ()
+
+
+def public_key(key_file: Path) -> str:
+    """Return the public key of this host; its private one is made if there is none. Raises OSError."""
+    kept = read_secret(key_file)
+    try:
+        if kept is not None:
+            return _public(X25519PrivateKey.from_private_bytes(_decoded(kept)))
+    except ValueError:
+        log.warning("this host's key of the mesh is damaged, making another", path=str(key_file))
+    made = X25519PrivateKey.generate()
+    write_secret(key_file, _encoded(made.private_bytes_raw()) + b"\n")
+    return _public(made)
+
+
+def made_at(key_file: Path) -> int:
+    """Return when a key was made, in seconds since 1970, and never 0. Raises OSError."""
+    return max(1, int(key_file.stat().st_mtime))
+
+
+def with_successor(here: MeshHost, key_file: Path) -> MeshHost:
+    """Return the host's record with the key that follows its present one. Raises OSError."""
+    key = public_key(key_file)
+    return replace(
+        here, public_key=key, key_made_at=made_at(key_file), detour_key="", first_key=here.identity
+    )
+
+
+def remembered(file: Path) -> Membership | None:
+    """Return what the last agent left; None if that is nothing, or damaged."""
+    kept = read_secret(file)
+    try:
+        return None if kept is None else msgspec.json.decode(kept, type=Membership)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        log.warning("what this host knew of the mesh is damaged, asking the store", reason=str(error))
+        return None
+
+
+def remember(file: Path, membership: Membership) -> None:
+    """Raises OSError."""
+    write_secret(file, msgspec.json.encode(membership))
+
+
+def _public(key: X25519PrivateKey) -> str:
+    return _encoded(key.public_key().public_bytes_raw()).decode()
+
+
+def _encoded(key: bytes) -> bytes:
+    return binascii.b2a_base64(key, newline=False)
+
+
+def _decoded(text: bytes) -> bytes:
+    return binascii.a2b_base64(text.strip(), strict_mode=True)
 
 
 class Stage(StrEnum):
@@ -53,7 +126,6 @@ class MeshSettings:
     network: IPv4Network
     digest: str
     migrates: bool = False
-    ovs_rundir: Path = Path("/var/run/openvswitch")
 
     @property
     def key_file(self) -> Path:
@@ -81,27 +153,26 @@ class MeshSettings:
         write_secret(self.stage_file, stage.encode())
 
 
-@dataclass(frozen=True, slots=True)
-class Entered:
+class MeshVtep(Vtep):
     """A host in the mesh, as its agent begins. `stage` None: it has nothing to migrate."""
 
-    membership: Membership
-    settings: MeshSettings
-    stage: Stage | None
+    def __init__(self, membership: Membership, settings: MeshSettings) -> None:
+        super().__init__(settings.outside)
+        self.membership = membership
+        self.settings = settings
+        self.stage = settings.read_stage()
 
     @property
     def accepts_plain(self) -> bool:
         return self.stage in (Stage.PREPARED, Stage.MOVED)
 
     @property
-    def vtep(self) -> str:
-        """The address that other hosts are to send tunnels to."""
-        return self.settings.outside if self.stage is Stage.PREPARED else self.membership.here.address
+    def address(self) -> str:
+        return self.outside if self.stage is Stage.PREPARED else self.membership.here.address
 
     @property
     def next_hops(self) -> dict[str, str | None]:
-        """The addresses that tunnels leave from, each with its next hop if that is the same for all."""
-        plain = {self.settings.outside: None} if self.accepts_plain else {}
+        plain = super().next_hops if self.accepts_plain else {}
         return {self.membership.here.address: mesh_way.gateway_of(self.settings.network), **plain}
 
     def describe(self, here: LiveHost, kind: str) -> LiveHost:
@@ -109,11 +180,10 @@ class Entered:
         if self.stage is Stage.PREPARED:
             return replace(here, other_vtep=self.membership.here.address)
         details = f"{kind}, {IN_FRAGMENTS}" if self.settings.migrates else kind
-        former = "" if self.stage is None else self.settings.outside
+        former = "" if self.stage is None else self.outside
         return replace(here, encryption=f"wireguard ({details})", other_vtep=former)
 
     def reaches(self, host: LiveHost) -> bool:
-        """Return whether tunnels may be sent to another host."""
         if not host.encryption:
             return self.accepts_plain
         # A former address inside the mesh would bring the host the tunnels of another one.
@@ -121,15 +191,30 @@ class Entered:
         return is_inside in ([True], [True, False])
 
 
-async def enter(store: Store, host: str, settings: MeshSettings) -> Entered:
+async def choose_vtep(config: Config, store: Store, plain: Vtep) -> Vtep:
+    """Enter or leave the mesh, as the options demand. Raises as `enter`."""
+    settings = MeshSettings(
+        state_dir=config.state_dir,
+        outside=plain.outside,
+        port=config.mesh_port,
+        network=config.mesh,
+        migrates=config.encryption is Encryption.MIGRATE,
+        digest=digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host),
+    )
+    if config.encryption is not Encryption.OFF:
+        return await enter(Unsealed(store), config.host, settings)
+    await _leave(Unsealed(store), config, settings)
+    return plain
+
+
+async def enter(store: Store, host: str, settings: MeshSettings) -> MeshVtep:
     """Return this host's part in the mesh: as it was, or a new one, which waits until the store answers.
 
     Raises OSError (the state directory; a network of the host that overlaps the mesh, or can't migrate).
     """
     if not settings.migrates:
         settings.stage_file.unlink(missing_ok=True)
-    membership = await _membership(store, host, settings)
-    return Entered(membership, settings, settings.read_stage())
+    return MeshVtep(await _membership(store, host, settings), settings)
 
 
 async def _begin_migration(store: Store, settings: MeshSettings) -> None:
@@ -180,14 +265,14 @@ async def _membership(store: Store, host: str, settings: MeshSettings) -> Member
     return membership
 
 
-async def leave(store: Store, host: str, settings: MeshSettings) -> None:
+async def _leave(store: Store, config: Config, settings: MeshSettings) -> None:
     """Remove what an agent that encrypted has left; without the store, try again at the next start."""
     if not settings.file.exists():
         return
     try:
-        await remove_switch_route(settings.ovs_rundir)
+        await remove_switch_route(config.ovs_rundir)
         await to_its_end(partial(mesh_way.remove, settings.digest, settings.network))
-        await leave_mesh(store, host)
+        await leave_mesh(store, config.host)
         settings.stage_file.unlink(missing_ok=True)
         settings.file.unlink()
         log.info("this host has left the mesh")

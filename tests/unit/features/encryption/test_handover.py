@@ -6,10 +6,10 @@ from random import Random
 
 import pytest
 from msgspec.structs import replace
-from tests.unit.agent.mesh.test_peers import host, key
+from tests.unit.features.encryption.test_peers import host, key
 
-from plait.agent.mesh import handover
-from plait.agent.mesh.handover import End, Phase, Reply, Stance
+from plait.features.encryption import handover
+from plait.features.encryption.handover import End, Phase, Reply, Stance
 from plait.model.mesh import MeshHost
 
 

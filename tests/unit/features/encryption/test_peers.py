@@ -4,7 +4,7 @@ import base64
 
 from msgspec.structs import replace
 
-from plait.agent.mesh.peers import Difference, difference, endpoints, guides, others, peers
+from plait.features.encryption.peers import Difference, difference, endpoints, guides, others, peers
 from plait.model.mesh import MeshHost
 from plait.net.wireguard import Peer
 

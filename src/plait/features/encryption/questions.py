@@ -13,7 +13,8 @@ import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
-PORT = 51821
+from plait.model.mesh import QUESTIONS_PORT
+
 WHERE = "where"
 RELAY = "relay"
 DETOUR = "detour"
@@ -46,7 +47,9 @@ class Questions(asyncio.DatagramProtocol):
     async def open(self, address: str) -> None:
         """Begin, at this host's address in the mesh. Raises OSError."""
         loop = asyncio.get_running_loop()
-        self._transport, _ = await loop.create_datagram_endpoint(lambda: self, local_addr=(address, PORT))
+        self._transport, _ = await loop.create_datagram_endpoint(
+            lambda: self, local_addr=(address, QUESTIONS_PORT)
+        )
 
     def close(self) -> None:
         """End; `open` may follow."""
@@ -69,7 +72,9 @@ class Questions(asyncio.DatagramProtocol):
         sender = by or self._transport
         try:
             async with self._room, asyncio.timeout(ANSWERS_WITHIN_S):
-                sender.sendto(question.encode().ljust(packet_bytes - _HEADER_BYTES, b"\0"), (address, PORT))
+                sender.sendto(
+                    question.encode().ljust(packet_bytes - _HEADER_BYTES, b"\0"), (address, QUESTIONS_PORT)
+                )
                 return await answer
         except OSError:  # The time is over, or the device has no such peer.
             return None
@@ -80,7 +85,7 @@ class Questions(asyncio.DatagramProtocol):
         word, _, rest = question.removeprefix(_GREETING).partition(" ")
         answer = await self.answers[word](sender[0], rest) if word in self.answers else None
         if answer is not None and self._transport is not None:
-            self._transport.sendto((question + _IS + answer).encode(), (sender[0], PORT))
+            self._transport.sendto((question + _IS + answer).encode(), (sender[0], QUESTIONS_PORT))
 
     # -- asyncio's calls
 

@@ -1,7 +1,7 @@
 """This host in the mesh: a WireGuard device with all other hosts as peers, and the routes into it.
 
     hosts' records in the store --follow--> peers, by difference
-    the switch is there         --lead-->   device, routes, peers; then the address that tunnels leave from
+    the switch is there         --set up--> device, routes, peers; then the address that tunnels leave from
     something is missing        --repair--> what is missing is made again
 
 Rule 1: an unavailable or unknown store removes no peer.
@@ -15,8 +15,8 @@ import asyncio
 import dataclasses
 import secrets
 import socket
-from collections.abc import Callable, Collection, Iterator, Mapping, Set
-from contextlib import ExitStack, aclosing, closing, contextmanager, suppress
+from collections.abc import Callable, Collection, Mapping
+from contextlib import aclosing, closing, suppress
 from functools import partial
 from math import inf
 from time import monotonic
@@ -25,35 +25,41 @@ from typing import TypeVar
 import structlog
 from msgspec.structs import replace
 
-from plait.agent.engine import Engine
-from plait.agent.mesh.contacts import Contacts
-from plait.agent.mesh.detours import Detours, Installed
-from plait.agent.mesh.entry import AGAIN_S, Entered
-from plait.agent.mesh.membership import Membership, public_key, remember, with_successor
-from plait.agent.mesh.peers import difference, endpoints, others, peers
-from plait.agent.mesh.questions import Questions
-from plait.agent.mesh.relays import Relays
-from plait.agent.mesh.rotation import Rotation
-from plait.agent.mesh.switch_route import keep_switch_route
 from plait.agent.part import Part
 from plait.agent.switch.database import SwitchTrouble
+from plait.agent.wiring.driver import Driver
+from plait.features.encryption.contacts import Contacts, Relays
+from plait.features.encryption.detours import Detours, Installed
+from plait.features.encryption.membership import (
+    AGAIN_S,
+    Membership,
+    MeshVtep,
+    public_key,
+    remember,
+    with_successor,
+)
+from plait.features.encryption.peers import difference, endpoints, others, peers
+from plait.features.encryption.questions import Questions
+from plait.features.encryption.rotation import Rotation
 from plait.intent.cluster.mesh import join_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
-from plait.model.entities import Contact, LiveHost
-from plait.model.mesh import KEY_COMPONENT, MeshHost, endpoint
+from plait.model.entities import LiveHost
+from plait.model.mesh import MeshHost, endpoint
 from plait.net import links, mesh_detour, mesh_guards, mesh_way, netlink, nftables, wireguard
+from plait.net.appctl import AppctlError
 from plait.net.mesh_guards import Guards
 from plait.net.mesh_way import UNUSABLE, MeshPath
 from plait.net.namespaces import NamespaceUnusable
+from plait.net.stream import Unreachable
 from plait.net.threads import to_its_end
 from plait.net.vswitch import SwitchMisconfigured, Underlay, Vswitch
 from plait.net.wireguard import DeviceState, Peer
-from plait.retry import Retry
+from plait.retry import LAST_RETRY_S, Retry
 from plait.store import keys
-from plait.store.api import Store, StoreError
+from plait.store.api import StoreError
 from plait.store.follow import Changes, Full, follow
-from plait.tasks import until_one_ends, wait_at_most
+from plait.tasks import notices, until_one_ends, wait_at_most
 
 log = structlog.get_logger("plait.mesh")
 
@@ -69,34 +75,23 @@ ROUTES_EVERY_S = 60.0
 class Mesh(Part):
     """Keeps this host's WireGuard device, its peers, routes and guards, and its record in the store.
 
-    `on_mtu` is called when `mtu_bytes` has changed, the largest packet that the mesh carries. `on_contacts`
-    gets this host's contacts with others. `restart` is called when the agent has to start again.
+    `mtu_bytes`: the largest packet that the mesh carries.
     """
 
-    def __init__(
-        self,
-        engine: Engine,
-        store: Store,
-        entered: Entered,
-        *,
-        on_mtu: Callable[[], None],
-        on_contacts: Callable[[tuple[Contact, ...]], None],
-        restart: Callable[[], None],
-    ) -> None:
-        membership, settings, refusals = entered.membership, entered.settings, engine.faults.refusals("mesh")
+    def __init__(self, driver: Driver, vtep: MeshVtep) -> None:
+        membership, engine = vtep.membership, driver.engine
+        self._driver = driver
         self._engine = engine
-        self._store = store
-        self._entered = entered
-        self._settings = settings
-        self._on_mtu = on_mtu
-        self._restart = restart
+        self._store = driver.store
+        self._vtep = vtep
+        self._settings = vtep.settings
         self._here = membership.here
         self._members = {each.name: each for each in membership.peers}
         self._on_device = peers(membership.here, membership.peers)
         self._existing: frozenset[str] | None = None
-        self._refusals = refusals
+        self._refusals = engine.faults.refusals("mesh")
         self._name_problem = ""
-        self._way: MeshPath | None = None
+        self._path: MeshPath | None = None
         self._guards: Guards | None = None
         self._vswitch: Vswitch | None = None
         self._arranging = asyncio.Lock()
@@ -106,21 +101,13 @@ class Mesh(Part):
         self._carried_bytes = 0
         self._outer_device: str | None = None
         self._followed: tuple[MeshHost, dict[str, MeshHost]] | None = None
-        self._has_way = asyncio.Event()
+        self._has_path = asyncio.Event()
         self._device_key = ""
         self._is_unsaved = self._lacks_policy = False
         self.questions = Questions()
-        self._contacts = Contacts(
-            self, self.questions, relays=Relays(settings.state_dir), on_change=on_contacts
-        )
-        self._detours = Detours(self.questions, self._arranging)
-        self._rotation = Rotation(
-            self,
-            self._detours,
-            living=self._living,
-            on_state=partial(engine.components.set, KEY_COMPONENT),
-            refusals=refusals,
-        )
+        self.contacts = Contacts(self, Relays(self._settings.state_dir), driver.presence.report_contacts)
+        self.detours = Detours(self.questions, self._arranging)
+        self._rotation = Rotation(self, engine, self._refusals)
         self.mtu_bytes = 0
         self.kind = ""
 
@@ -130,31 +117,27 @@ class Mesh(Part):
         return self._here.address
 
     def describe(self, here: LiveHost) -> LiveHost:
-        return self._entered.describe(here, self.kind)
+        return self._vtep.describe(here, self.kind)
 
-    def fit(self, underlay: Underlay) -> Underlay:
+    def fit_underlay(self, underlay: Underlay) -> Underlay:
         """Return the underlay with the mesh's MTU, which the switch's database follows a moment later."""
         is_mesh = underlay.address == self.address
         return dataclasses.replace(underlay, mtu_bytes=self.mtu_bytes) if is_mesh else underlay
 
-    def _living(self) -> Set[str] | None:
-        engine = self._engine
-        return {each.name for each in engine.view.all(LiveHost)} if engine.gate.is_open else None
-
     # -- devices and routes
 
-    async def lead(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
-        """Create the tunnels' devices and routes. Raises SwitchMisconfigured, and as `vswitch`."""
+    async def set_up_underlay(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+        """Create the tunnels' devices and routes."""
         self._vswitch = vswitch
-        self._way = MeshPath(self._settings.digest, self.address, self._settings.network, is_userspace)
-        self._guards, self._filtered_at = Guards(self._way), -inf
+        self._path = MeshPath(self._settings.digest, self.address, self._settings.network, is_userspace)
+        self._guards, self._filtered_at = Guards(self._path), -inf
         try:
-            await self._arrange(self._way)
+            await self._arrange(self._path)
         except UNUSABLE as error:
             self._report(str(error))
             raise SwitchMisconfigured(f"the WireGuard mesh can't be set up: {error}") from None
 
-    async def _arrange(self, way: MeshPath) -> None:
+    async def _arrange(self, path: MeshPath) -> None:
         """Make what is missing, and set the peers. Raises `UNUSABLE`, and as `Vswitch.lead_out`."""
         async with self._arranging:
             await self._guard()
@@ -162,18 +145,18 @@ class Mesh(Part):
                 self._carried_bytes = await to_its_end(self._find_mtu)
                 self._routes_read_at = monotonic()
             mtu_bytes = self._carried_bytes
-            missing = await to_its_end(partial(mesh_way.faults, way, mtu_bytes))
+            missing = await to_its_end(partial(mesh_way.faults, path, mtu_bytes))
             if missing or self._existing is None:
-                await self._make(way, mtu_bytes)
+                await self._make(path, mtu_bytes)
                 log.info("the way into the mesh is there", by=self.kind, mtu=mtu_bytes, missing=missing)
-            await self._set_peers(way)
+            await self._set_peers(path)
             if self._is_unsaved:
                 self._remember()
-            self._report(_diversion(way) if missing else "")
-        self._has_way.set()
+            self._report(_diversion(path) if missing else "")
+        self._has_path.set()
         if mtu_bytes != self.mtu_bytes:
             self.mtu_bytes = mtu_bytes
-            self._on_mtu()
+            self._driver.appear_again()
 
     async def _guard(self) -> None:
         assert self._guards is not None
@@ -196,46 +179,46 @@ class Mesh(Part):
                 log.warning("only nftables protects the mesh address", reason=str(error))
             self._lacks_policy = True
 
-    async def _make(self, way: MeshPath, mtu_bytes: int) -> None:
+    async def _make(self, path: MeshPath, mtu_bytes: int) -> None:
         make = partial(
             mesh_way.ensure_device,
-            way,
+            path,
             key_file=self._settings.key_file,
             port=self._settings.port,
             mtu_bytes=mtu_bytes,
         )
         is_new = await to_its_end(make)
         if not is_new and self._existing is None:
-            self._existing = await to_its_end(self._at_device(partial(self._take_over, way)))
+            self._existing = await to_its_end(self._at_device(partial(self._take_over, path)))
             is_new = self._existing is None and await to_its_end(make)
-        self.kind = wireguard.kind(way.device)
+        self.kind = wireguard.kind(path.device)
         if is_new:
             self._existing = frozenset()
             if self._on_device:  # Otherwise no host has spoken to a former one.
                 self._here = replace(self._here, device=secrets.token_hex(4))
                 self._is_unpublished.set()
-        await to_its_end(partial(mesh_detour.make, way, mtu_bytes))
-        await self._set_peers(way)
-        if way.is_userspace:
-            is_new = await to_its_end(partial(mesh_way.join, way, mtu_bytes))
+        await to_its_end(partial(mesh_detour.make, path, mtu_bytes))
+        await self._set_peers(path)
+        if path.is_userspace:
+            is_new = await to_its_end(partial(mesh_way.join, path, mtu_bytes))
             assert self._vswitch is not None
-            await self._vswitch.lead_out(mesh_way.BRIDGE, way.link, is_new=is_new)
-        await to_its_end(partial(mesh_way.lead_in, way, mtu_bytes))
+            await self._vswitch.lead_out(mesh_way.BRIDGE, path.link, is_new=is_new)
+        await to_its_end(partial(mesh_way.lead_in, path, mtu_bytes))
 
     def _at_device(self, work: Callable[[], T]) -> Callable[[], T]:
         """Return the same work, done where the device is."""
-        assert self._way is not None
-        return partial(mesh_way.of_device, self._way, work)
+        assert self._path is not None
+        return partial(mesh_way.of_device, self._path, work)
 
-    def _take_over(self, way: MeshPath) -> frozenset[str] | None:
+    def _take_over(self, path: MeshPath) -> frozenset[str] | None:
         """Return the peers of the last agent's device; None if it had other options, and is removed."""
-        found = wireguard.state(way.device)
+        found = wireguard.state(path.device)
         # The last agent may have ended before the device had the key's successor.
         is_ours = found.public_key == self._here.public_key or self._here.first_key
         if is_ours and found.port == self._settings.port:
             self._device_key = found.public_key
             return frozenset(found.peers)
-        wireguard.remove(way.device)
+        wireguard.remove(path.device)
         return None
 
     def _find_mtu(self) -> int:
@@ -252,7 +235,7 @@ class Mesh(Part):
         is_ipv4 = all(":" not in each for each in (self._settings.outside, *addresses))
         return wireguard.mtu_bytes_within(path_bytes, is_ipv4=is_ipv4, is_kernel=wireguard.is_kernels())
 
-    async def _set_peers(self, way: MeshPath) -> None:
+    async def _set_peers(self, path: MeshPath) -> None:
         assert self._existing is not None
         if (self._here, self._members) == self._followed and self._on_device.keys() == self._existing:
             return
@@ -260,11 +243,11 @@ class Mesh(Part):
         wanted = peers(self._here, self.members)
         if self._device_key != self._here.public_key:
             key = self._settings.key_file.read_text()
-            await to_its_end(self._at_device(partial(wireguard.set_device, way.device, key=key)))
+            await to_its_end(self._at_device(partial(wireguard.set_device, path.device, key=key)))
             self._device_key = followed[0].public_key
         found = difference(self._on_device, wanted, self._existing)
         if found.changes:
-            work = partial(wireguard.set_peers, way.device, found.changes, anew=found.anew)
+            work = partial(wireguard.set_peers, path.device, found.changes, anew=found.anew)
             await to_its_end(self._at_device(work))
             log.info("peers of the mesh changed", changed=len(found.changes), now=len(wanted))
         self._on_device, self._existing, self._followed = wanted, frozenset(wanted), followed
@@ -292,48 +275,45 @@ class Mesh(Part):
         )
 
     async def _route_switch(self) -> None:
-        await self._has_way.wait()
-        if self._way is not None and self._way.is_userspace:
-            await keep_switch_route(
-                self._settings.ovs_rundir, self._way, partial(self._engine.components.set, "mesh route")
-            )
+        """Give the userspace datapath its own route into the mesh, whenever it lacks that."""
+        await self._has_path.wait()
+        while (path := self._path) is not None and path.is_userspace:
+            reason = None
+            async for retry in Retry():
+                try:
+                    await mesh_guards.set_switch_route(self._driver.config.ovs_rundir, path)
+                    break
+                except (AppctlError, Unreachable) as error:
+                    reason = " ".join(str(error).split())
+                log.log(
+                    retry.level,
+                    "the switch has no route of its own into the mesh, trying again",
+                    reason=reason,
+                )
+                remedy = "check that ovs-vswitchd runs, and that option ovs_rundir is its folder"
+                self._engine.components.set("mesh route", f"{reason}: {remedy}")
+            if reason is not None:
+                self._engine.components.set("mesh route", "ok")
+            await asyncio.sleep(CHECK_EVERY_S)
         await asyncio.Event().wait()
 
     async def _repair(self) -> None:
         """After every change of the hosts and of the devices, see that all is as it has to be."""
-        reason = ""
-        with self._notices():
+        retry, guards = Retry(first_s=LAST_RETRY_S), self._look_at_guards
+        with notices({links.subscribe: self._look, netlink.subscribe: guards, nftables.subscribe: guards}):
             while True:
                 await wait_at_most(self._wake, CHECK_EVERY_S)
                 self._wake.clear()
-                if self._way is None:
+                if self._path is None:
                     continue
                 try:
-                    await self._arrange(self._way)
-                    reason = ""
+                    await self._arrange(self._path)
+                    retry.succeeded()
                 except (*UNUSABLE, *SwitchTrouble) as error:
-                    if str(error) != reason:
-                        log.warning("the mesh can't be as it should, trying again", reason=str(error))
-                    reason = str(error)
+                    if retry.is_new(reason := str(error)):
+                        log.warning("the mesh can't be as it should, trying again", reason=reason)
                     self._report(reason)
-                    await asyncio.sleep(1)
-
-    @contextmanager
-    def _notices(self) -> Iterator[None]:
-        """Note other programs' changes of links, routes and nftables."""
-        loop = asyncio.get_running_loop()
-        readers = {
-            links.subscribe: self._look,
-            netlink.subscribe: self._look_at_guards,
-            nftables.subscribe: self._look_at_guards,
-        }
-        with ExitStack() as stack:
-            for subscribe, read in readers.items():
-                with suppress(OSError):  # A kernel without netfilter refuses the filter, too.
-                    changes = stack.enter_context(subscribe())
-                    loop.add_reader(changes, read, changes)
-                    stack.callback(loop.remove_reader, changes)
-            yield
+                    await retry.pause()
 
     def _look_at_guards(self, changes: socket.socket) -> None:
         if mesh_guards.is_concerned(changes, self._settings.digest, self._settings.network):
@@ -350,8 +330,8 @@ class Mesh(Part):
         if self._outer_device in changed:
             self._routes_read_at = -inf
             self._wake.set()
-        if self._way is not None and not changed.isdisjoint(
-            (self._way.entry, self._way.link, self._way.device)
+        if self._path is not None and not changed.isdisjoint(
+            (self._path.entry, self._path.link, self._path.device)
         ):
             self._wake.set()
 
@@ -378,16 +358,16 @@ class Mesh(Part):
                 self._members[name] = member
         self._routes_read_at = -inf
         self._wake.set()
-        self._contacts.hosts_changed()
+        self.contacts.hosts_changed()
 
     async def _keep_in_contact(self) -> None:
         async for retry in Retry(last_s=CHECK_EVERY_S):
-            await self._has_way.wait()
+            await self._has_path.wait()
             try:
                 await self.questions.open(self.address)
                 with closing(self.questions):
                     await until_one_ends(
-                        self._contacts.run(), self._rotation.run(self._store, self._here.name)
+                        self.contacts.run(), self._rotation.run(self._store, self._here.name)
                     )
             except OSError as error:
                 log.log(retry.level, "other hosts can't ask this one, trying again", reason=str(error))
@@ -413,7 +393,7 @@ class Mesh(Part):
                 self._remember()
                 with suppress(*UNUSABLE):
                     await to_its_end(partial(mesh_way.remove, self._settings.digest, self._settings.network))
-                self._restart()
+                self._driver.restart()
 
     async def _write_record(self) -> MeshHost:
         """Write the record, with the key's successor if there is one. Raises OSError, and as `join_mesh`."""
@@ -438,17 +418,12 @@ class Mesh(Part):
     @property
     def installed(self) -> Installed | None:
         """The device and the records whose keys it has; None until it has any."""
-        if self._way is None or self._followed is None:
+        if self._path is None or self._followed is None:
             return None
         here, members = self._followed
         by_address = {each.address: each for each in others([here, *members.values()], here.name).values()}
         port = self._settings.port
-        return Installed(way=self._way, port=port, mtu_bytes=self.mtu_bytes, here=here, members=by_address)
-
-    @property
-    def silent(self) -> Set[str]:
-        """The names of the hosts that don't answer."""
-        return self._contacts.silent
+        return Installed(path=self._path, port=port, mtu_bytes=self.mtu_bytes, here=here, members=by_address)
 
     def announce_detour(self, key: str, detour_key: str) -> None:
         """Publish that the public `key` is to change, unless it has."""
@@ -465,11 +440,6 @@ class Mesh(Part):
     # -- for contacts.py
 
     @property
-    def diverted(self) -> Set[str]:
-        """The addresses of the hosts to which packets take the detour."""
-        return self._detours.diverted
-
-    @property
     def here(self) -> MeshHost:
         """This host's record."""
         return self._here
@@ -481,18 +451,18 @@ class Mesh(Part):
 
     async def state(self) -> DeviceState | None:
         """Read the device; None while that is impossible."""
-        if self._way is None:
+        if self._path is None:
             return None
         try:
-            return await to_its_end(self._at_device(partial(wireguard.state, self._way.device)))
+            return await to_its_end(self._at_device(partial(wireguard.state, self._path.device)))
         except UNUSABLE:
             return None
 
     async def meet_anew(self, key: str, peer: Peer) -> None:
         """Forget a peer's session, and begin another by the endpoint of `peer`."""
-        if self._way is not None:
+        if self._path is not None:
             with suppress(*UNUSABLE):
-                work = partial(wireguard.set_peers, self._way.device, {key: peer}, anew=(key,))
+                work = partial(wireguard.set_peers, self._path.device, {key: peer}, anew=(key,))
                 await to_its_end(self._at_device(work))
 
     def see_at(self, seen: str) -> None:
@@ -503,11 +473,11 @@ class Mesh(Part):
             self._change(replace(self._here, seen_at=seen_at))
 
 
-def _diversion(way: MeshPath) -> str:
+def _diversion(path: MeshPath) -> str:
     """Return the problem of a host whose routing rules override the mesh's route; "" without one."""
-    if mesh_way.has_route(way):
+    if mesh_way.has_route(path):
         return ""
     return (
-        f"another route or rule of this host takes the packets to {way.network}, so they are dropped: "
-        f"ip rule add to {way.network} lookup main priority 100"
+        f"another route or rule of this host takes the packets to {path.network}, so they are dropped: "
+        f"ip rule add to {path.network} lookup main priority 100"
     )

@@ -7,22 +7,38 @@ Both ends of a pair choose the relay in the same order, so they meet there.
 """
 
 import asyncio
+import socket
+import subprocess
+import sys
 from collections.abc import Callable, Collection, Set
+from contextlib import suppress
+from pathlib import Path
 from time import time
-from typing import Protocol
+from typing import TYPE_CHECKING
 from zlib import crc32
 
 import structlog
 
-from plait.agent.mesh.peers import KEEPALIVE_S, endpoints, guides, others
-from plait.agent.mesh.questions import RELAY, WHERE, Questions
-from plait.agent.mesh.relays import Relays
-from plait.agent.mesh.ways import Ways
+from plait.features.encryption.liveness import PeerLiveness
+from plait.features.encryption.peers import KEEPALIVE_S, endpoints, guides, others
+from plait.features.encryption.questions import RELAY, WHERE
 from plait.model.checks import Invalid
 from plait.model.entities import Contact
-from plait.model.mesh import MeshHost, endpoint, endpoint_text
+from plait.model.mesh import (
+    FIRST_RELAY_PORT,
+    LAST_RELAY_PORT,
+    MeshHost,
+    endpoint,
+    endpoint_text,
+)
+from plait.net.process_id import ProcessId
 from plait.net.wireguard import DeviceState, Peer
+from plait.own_modules import environment
+from plait.retry import Retry
 from plait.tasks import until_one_ends
+
+if TYPE_CHECKING:
+    from plait.features.encryption.mesh import Mesh
 
 log = structlog.get_logger("plait.mesh")
 
@@ -36,52 +52,19 @@ MOST_REPORTED = 256
 """Contacts in this host's record: those that are worse than others come first."""
 
 
-class Device(Protocol):
-    """This host's device, and the records that its peers follow from."""
-
-    @property
-    def here(self) -> MeshHost: ...
-
-    @property
-    def members(self) -> Collection[MeshHost]: ...
-
-    @property
-    def diverted(self) -> Set[str]:
-        """The addresses of the hosts to which packets take the detour, not this device."""
-        ...
-
-    async def state(self) -> DeviceState | None:
-        """Read the device; None while that is impossible."""
-        ...
-
-    async def meet_anew(self, key: str, peer: Peer) -> None:
-        """Forget a peer's session, and begin another by the endpoint of `peer`."""
-        ...
-
-    def see_at(self, seen: str) -> None:
-        """Take note of the endpoint at which another host sees this one."""
-        ...
-
-
 class Contacts:
     """Chooses the endpoint or relay of each peer. `on_change` gets the present contacts."""
 
     def __init__(
-        self,
-        device: Device,
-        questions: Questions,
-        *,
-        relays: Relays,
-        on_change: Callable[[tuple[Contact, ...]], None],
+        self, mesh: "Mesh", relays: "Relays", on_change: Callable[[tuple[Contact, ...]], None]
     ) -> None:
-        self._device = device
+        self._mesh = mesh
         self._relays = relays
         self._on_change = on_change
-        self._questions = questions
-        questions.answers |= {WHERE: self._answer_where, RELAY: self._answer_relay}
+        mesh.questions.answers |= {WHERE: self._answer_where, RELAY: self._answer_relay}
         self.silent: Set[str] = set()
         """The names of the hosts that don't answer."""
-        self._ways = Ways()
+        self._liveness = PeerLiveness()
         self._tried: dict[str, int] = {}
         self._hosts_changed = asyncio.Event()
 
@@ -100,32 +83,31 @@ class Contacts:
 
         If it is silent, the next one is asked.
         """
-        skipped, pause_s = 0, FIRST_PAUSE_S
+        skipped, retry = 0, Retry(first_s=FIRST_PAUSE_S, last_s=LAST_PAUSE_S)
         while True:
             self._hosts_changed.clear()
-            here = self._device.here
-            asked = _ordered(guides(here, self._device.members), here.name)
+            here = self._mesh.here
+            asked = _ordered(guides(here, self._mesh.members), here.name)
             if not asked:
                 await self._hosts_changed.wait()
                 continue
-            seen = await self._questions.ask(asked[skipped % len(asked)].address, WHERE)
+            seen = await self._mesh.questions.ask(asked[skipped % len(asked)].address, WHERE)
             if seen is not None and _is_endpoint(seen):
-                pause_s = FIRST_PAUSE_S
-                self._device.see_at(seen)
-                await asyncio.sleep(HIDDEN_AGAIN_S if self._device.here.is_hidden else OPEN_AGAIN_S)
+                retry.succeeded()
+                self._mesh.see_at(seen)
+                await asyncio.sleep(HIDDEN_AGAIN_S if self._mesh.here.is_hidden else OPEN_AGAIN_S)
             else:
                 skipped += 1
-                await asyncio.sleep(pause_s)
-                pause_s = min(LAST_PAUSE_S, 2 * pause_s)
+                await retry.pause()
 
     async def _answer_where(self, sender: str, rest: str) -> str | None:
-        found = await self._device.state()
+        found = await self._mesh.state()
         peers = () if found is None else found.peers.values()
         return next((each.endpoint for each in peers if each.address == sender), None)
 
     async def _answer_relay(self, sender: str, rest: str) -> str | None:
-        if not self._device.here.is_hidden:
-            keys = {each.address: each.public_key for each in self._device.members}
+        if not self._mesh.here.is_hidden:
+            keys = {each.address: each.public_key for each in self._mesh.members}
             if sender != rest and {sender, rest} <= keys.keys():
                 port = await asyncio.to_thread(self._relays.port, keys[sender], keys[rest])
                 return None if port is None else str(port)
@@ -137,15 +119,15 @@ class Contacts:
         reported: tuple[Contact, ...] = ()
         while True:
             await asyncio.sleep(LOOK_EVERY_S)
-            found = await self._device.state()
+            found = await self._mesh.state()
             if found is None:
                 continue
-            now, diverted = time(), self._device.diverted
-            self._ways.observe(
+            now, diverted = time(), self._mesh.detours.diverted
+            self._liveness.observe(
                 {key: each for key, each in found.peers.items() if each.address not in diverted}, now
             )
-            members = others([self._device.here, *self._device.members], self._device.here.name)
-            for key in self._ways.silent(now):
+            members = others([self._mesh.here, *self._mesh.members], self._mesh.here.name)
+            for key in self._liveness.silent(now):
                 if key in members:
                     await self._try_next(key, members[key], now)
             paused = {each.name for each in members.values() if each.address in diverted}
@@ -159,24 +141,24 @@ class Contacts:
                 self._on_change(contacts)
 
     async def _try_next(self, key: str, there: MeshHost, now: float) -> None:
-        here, direct = self._device.here, endpoints(self._device.here, there)
+        here, direct = self._mesh.here, endpoints(self._mesh.here, there)
         is_hidden = here.is_hidden and there.is_hidden
-        relays = [each for each in self._device.members if is_hidden and not each.is_hidden]
+        relays = [each for each in self._mesh.members if is_hidden and not each.is_hidden]
         relays = _ordered(relays, " ".join(sorted((here.name, there.name))))[:RELAYS_TRIED]
         if len(direct) + len(relays) < 2:
             return
         number = self._tried[there.name] = (self._tried.get(there.name, 0) + 1) % (len(direct) + len(relays))
         is_relayed = number >= len(direct)
         chosen = await self._relay(relays[number - len(direct)], there) if is_relayed else direct[number]
-        self._ways.change(key, now, is_relayed=is_relayed and chosen is not None)
+        self._liveness.change(key, now, is_relayed=is_relayed and chosen is not None)
         if chosen is not None:
             log.info("a host does not answer, trying another way", host=there.name, endpoint=chosen)
             keepalive_s = KEEPALIVE_S if here.is_hidden else 0
-            await self._device.meet_anew(key, Peer(there.address, chosen, keepalive_s))
+            await self._mesh.meet_anew(key, Peer(there.address, chosen, keepalive_s))
 
     async def _relay(self, relay: MeshHost, there: MeshHost) -> str | None:
         """Return the endpoint of a relay; None if that host has none, or does not answer."""
-        port = await self._questions.ask(relay.address, RELAY, there.address)
+        port = await self._mesh.questions.ask(relay.address, RELAY, there.address)
         if port is None or not relay.endpoints:
             return None
         found = endpoint_text(endpoint(relay.endpoints[0])[0], int(port)) if port.isdecimal() else ""
@@ -186,7 +168,7 @@ class Contacts:
         relays = {endpoint(each.endpoints[0])[0]: each for each in members.values() if each.endpoints}
         contacts = []
         for key, member in members.items():
-            since, silent_since = self._ways.spoken_since(key), self._ways.silent_since(key, now)
+            since, silent_since = self._liveness.spoken_since(key), self._liveness.silent_since(key, now)
             at = found.peers[key].endpoint if key in found.peers else None
             if at is None or (since is None and silent_since is None):
                 continue
@@ -214,3 +196,61 @@ def _is_endpoint(text: str) -> bool:
     except Invalid:
         return False
     return True
+
+
+class Relays:
+    """The relays on this host, each a process for a pair of public keys: see `net/mesh_relay.py`.
+
+    They outlive the agent, and each has a file in the state directory by which the next one finds it:
+    `relay-PORT`, with the process's id and start, and the two public keys.
+    """
+
+    def __init__(self, state_dir: Path) -> None:
+        self._folder = state_dir
+
+    def port(self, *public_keys: str) -> int | None:
+        """Return the UDP port of the relay between two hosts, which is started if need be.
+
+        None: all ports are taken. Raises OSError.
+        """
+        pair = sorted(public_keys)
+        for file in self._folder.glob("relay-*"):
+            with suppress(OSError, ValueError):
+                pid, start, *keys = file.read_text().split()
+                if not ProcessId(int(pid), int(start)).alive:
+                    file.unlink()
+                elif keys == pair:
+                    return int(file.name.removeprefix("relay-"))
+        entrance = _entrance()
+        if entrance is None:
+            log.warning("no port is free for another relay", first=FIRST_RELAY_PORT, last=LAST_RELAY_PORT)
+            return None
+        with entrance:
+            return self._start(entrance, pair)
+
+    def _start(self, entrance: socket.socket, pair: list[str]) -> int:
+        number, port = entrance.fileno(), int(entrance.getsockname()[1])
+        child = subprocess.Popen(
+            [sys.executable, "-m", "plait.net.mesh_relay", str(number), *pair],
+            pass_fds=[number],
+            stdin=subprocess.DEVNULL,
+            start_new_session=True,
+            env=environment(),
+        )
+        id = ProcessId.of_child(child.pid)
+        (self._folder / f"relay-{port}").write_text(" ".join([str(id.pid), str(id.start), *pair]))
+        log.info("two hosts speak by a relay on this one", port=port)
+        return port
+
+
+def _entrance() -> socket.socket | None:
+    """Return a socket at the first free port."""
+    for port in range(FIRST_RELAY_PORT, LAST_RELAY_PORT + 1):
+        made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        try:
+            made.bind(("", port))
+        except OSError:
+            made.close()
+        else:
+            return made
+    return None

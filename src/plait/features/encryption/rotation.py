@@ -9,21 +9,30 @@ Rule 2: packets flow in every state, so each step may take any time.
 """
 
 import asyncio
-from collections.abc import Callable, Set
+from collections.abc import Set
 from contextlib import aclosing
 from time import monotonic, time
-from typing import Protocol
+from typing import TYPE_CHECKING
 
-from plait.agent.mesh.detours import Detours, Installed
-from plait.agent.mesh.questions import PORT
+from plait.agent.engine import Engine
+from plait.features.encryption.detours import Installed
 from plait.intent.errors import some
-from plait.model.mesh import KEY_LASTS_S, KeyRequest
+from plait.model.entities import LiveHost
+from plait.model.mesh import (
+    KEY_COMPONENT,
+    KEY_LASTS_S,
+    QUESTIONS_PORT,
+    KeyRequest,
+)
 from plait.net.mesh_way import UNUSABLE
 from plait.reach.refusals import Refusals
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.follow import Changes, Full, follow
 from plait.tasks import until_one_ends, wait_at_most
+
+if TYPE_CHECKING:
+    from plait.features.encryption.mesh import Mesh
 
 FIRST_PAUSE_S, LAST_PAUSE_S = 0.25, 3.0
 """Between rounds; the pause grows while nothing changes. Packets on the former path arrive meanwhile."""
@@ -32,45 +41,13 @@ FORCED_AFTER_S = 20.0
 """Also the time after which `plait status` names the hosts that a rotation waits for."""
 
 
-class Owner(Protocol):
-    """The owner of the main device and of this host's record."""
-
-    @property
-    def installed(self) -> Installed | None: ...
-
-    @property
-    def silent(self) -> Set[str]:
-        """The names of the hosts that don't answer on the main device."""
-        ...
-
-    def announce_detour(self, key: str, detour_key: str) -> None:
-        """Publish that the public `key` is to change, unless it has."""
-        ...
-
-    def replace_key(self, key: str) -> None:
-        """Make and publish the successor of the public `key`, unless it has one. Raises OSError."""
-        ...
-
-
 class Rotation:
-    """Rotates this host's key, and takes part in the rotations of other hosts.
+    """Rotates this host's key, and takes part in the rotations of other hosts."""
 
-    `living` returns the living hosts' names, None until they are known. `on_state` gets "ok" or the problem.
-    """
-
-    def __init__(
-        self,
-        owner: Owner,
-        detours: Detours,
-        *,
-        living: Callable[[], Set[str] | None],
-        on_state: Callable[[str], None],
-        refusals: Refusals,
-    ) -> None:
-        self._owner = owner
-        self._detours = detours
-        self._living = living
-        self._on_state = on_state
+    def __init__(self, mesh: "Mesh", engine: Engine, refusals: Refusals) -> None:
+        self._mesh = mesh
+        self._detours = mesh.detours
+        self._engine = engine
         self._refusals = refusals
         self._request: KeyRequest | None = None
         self._began_at: dict[str, float] = {}
@@ -102,14 +79,15 @@ class Rotation:
         while True:
             await asyncio.sleep(FIRST_PAUSE_S)
             self._wake.clear()
-            installed, living, before = self._owner.installed, self._living(), self._detours.stances
-            if installed is None or living is None:
+            installed, before = self._mesh.installed, self._detours.stances
+            if installed is None or not self._engine.gate.is_open:
                 continue
+            living = {each.name for each in self._engine.view.all(LiveHost)}
             try:
                 problem = await self._take_round(installed, living)
             except UNUSABLE as error:
                 problem = f"keys can't change: {error}"
-            self._on_state(problem or "ok")
+            self._engine.components.set(KEY_COMPONENT, problem or "ok")
             is_same = before == self._detours.stances
             pause_s = min(1.5 * pause_s, LAST_PAUSE_S) if is_same else FIRST_PAUSE_S
             is_announced = any(each.detour_key for each in (installed.here, *installed.members.values()))
@@ -131,7 +109,7 @@ class Rotation:
         if in_the_way and (is_due or is_changing):
             return f"the key waits for {some('host', in_the_way)} with an older agent: upgrade, {by_force}"
         if is_changing and (awaited := self._advance(installed, living - set(older), is_forced=is_forced)):
-            way_out = f"start the agent, let UDP port {PORT} pass on the devices wg-*, {by_force}"
+            way_out = f"start the agent, let UDP port {QUESTIONS_PORT} pass on the devices wg-*, {by_force}"
             return f"the key waits for {some('host', awaited)}: {way_out}"
         return ""
 
@@ -140,13 +118,13 @@ class Rotation:
         key = installed.here.public_key
         self._began_at = {key: self._began_at.get(key, monotonic())}
         if installed.here.detour_key != self._detours.key:
-            self._owner.announce_detour(key, self._detours.key)
+            self._mesh.announce_detour(key, self._detours.key)
             return []
         held = {there.name for at, there in installed.members.items() if self._detours.held.get(at) == key}
         members = {there.name for there in installed.members.values()}
-        awaited = sorted((members & hosts) - held - self._owner.silent)
+        awaited = sorted((members & hosts) - held - self._mesh.contacts.silent)
         is_late = monotonic() - self._began_at[key] >= FORCED_AFTER_S
         if awaited and not (is_forced and is_late):
             return awaited if is_late else []
-        self._owner.replace_key(key)
+        self._mesh.replace_key(key)
         return []

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from functools import partial
 from time import monotonic
 
-from plait.agent.mesh import handover
-from plait.agent.mesh.handover import End, Phase, Reply, Stance
-from plait.agent.mesh.questions import DETOUR, Questions
-from plait.agent.mesh.ways import Ways
+from plait.features.encryption import handover
+from plait.features.encryption.handover import End, Phase, Reply, Stance
+from plait.features.encryption.liveness import PeerLiveness
+from plait.features.encryption.questions import DETOUR, Questions
 from plait.model.mesh import MeshHost
 from plait.net import mesh_detour, mesh_way, wireguard
 from plait.net.mesh_way import MeshPath
@@ -27,7 +27,7 @@ from plait.net.wireguard import DeviceState, Peer
 class Installed:
     """The main device, and the records whose keys it has; `members` by address."""
 
-    way: MeshPath
+    path: MeshPath
     port: int
     mtu_bytes: int
     here: MeshHost
@@ -49,7 +49,7 @@ class Detours:
         self._questions = questions
         self._ends: dict[str, End] = {}
         self._replies: dict[str, Reply] = {}
-        self._ways = Ways()
+        self._liveness = PeerLiveness()
         questions.answers[DETOUR] = self._answer
 
     @property
@@ -62,19 +62,19 @@ class Detours:
 
         `living`: names of hosts. `is_wanted`: this host needs the device even without a pair.
         """
-        here, members, way = installed.here, installed.members, installed.way
+        here, members, path = installed.here, installed.members, installed.path
         alive = {address for address, there in members.items() if there.name in living}
         needed = {address for address in alive if handover.is_needed(here, members[address])}
         replies, self._replies = self._replies, {}
-        is_left_open = self.stances is None and await to_its_end(partial(mesh_detour.is_open, way))
+        is_left_open = self.stances is None and await to_its_end(partial(mesh_detour.is_open, path))
         if not (is_wanted or needed or self.key or is_left_open):
             self.stances = {}
             return
         ensure = partial(
-            mesh_detour.ensure_open, way, mesh_port=installed.port, mtu_bytes=installed.mtu_bytes
+            mesh_detour.ensure_open, path, mesh_port=installed.port, mtu_bytes=installed.mtu_bytes
         )
         device = await to_its_end(ensure)
-        routed = await to_its_end(partial(mesh_detour.diverted, way))
+        routed = await to_its_end(partial(mesh_detour.diverted, path))
         actual = self._answering(device, routed)
         ends = {
             address: handover.step(here, members[address], actual.get(address, End()), replies.get(address))
@@ -91,23 +91,25 @@ class Detours:
         if ends or is_wanted:
             await self._ask_all(installed, self.stances)
         else:
-            await to_its_end(partial(mesh_detour.close, way))
+            await to_its_end(partial(mesh_detour.close, path))
             self.key = ""
 
     def _answering(self, device: DeviceState, routed: Set[str]) -> dict[str, End]:
         """Return the ends that the kernel has, without those of silent peers."""
-        self._ways.observe(device.peers, monotonic())
-        silent = set(self._ways.silent(monotonic()))
+        self._liveness.observe(device.peers, monotonic())
+        silent = set(self._liveness.silent(monotonic()))
         peers = ((key, peer.address) for key, peer in device.peers.items() if key not in silent)
         return {address: End(key, address in routed) for key, address in peers}
 
     async def _ask_all(self, installed: Installed, stances: Mapping[str, Stance]) -> None:
-        way, here = installed.way, installed.here
-        with mesh_detour.sender(way, way.device) as main, mesh_detour.sender(way, way.detour) as detour:
+        path, here = installed.path, installed.here
+        with mesh_detour.sender(path, path.device) as main, mesh_detour.sender(path, path.detour) as detour:
             async with asyncio.TaskGroup() as tasks:
                 for address, own in stances.items():
-                    ways = (detour, main) if own.phase.is_diverted else (main, detour)
-                    tasks.create_task(self._ask(address, own.phase, ways=ways, leads=here.address < address))
+                    sockets = (detour, main) if own.phase.is_diverted else (main, detour)
+                    tasks.create_task(
+                        self._ask(address, own.phase, sockets=sockets, leads=here.address < address)
+                    )
         # An answer that was lost takes nothing back: among many hosts no round may get all of them.
         unanswered = self.diverted - self._replies.keys()
         self.held = {address: key for address, key in self.held.items() if address in unanswered}
@@ -116,10 +118,10 @@ class Detours:
                 self.held[address] = here.public_key
 
     async def _ask(
-        self, address: str, phase: Phase, *, ways: tuple[socket.socket, socket.socket], leads: bool
+        self, address: str, phase: Phase, *, sockets: tuple[socket.socket, socket.socket], leads: bool
     ) -> None:
         """Ask by the device that packets take, then probe the other one if it is time."""
-        taken, other = ways
+        taken, other = sockets
         stance, probed = await self._stance_at(address, taken), None
         if handover.may_probe(phase, stance, leads=leads):
             probed = await self._stance_at(address, other)
@@ -141,10 +143,10 @@ def _install(installed: Installed, ends: Mapping[str, End], *, device: DeviceSta
     The device that carries a pair's packets has found a path through NATs or a relay. The other device gets
     its endpoint.
     """
-    way = installed.way
+    path = installed.path
     diverted = {address for address, end in ends.items() if end.is_diverted}
-    mesh_detour.divert(way, added=diverted - routed, removed=routed - diverted)
-    main = mesh_way.of_device(way, partial(wireguard.state, way.device)).peers
+    mesh_detour.divert(path, added=diverted - routed, removed=routed - diverted)
+    main = mesh_way.of_device(path, partial(wireguard.state, path.device)).peers
     peers: dict[str, Peer | None] = dict.fromkeys(device.peers.keys() - {e.peer_key for e in ends.values()})
     endpoints = {}
     for address, end in ends.items():
@@ -158,5 +160,5 @@ def _install(installed: Installed, ends: Mapping[str, End], *, device: DeviceSta
             endpoints[key] = on_detour.endpoint
         else:
             peers[end.peer_key] = Peer(address, on_main.endpoint)
-    mesh_way.of_device(way, partial(wireguard.set_peers, way.detour, peers))
-    mesh_way.of_device(way, partial(wireguard.set_endpoints, way.device, endpoints))
+    mesh_way.of_device(path, partial(wireguard.set_peers, path.detour, peers))
+    mesh_way.of_device(path, partial(wireguard.set_endpoints, path.device, endpoints))

@@ -10,22 +10,20 @@ Rule 2: the agent begins anew for each stage, which costs no packet: its address
 """
 
 import asyncio
-from collections.abc import Callable
 
 import structlog
 
-from plait.agent.engine import Engine
-from plait.agent.mesh.entry import Entered, Stage
-from plait.agent.mesh.mesh import Mesh
-from plait.agent.mesh.questions import TUNNELS
 from plait.agent.part import Part
-from plait.agent.switch.link import SwitchLink
+from plait.agent.wiring.driver import Driver
+from plait.features.encryption.membership import MeshVtep, Stage
+from plait.features.encryption.mesh import Mesh
+from plait.features.encryption.questions import TUNNELS
 from plait.intent.errors import some
 from plait.model.entities import LiveHost
 from plait.model.mesh import MIGRATION_COMPONENT
 from plait.model.view.records import Key
 from plait.store import keys
-from plait.store.api import Store, StoreError
+from plait.store.api import StoreError
 
 log = structlog.get_logger("plait.mesh")
 
@@ -36,38 +34,27 @@ _NOWHERE = "nowhere"
 class Migration(Part):
     """Moves this host through the stages of the migration, and reports what it waits for."""
 
-    def __init__(
-        self,
-        entered: Entered,
-        mesh: Mesh,
-        *,
-        engine: Engine,
-        store: Store,
-        switch: SwitchLink,
-        restart: Callable[[], None],
-    ) -> None:
-        self._entered = entered
+    def __init__(self, driver: Driver, vtep: MeshVtep, mesh: Mesh) -> None:
+        self._driver = driver
+        self._engine = driver.engine
+        self._vtep = vtep
         self._mesh = mesh
-        self._engine = engine
-        self._store = store
-        self._switch = switch
-        self._restart = restart
         self._ready: set[LiveHost] = set()
         mesh.questions.answers[TUNNELS] = self._answer
-        if entered.accepts_plain:
+        if vtep.accepts_plain:
             self._report("starting")
 
     async def run(self) -> None:
         """Run until the next stage may begin, if there is one."""
         await self._engine.gate.opened()
-        following = Stage.MOVED if self._entered.stage is Stage.PREPARED else Stage.SEALED
-        while self._entered.accepts_plain:
+        following = Stage.MOVED if self._vtep.stage is Stage.PREPARED else Stage.SEALED
+        while self._vtep.accepts_plain:
             await asyncio.sleep(LOOK_EVERY_S)
             try:
                 if not (obstacle := await self._obstacle()):
-                    self._entered.settings.write_stage(following)
+                    self._vtep.settings.write_stage(following)
                     log.info("the migration into the mesh goes on, beginning anew", stage=str(following))
-                    self._restart()
+                    self._driver.restart()
                     return
             except (StoreError, OSError) as error:
                 obstacle = str(error)
@@ -89,14 +76,15 @@ class Migration(Part):
         answers = dict(zip(unready, await asyncio.gather(*map(self._ask, unready)), strict=True))
         self._ready |= {host for host, answer in answers.items() if self._is_ready(host, answer)}
         if silent := [host.name for host, answer in answers.items() if answer is None]:
-            port = self._entered.settings.port
+            port = self._vtep.settings.port
             way_out = f"let UDP port {port} pass, with IP fragments ('plait cluster firewall' on both hosts)"
             return f"no answer from {some('host', silent)} in the mesh: start the agent, and {way_out}"
         if behind := [host.name for host in unready if host not in self._ready]:
             return f"waiting for {some('host', behind)} to move into the mesh"
         # A host that is briefly unavailable would return to a cluster that it can't reach.
         known = {
-            key.removeprefix(keys.INVENTORY) for key in (await self._store.snapshot(keys.INVENTORY)).items
+            key.removeprefix(keys.INVENTORY)
+            for key in (await self._driver.store.snapshot(keys.INVENTORY)).items
         }
         if absent := sorted(known - {view.host, *(each.name for each in self._mesh.members)}):
             return f'waiting for {some("dead host", absent)}: start with encryption = "migrate", or delete'
@@ -105,12 +93,10 @@ class Migration(Part):
     def _is_ready(self, host: LiveHost, answer: str | None) -> bool:
         if answer is None or not self._is_in_force(host.name):
             return False
-        return self._entered.stage is Stage.PREPARED or (
-            bool(host.encryption) and answer == self._mesh.address
-        )
+        return self._vtep.stage is Stage.PREPARED or (bool(host.encryption) and answer == self._mesh.address)
 
     def _is_in_force(self, host: str) -> bool:
-        return self._engine.is_in_force(Key("host", host)) and not self._switch.is_cache_stale
+        return self._engine.is_in_force(Key("host", host)) and not self._driver.switch.is_cache_stale
 
     async def _ask(self, host: LiveHost) -> str | None:
         """Ask by the largest packet, because that travels in fragments, which some networks drop."""

@@ -30,7 +30,7 @@ class _Pair:
     is_relayed: bool = False
 
 
-class Ways:
+class PeerLiveness:
     """Time enters as `now`, in seconds since 1970. Peers are known by their public keys."""
 
     def __init__(self) -> None:

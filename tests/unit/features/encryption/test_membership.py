@@ -6,8 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from plait.agent.mesh.entry import MeshSettings, Stage, enter
-from plait.agent.mesh.membership import Membership, public_key, remember, with_successor
+from plait.features.encryption.membership import (
+    Membership,
+    MeshSettings,
+    Stage,
+    enter,
+    public_key,
+    remember,
+    with_successor,
+)
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
 from plait.store import keys
