@@ -22,6 +22,7 @@ from plait.agent.resolver.entries import EntryFeed
 from plait.agent.switch import database, tunnel_ports
 from plait.agent.switch.underlay import Vtep
 from plait.dns.book import Book
+from plait.features import PARTS
 from plait.intent import Intent, PortSpec
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec
@@ -106,7 +107,7 @@ class Host:
             dns=False,
             bridge_mappings=(BridgeMapping("office:br-office"),),
         )
-        self.agent = Agent(config, store, DiskView(folder / "view"), Vtep("192.0.2.1")).driver
+        self.agent = Agent(config, store, DiskView(folder / "view"), Vtep("192.0.2.1"), PARTS).driver
         self.engine = self.agent.engine
         self.names, self.book = EntryFeed(self.engine, lambda: None), Book("plait")
         self.switch = FakeSwitch()

@@ -8,7 +8,6 @@ switch/  OVSDB: ports, peers --+    compiled into flows     +--> resolver/     n
 part.py   the interface that all parts have; machine.py: those that only a local switch has
 wiring/   all parts joined: those that work from anywhere, and those that need the host's own machine
 punts/    packets that the switch hands over, and the agent's answers
-shares/   per-port limits, which throttle ports that use too much of their host
 ask/      on-demand lookup: endpoints are read only when a packet needs them
 health/   checks of this host's backends
 metadata/ documents that guests read about themselves

@@ -5,8 +5,6 @@ from dataclasses import dataclass
 
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.part import Part
-from plait.agent.shares.budgets import Budgets
-from plait.agent.switch.fast_path import FastPath
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.dns.protocol import Report
 
@@ -19,8 +17,6 @@ class Machine:
     rundir: str | None = None
     """The folder of the switch's control socket."""
     services: HostServicesPlace | None = None
-    fast_path: FastPath | None = None
-    budgets: Budgets | None = None
     host_uplink: HostUplink | None = None
     names_report: Callable[[], Report] = Report
     """Returns the counters of DNS queries."""

@@ -8,7 +8,8 @@ Rule 2: parts start in the order in which they were added, and are notified in t
 from bisect import insort
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum, auto
-from typing import NamedTuple
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
 
 from plait.agent.api.calls import Handler
 from plait.agent.punts.dispatch import Punts
@@ -18,7 +19,12 @@ from plait.model.entities import LiveHost, Port
 from plait.model.view.records import KeyKind
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
-from plait.net.vswitch import Underlay, Vswitch
+from plait.net.vswitch import PlugRequest, Underlay, Vswitch
+
+P = TypeVar("P", bound="Part")
+
+Addition = Callable[[dict[str, Any], dict[str, Any]], Awaitable[None]]
+"""Gets a call's request and another part's answer, and adds to that answer."""
 
 
 class Turn(IntEnum):
@@ -57,12 +63,18 @@ class Part:
     abilities: tuple[str, ...] = ()
     """Its entries in `LiveHost.abilities`."""
     switch_only: Sequence[SwitchOnly] = ()
+    takes_offloads = False
+    """It takes the checksums and segments that new endpoints leave to their host."""
 
     async def run(self) -> None:
         """Work until cancelled. An exception ends the driver."""
 
     def handlers(self) -> Mapping[str, Handler]:
         """Return the calls that it answers on the host's socket."""
+        return {}
+
+    def additions(self) -> Mapping[str, Addition]:
+        """Return its additions to the answers of earlier parts, by call."""
         return {}
 
     def punts(self) -> Mapping[Punt, Service]:
@@ -95,6 +107,20 @@ class Part:
 
     def use_uplinks(self, devices: Mapping[str, int]) -> None:
         """Use these devices of uplinks, which have these MTUs."""
+
+    async def replace_device(self, request: PlugRequest, attached: str | None) -> PlugRequest:
+        """Return the request with the device that the switch is to have; `attached`: that which it has.
+
+        Raises LinkUnusable, OSError.
+        """
+        return request
+
+    def devices_for(self, device: str) -> Iterable[str]:
+        """Return the devices that `replace_device` may put in the place of a port's own."""
+        return ()
+
+    async def unplugged(self, ports: Iterable[str]) -> None:
+        """Remove its devices of these ports (ids), which were unplugged."""
 
     def use_ports(self, devices: Mapping[str, str | None]) -> None:
         """Note the devices by which the switch has these ports (ids) now; None: it has the port no more."""
@@ -157,10 +183,26 @@ class Parts:
             self.as_added.append(part)
             insort(self._in_turn, part, key=lambda each: each.turn)
             self.handlers |= part.handlers()
+            for call, addition in part.additions().items():
+                self.handlers[call] = partial(_extended, self.handlers[call], addition)
             self.switch_only += part.switch_only
             for reason, service in part.punts().items():
                 self.punts.serve(reason, service)
             self.add(*part.subparts)
 
+    def of_type(self, kind: type[P]) -> list[P]:
+        """Return the parts of a class that were added so far, for a feature that builds on them."""
+        return [part for part in self.as_added if isinstance(part, kind)]
+
+    def overriding(self, method: Callable[..., object]) -> list[Part]:
+        """Return the parts that have their own version of a method of `Part`."""
+        return [part for part in self if getattr(type(part), method.__name__) is not method]
+
     def __iter__(self) -> Iterator[Part]:
         return iter(self._in_turn)
+
+
+async def _extended(handler: Handler, addition: Addition, request: dict[str, Any]) -> object:
+    answer: Any = await handler(request)
+    await addition(request, answer)
+    return answer

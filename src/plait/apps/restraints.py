@@ -1,4 +1,4 @@
-"""Flows for a port that takes more than its share (`agent/shares`). Other ports have none.
+"""Flows for a port that exceeds a limit (`features/port_limits`). Other ports have none.
 
 tables behind a tracker  a new connection in the zones of a crowded port --> drop
 SHARE                    a packet of a flooding port, on its way to the agent --> a meter of the port's own

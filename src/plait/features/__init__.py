@@ -112,6 +112,8 @@ FEATURES = (
         (Command("mirror", "Port mirroring to another port or a collector.", _ENDPOINTS, before="group"),),
     ),
     Feature("encryption", (PARTS,)),
+    Feature("fastpath", (PARTS,)),
+    Feature("port_limits", (PARTS,)),
     Feature("metrics", (PARTS,)),
 )
 

@@ -2,7 +2,7 @@
 
 Flows answer all that they can. The other packets pass a meter, so that no endpoint keeps the agent busy. If
 the meter drops a packet, a sender that needs an answer repeats it. A port that fills a meter has to pass one
-of its own before it, in the table SHARE (`agent/shares/floods.py`).
+of its own before it, in the table SHARE (`features/port_limits/throttling.py`).
 """
 
 from enum import IntEnum, unique

@@ -6,7 +6,6 @@
     advertising     router advertisements of a network, and when they are sent unasked
     querier         when endpoints are asked for their multicast groups, and when a group ends
     host_probes     which other hosts this one probes, and when it misses one
-    shares          which ports take too much of their host
 
 Every host answers its own ports from its view. Intent has assigned all addresses before, so the host stores
 no leases, and a restart or a move between hosts changes no answer.

@@ -16,7 +16,7 @@ from tests.lab.fast_path.test_fast_path import STREAM_BYTES, goes_past_the_switc
 from tests.lab.policy.conftest import MakeGroup, MakeRule, removed
 
 import plait
-from plait.agent.switch.wires import BEHIND_CUTTER, CUTTER
+from plait.features.fastpath.wires import BEHIND_CUTTER, CUTTER
 from plait.lab import fabric, netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import UNDERLAY_BRIDGE, UNDERLAY_LINK

@@ -17,6 +17,7 @@ from plait.agent.punts.punted import Service
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
 from plait.agent.wiring.driver import Driver
+from plait.features import PARTS
 from plait.flows.punt import Punt
 from plait.store.memory import MemoryStore
 
@@ -43,10 +44,12 @@ class Added(Part):
 async def test_confirmations_reach_the_datapath_before_reports_and_barriers_last(tmp_path: Path) -> None:
     config = Config(host="h1", underlay_address="192.0.2.1", state_dir=tmp_path, ovs_rundir=tmp_path)
     with closing(DiskView(tmp_path / "view")) as disk:
-        kinds = [type(part) for part in Agent(config, MemoryStore(), disk, Vtep("192.0.2.1")).driver.parts]
+        kinds = [
+            type(part) for part in Agent(config, MemoryStore(), disk, Vtep("192.0.2.1"), PARTS).driver.parts
+        ]
     assert [each.__name__ for each in kinds if each.confirmed is not Part.confirmed] == [
         "WaitingPackets",
-        *("FastPath", "CachedFlows", "SwitchSockets", "KernelPackets", "HostUplink"),
+        *("CachedFlows", "SwitchSockets", "KernelPackets", "HostUplink", "FastPath"),
         *("Reporting", "HostRecord"),
         *("NumberedConnections", "Mappings", "RemovedBackends"),
         "BarrierReport",

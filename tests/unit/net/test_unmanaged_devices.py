@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from plait.agent.switch import wires
 from plait.net import mesh_way
-from plait.net.fastpath.junction import Junction
+from plait.net.fastpath import veth
+from plait.net.fastpath.veth import FastPathLink
 from plait.net.host_services import digest_of, place_of
 from plait.net.host_uplink import link
 
@@ -23,10 +23,10 @@ AGENT = {"ovsdb": "unix:db.sock", "bridge": "br-int", "host": "h1"}
 )
 def test_the_patterns_match_plaits_devices_only(file: str, pattern: str) -> None:
     way = mesh_way.MeshPath(digest_of(**AGENT), "", IPv4Network("198.19.0.0/18"), is_userspace=True)
-    junction = Junction("h1", "tap0")
+    fast_link = FastPathLink("h1", "tap0")
     ours = [
         *(*way.devices, way.entry, way.link, link.DEVICE, link.TO_SWITCH, place_of(**AGENT).device),
-        *(junction.inner, junction.to_switch, wires.CUTTER, wires.BEHIND_CUTTER, "p0a1b-0a1b2c3d4"),
+        *(fast_link.inner, fast_link.to_switch, veth.CUTTER, veth.BEHIND_CUTTER, "p0a1b-0a1b2c3d4"),
     ]
     others = ["eth0", "enp1s0", "wg0", "wg-internal", "br-ex", "tailscale0", "mesh-office"]
     patterns = re.findall(pattern, (PACKAGING / file).read_text())

@@ -11,7 +11,6 @@ from plait.agent.machine import Machine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punts
 from plait.agent.report.ports import Reporting
-from plait.agent.shares.restraints import restrained
 from plait.agent.switch.flows import FlowProgramming, actual
 from plait.agent.switch.link import SwitchLink
 from plait.apps.catalogue import APP_NAMES, RULES
@@ -36,7 +35,7 @@ JsonObject = dict[str, Any]
 
 
 class Inspection(Part):
-    """The calls of the agent's socket. None of them changes anything."""
+    """The calls of the agent's socket. None of them changes anything, and features add to their answers."""
 
     def __init__(
         self,
@@ -98,10 +97,7 @@ class Inspection(Part):
             "questions_answered": names.answered,
             "questions_forwarded": names.forwarded,
             "questions_dropped": names.dropped,
-            "restrained": restrained(view),
-            "fast_path": {"state": "off"}
-            if self._machine.fast_path is None
-            else self._machine.fast_path.report,
+            "fast_path": {"state": "off"},
             "conflicts": [
                 {"flow": _named(key), "owners": [owner.id for owner in owners]}
                 for key, owners in self._engine.compiler.conflicts().items()
@@ -148,11 +144,6 @@ class Inspection(Part):
             if entry is not None and (counter := counters.get(entry.owner.id)) is not None:
                 counter["packets"] += stats.n_packets
                 counter["bytes"] += stats.n_bytes
-        if self._machine.fast_path is not None:
-            for unit, past in zip(("packets", "bytes"), await self._machine.fast_path.rules(), strict=True):
-                for rule, count in past.items():
-                    if rule in counters:
-                        counters[rule][unit] += count
         return {"host": self._engine.view.host, "rules": counters}
 
     async def limit_counters(self, request: JsonObject) -> JsonObject:
@@ -177,14 +168,10 @@ class Inspection(Part):
         """
         connection = self._connected()
         endpoint = self._engine.view.endpoint(str(request.get("port")))
-        drops = past = None
+        drops = None
         if endpoint is not None and endpoint.ofport is not None:
             drops = await dropped(self._engine, connection, endpoint)
-            if self._machine.fast_path is not None:
-                past = self._machine.fast_path.junctions.counters(endpoint.id)
-            if self._machine.budgets is not None:
-                drops |= self._machine.budgets.dropped(endpoint.id)
-        return {"host": self._engine.view.host, "dropped": drops, "past_switch": past}
+        return {"host": self._engine.view.host, "dropped": drops, "past_switch": None}
 
     async def peers(self, request: JsonObject) -> JsonObject:
         """Return which monitored hosts are alive, and whether this host's uplinks have a carrier."""

@@ -93,7 +93,6 @@ class SwitchDatabase(Part):
         self.subparts = tunnels, self._peers, Vlans(engine, {each.physical: each.bridge for each in uplinks})
         self._services = machine.services
         self._offered = config.dns, config.metadata_addresses
-        self._junctions = None if machine.fast_path is None else machine.fast_path.junctions
         self._configured_io = config.port_io
         self._io = PortIo.PACKET
         self._on_bridge = on_bridge
@@ -129,15 +128,16 @@ class SwitchDatabase(Part):
 
     def problem(self, port: Port) -> str | None:
         """Return why the port's device could not be attached; None if there is no problem."""
-        devices: tuple[str | None, ...] = (port.device, subport_device(port.id))
-        if self._junctions is not None:
-            devices += self._junctions.devices_of(port)
         # Another program chose the device of a port that names none.
-        named = [self._broken[device] for device in devices if device in self._broken]
-        for broken in named if port.device else self._broken.values():
+        devices = self._devices_of(port.id, port.device) if port.device and self._broken else self._broken
+        for broken in filter(None, map(self._broken.get, devices)):
             if broken.port_id == port.id:
                 return f"device {port.device or broken.device}: {broken.reason}"
         return self._refused.get(port.id) or self._flush_problems.get(port.id) or self._ambiguity(port)
+
+    def _devices_of(self, port: str, own: str) -> Iterable[str]:
+        """Return the devices by which the switch may have a port."""
+        return own, subport_device(port), *(each for part in self._parts for each in part.devices_for(own))
 
     def _ambiguity(self, port: Port) -> str | None:
         """Return why an interface that names this port is not plugged in: it names another one, too."""
@@ -188,7 +188,7 @@ class SwitchDatabase(Part):
         self._all_dirty = True
         self._wake.set()
         self._unflushed.clear()
-        keepers = (part for part in self._parts if type(part).carry_out is not Part.carry_out)
+        keepers = self._parts.overriding(Part.carry_out)
         await until_one_ends(
             self._receive(vswitch),
             self._carry_out(vswitch),
@@ -380,8 +380,8 @@ class SwitchDatabase(Part):
                 self._refused.pop(id, None)
             if gone:
                 await vswitch.unplug(gone)
-                if self._junctions is not None:
-                    await self._junctions.part(gone)
+                for part in self._parts:
+                    await part.unplugged(gone)
             await self._seal()
             await self._plug(vswitch, wanted, requested)
 
@@ -420,12 +420,13 @@ class SwitchDatabase(Part):
         self, vswitch: Vswitch, requests: Sequence[PlugRequest]
     ) -> tuple[list[PlugRequest], list[PlugFailure]]:
         """Return the requests with the devices that the switch is to have, and those that can't be met."""
-        if self._junctions is None:
-            return list(requests), []
-        led, failures = [each for each in requests if each.is_subport], list[PlugFailure]()
-        for request in (each for each in requests if not each.is_subport):
+        led, failures, parts = [], [], self._parts.overriding(Part.replace_device)
+        for request in requests:
             try:
-                led.append(await self._junctions.lead(request, vswitch.device_of(request.port_id)))
+                replaced = request
+                for part in () if request.is_subport else parts:
+                    replaced = await part.replace_device(replaced, vswitch.device_of(request.port_id))
+                led.append(replaced)
             except (OSError, LinkUnusable) as error:
                 failures.append(PlugFailure(request.port_id, request.device, str(error)))
         return led, failures

@@ -36,8 +36,6 @@ from plait.agent.report.exits import Exits
 from plait.agent.report.host_record import HostRecord
 from plait.agent.report.ports import Reporting
 from plait.agent.report.presence import NAME, Presence, Tenure
-from plait.agent.shares.floods import Floods
-from plait.agent.shares.restraints import Restraints
 from plait.agent.switch.access import SwitchAccess
 from plait.agent.switch.applications import Applications
 from plait.agent.switch.conntrack import Conntrack
@@ -86,11 +84,10 @@ class Driver:
 
     PacketServices  answer packets that the switch hands to FlowProgramming
     Ask             reads single endpoints when packets wait for them, in networks that are marked so
-    Floods          throttles ports that send the agent too much
     Presence        keeps the host alive in the store, and shows the state of each part in `plait status`
     Machine         does all that takes more than OVSDB and OpenFlow
 
-    `machine` is called once `engine`, `store`, `presence`, `ask` and `floods` exist. `boot`: see
+    `machine` is called once `engine`, `store`, `presence` and `ask` exist. `boot`: see
     `RecalledView`. `tenure`: that of the controller that runs this driver.
     """
 
@@ -196,21 +193,17 @@ class Driver:
         )
 
     def _wire_packets(self) -> None:
-        """The packets that flows can't answer, and the throttling of ports that send too many."""
+        """The packets that flows can't answer."""
         engine, switch, config = self.engine, self.switch, self.config
         ask_first = self.ask.inquiries.ask_first
-        self.restraints = Restraints(engine)
-        self.floods = Floods(engine, self.restraints, config.flood_percent / 100)
         self.parts.add(
             PacketServices(engine, switch, query_interval_s=config.multicast_query_s, ask_first=ask_first),
             LinkPresence(engine, config.direct_link, switch.put_out),
             NumberedConnections(
                 engine, switch.put_out, switch.flows_with, is_wanted=bool(config.direct_link)
             ),
-            self.floods,
         )
         self.parts.punts.on_paused = self.ask.packets.hold
-        self.parts.punts.on_punt = self.floods.count
 
     def _wire_switch(self, access: SwitchAccess) -> None:
         """The switch's database and flows, and the connections that have to be flushed."""
@@ -275,7 +268,7 @@ class Driver:
         """The requests of observers (through the store), of commands (by socket) and of frontends."""
         observations = Observations(self.engine, self.store, self.switch)
         self.parts.punts.on_sample = observations.receive
-        self.inspection = Inspection(
+        inspection = Inspection(
             self.engine,
             self.switch,
             programming=self._programming,
@@ -284,7 +277,7 @@ class Driver:
             bridge=self.config.bridge,
             machine=self.machine,
         )
-        self.parts.add(observations, self.inspection)
+        self.parts.add(observations, inspection)
         self.site = Site(
             self.config,
             self.store,
@@ -401,5 +394,6 @@ class Driver:
     def _takes_offloads(self) -> bool:
         """Return whether the switch takes packets as endpoints on the same kernel leave them."""
         here = self.engine.view.get(LiveHost, self.config.host)
-        has_fast_path = self.machine.fast_path is not None and self.machine.fast_path.leads
-        return here is not None and (here.datapath != USERSPACE or has_fast_path)
+        return here is not None and (
+            here.datapath != USERSPACE or any(part.takes_offloads for part in self.parts)
+        )

@@ -11,16 +11,11 @@ from plait.agent.machine import Machine
 from plait.agent.metadata.guests import Guests
 from plait.agent.metadata.nova import Nova
 from plait.agent.metadata.server import MetadataServer
-from plait.agent.options.switch import FastPathMode
 from plait.agent.part import Part
 from plait.agent.report.small_mtus import SmallMtus
 from plait.agent.resolver import supervisor
 from plait.agent.resolver.options import settings_of, socket_of
-from plait.agent.shares.budgets import Budgets
-from plait.agent.shares.connections import ConnectionShares
-from plait.agent.shares.guards import Guards
 from plait.agent.switch.cached_flows import CachedFlows
-from plait.agent.switch.fast_path import FastPath
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.agent.switch.kernel_packets import KernelPackets
 from plait.agent.switch.own_address import OwnAddress
@@ -30,58 +25,25 @@ from plait.agent.wiring.driver import Driver
 from plait.dns.protocol import Report
 from plait.model.entities import Port
 from plait.model.mesh import Encryption
-from plait.net.fastpath.shares import Rates
 from plait.net.host_services import place_of
 from plait.net.notify import Notifier
-from plait.net.vswitch import PortIo
 
 
 def own_machine(driver: Driver, *, notifier: Notifier) -> Machine:
     """Return the machine that this process runs on, for the `driver` of its switch.
 
-    FastPath     lets established connections go past the switch, and forgets them when flows change
-    Guards       end floods of ports that have no fast path
     CachedFlows  flushes the userspace datapath's cache after changes
     HostUplink   provides egress through the host's own routes, and ingress at its addresses
     names, health checks and metadata live in the namespace of `HostServicesPlace`
     """
     engine, config, rundir = driver.engine, driver.config, str(driver.config.ovs_rundir)
-    budgets = Budgets(engine)
-    sockets = SwitchSockets(config.ovs_rundir, driver.appear_again)
-    fast_path = FastPath(
-        engine,
-        driver.switch,
-        sockets,
-        budgets,
-        reasons=driver.parts.switch_only,
-        is_wanted=config.fast_path is FastPathMode.AUTO and config.port_io is PortIo.PACKET,
-        place=f"{config.ovsdb} {config.bridge} {config.host}",
-        rundir=rundir,
-    )
-    rates = Rates(*config.first_packets_per_s)
     host_uplink = HostUplink(engine, config, on_addresses=driver.appear_again)
     parts = [
         Readiness(engine, notifier),
-        fast_path,  # Before the guards, which use its programs.
-        Guards(
-            engine,
-            budgets,
-            rates,
-            fast_path=fast_path.junctions,
-            sockets=sockets,
-            on_state=driver.appear_again,
-        ),
         CachedFlows(rundir, driver.switch, driver.parts),
-        sockets,
+        SwitchSockets(config.ovs_rundir, driver.appear_again),
         KernelPackets(engine),
         host_uplink,
-        ConnectionShares(
-            engine,
-            driver.restraints,
-            rundir=rundir,
-            port_share=config.port_connections_percent / 100,
-            project_share=config.project_connections_percent / 100,
-        ),
         *_underlay_parts(driver),
     ]
     if config.self_checks:
@@ -98,8 +60,6 @@ def own_machine(driver: Driver, *, notifier: Notifier) -> Machine:
         parts=parts,
         rundir=rundir,
         services=services,
-        fast_path=fast_path,
-        budgets=budgets,
         host_uplink=host_uplink,
         names_report=lambda: Report() if names is None else names.report,
     )
@@ -117,7 +77,7 @@ def _underlay_parts(driver: Driver) -> Iterator[Part]:
 
 def _resolver(driver: Driver, namespace: str) -> supervisor.ResolverSupervisor:
     config = driver.config
-    names = supervisor.ResolverSupervisor(
+    return supervisor.ResolverSupervisor(
         driver.engine,
         namespace=namespace,
         socket=socket_of(config),
@@ -125,8 +85,6 @@ def _resolver(driver: Driver, namespace: str) -> supervisor.ResolverSupervisor:
         log_options=("--log-level", config.log_level, "--log-format", config.log_format),
         ask=driver.ask.names.answer,
     )
-    names.on_queries = driver.floods.count_queries
-    return names
 
 
 def _nova(driver: Driver) -> Nova | None:

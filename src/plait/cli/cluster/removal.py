@@ -2,7 +2,6 @@
 
 import asyncio
 import subprocess
-from pathlib import Path
 
 import click
 
@@ -10,14 +9,13 @@ from plait.agent.host_uplink import uplink
 from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError
 from plait.agent.resolver.options import socket_of
-from plait.agent.switch import wires
 from plait.cli.cluster import firewall
 from plait.frontends.host_networks import interface_of
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.mesh import Encryption
 from plait.net import links, mesh_way, namespaces
 from plait.net.appctl import AppctlError
-from plait.net.fastpath import junction
+from plait.net.fastpath import veth
 from plait.net.host_services import digest_of, place_of
 from plait.net.host_uplink import link
 from plait.net.mesh_guards import remove_switch_route
@@ -64,13 +62,13 @@ def leave_mesh(config: Config) -> None:
 def clear_switch(config: Config) -> None:
     """Remove the bridges and devices that Plait has created, and its other ports. Raises ClickException."""
     try:
-        wires.leave(Path(config.ovs_rundir))
-        junctions = list(filter(junction.is_end, _owned(config, "Interface")))
+        veth.remove_cutter(config.ovs_rundir)
+        ends = list(filter(veth.is_end, _owned(config, "Interface")))
         for table, command in (("Bridge", "del-br"), ("Interface", "del-port")):
             for name in _owned(config, table):
                 run(*_vsctl(config), "--if-exists", command, name)
         networks = (each if "/" in each else f"{DEFAULT_PROJECT}/{each}" for each in config.host_networks)
-        for device in (*junctions, *map(interface_of, networks)):
+        for device in (*ends, *map(interface_of, networks)):
             links.remove(device)
     except (NamespaceUnusable, OSError, subprocess.CalledProcessError) as error:
         raise click.ClickException(

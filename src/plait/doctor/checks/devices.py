@@ -14,7 +14,7 @@ from plait.doctor.facts import Facts, opened_database
 from plait.doctor.finding import Finding, Results, error, warning
 from plait.intent.errors import counted, some
 from plait.net import links
-from plait.net.fastpath import junction
+from plait.net.fastpath import veth
 from plait.net.host_services import place_of
 from plait.net.isolation import is_sealed, seal
 from plait.net.namespaces import NoSuchNamespace, inside
@@ -33,7 +33,7 @@ async def endpoints(facts: Facts) -> Results:
     on_bridge = facts.need_database().on_bridge(config.bridge)
     plugged = {each.name for each in on_bridge if each.port_id and each.is_device and each.is_attached}
     yield counted(len(plugged), "device")
-    fast = junction.existing(f"{config.ovsdb} {config.bridge} {config.host}")
+    fast = veth.existing(f"{config.ovsdb} {config.bridge} {config.host}")
     if is_userspace and (unsealed := sorted(each for each in plugged | fast if not is_sealed(each))):
         problem = f"the endpoints at {some('device', unsealed)} can reach this host's own programs"
         remedy = (

@@ -14,6 +14,7 @@ from plait.agent.wiring.driver import Driver
 from plait.features.metrics import catalogue
 from plait.features.metrics.exposition import Sample, histogram_samples, text
 from plait.features.metrics.switch import SwitchCounters
+from plait.features.port_limits.frames import Guards
 from plait.model.entities import LiveHost, Network, Port, PortState
 from plait.model.view.records import PeerPorts, PeerStates
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
@@ -38,14 +39,14 @@ class HostMetrics(Part):
 
     def __init__(self, driver: Driver) -> None:
         self._engine = driver.engine
-        self._status = driver.inspection.status
+        self._handlers = driver.parts.handlers
         self._statuses = driver.reporting.statuses
         self._presence = driver.presence
         self._durations = driver.store.durations
         self._switch = driver.switch
         self._gossip = driver.planes.inspect.get("gossip")
         self._rundir = driver.machine.rundir
-        self._budgets = driver.machine.budgets
+        self._frame_limits = [each.limits for each in driver.parts.of_type(Guards)]
         self._counters = SwitchCounters(driver.engine)
         self._alone = asyncio.Lock()
 
@@ -58,7 +59,7 @@ class HostMetrics(Part):
 
     async def samples(self) -> list[Sample]:
         """Collect all samples."""
-        status = await self._status({})
+        status: Any = await self._handlers["status"]({})
         samples = [
             catalogue.AGENT(1, self._engine.view.host, __version__),
             *(catalogue.COMPONENT_OK(state == "ok", name) for name, state in status["components"].items()),
@@ -71,8 +72,8 @@ class HostMetrics(Part):
             ),
             *(catalogue.HOSTS_UNHEARD(len(hosts), by) for by, hosts in (await self._unheard()).items()),
         ]
-        floods = {} if self._budgets is None else self._budgets.dropped_of_all()
-        samples += (catalogue.DROPPED(count, reason) for reason, count in floods.items())
+        for limits in self._frame_limits:
+            samples += (catalogue.DROPPED(count, reason) for reason, count in limits.dropped_of_all().items())
         for request, histogram in self._durations.items():
             samples += histogram_samples(histogram, catalogue.STORE_REQUESTS, request)
         with suppress(TimeoutError, SwitchUnavailable, SwitchRefused):

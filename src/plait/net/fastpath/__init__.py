@@ -9,7 +9,7 @@ entries         entries of their maps
 shares          the maps with endpoints' and projects' rate limits
 guard           the programs for rate limits alone, in either datapath
 introduction    a connection's SYN, rebuilt for the switch
-junction        the pair of devices between an endpoint's device and the switch
+veth            the pairs of devices between an endpoint's device and the switch, and the cutter
 
     container eth0 ==== device --from_endpoint--> fk... ==== fs... -- Open vSwitch
                           ^------------------to_endpoint------'

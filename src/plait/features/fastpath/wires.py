@@ -9,46 +9,33 @@ Rule 1: traffic that the fast path can't forward passes the switch, and `problem
 import socket
 from collections.abc import Callable, Mapping, Set
 from contextlib import suppress
-from pathlib import Path
 
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.switch.packet_sockets import SwitchSockets
 from plait.model.entities import LiveHost, Network
 from plait.model.view.records import DirectHere, Key
-from plait.net import links
-from plait.net.appctl import control_socket
-from plait.net.fastpath.libbpf import Direction, detach
 from plait.net.fastpath.programs import Programs
+from plait.net.fastpath.veth import ensure_cutter
 from plait.net.links import LinkUnusable
-from plait.net.netlink import device_mtu_bytes
-from plait.net.packet_sizes import set_joined
-from plait.net.packet_sockets import tune
 from plait.net.vswitch import Underlay
 
 log = structlog.get_logger("plait.fastpath")
-
-CUTTER, BEHIND_CUTTER = "fast-cut0", "fast-cut1"
-"""A pair of devices that brings packets back to the switch, in frames."""
-_ALIAS = "fast path of this host"
-_JOINED_BYTES = 60_000
-"""Frames that are joined again behind the cutter have to fit into a tunnel."""
 
 
 class Wires:
     """The wires of this host.
 
-    `on_filter` is called when a socket may lack its filter, and `on_changed` when learned entries may point
-    to a deleted device.
+    `on_changed` is called when learned entries may point to a deleted device.
     """
 
-    def __init__(
-        self, engine: Engine, *, on_filter: Callable[[], None], on_changed: Callable[[], None]
-    ) -> None:
+    def __init__(self, engine: Engine, sockets: SwitchSockets, *, on_changed: Callable[[], None]) -> None:
         self.problem = self._logged = ""
         self._filters: dict[str, int] = {}
         self._engine = engine
-        self._on_filter = on_filter
+        self._sockets = sockets
+        sockets.filters.append(self._socket_filters)
         self._on_changed = on_changed
         self._programs: Programs | None = None
         self._underlay: Underlay | None = None
@@ -63,7 +50,7 @@ class Wires:
         self._note_mtus()
         self._repeat()
 
-    def filters(self) -> dict[str, int]:
+    def _socket_filters(self) -> dict[str, int]:
         """Return the filters for the switch's sockets of these devices, and attach the devices' programs."""
         self._repeat()  # A device may have been recreated.
         return self._filters
@@ -77,7 +64,7 @@ class Wires:
         """Follow a wire that was recreated, or that the switch has opened again and made promiscuous."""
         if not self._filters.keys().isdisjoint(names):
             self._repeat()
-            self._on_filter()
+            self._sockets.check()
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if Key("host", self._engine.view.host) in dirty:
@@ -105,7 +92,7 @@ class Wires:
             wanted = (underlay, here.vxlan_port, dict(self._uplinks), indexes)
             if wanted == self._repeated:
                 return
-            programs.use_cutter(*_cutter(max(underlay.mtu_bytes, *self._uplinks.values(), 0)))
+            programs.use_cutter(*ensure_cutter(max(underlay.mtu_bytes, *self._uplinks.values(), 0)))
             devices = set()
             for device, mtu_bytes in self._uplinks.items():
                 programs.use_uplink(indexes[device], mtu_bytes)
@@ -117,7 +104,7 @@ class Wires:
             self._filters = dict.fromkeys(devices, programs.for_switch)
             self._repeated = wanted
             self._on_changed()
-            self._on_filter()
+            self._sockets.check()
         except (OSError, LinkUnusable) as error:
             self.problem = str(error)
         if self.problem != self._logged:
@@ -133,27 +120,3 @@ def _reason_against(underlay: Underlay) -> str:
     if len(underlay.links) != 1:
         return f"tunnels leave by {len(underlay.links)} devices that packet sockets read"
     return ""
-
-
-def leave(rundir: Path) -> None:
-    """Remove an earlier agent's programs from these devices. Raises OSError."""
-    if links.exists(CUTTER):
-        tune(control_socket(rundir))
-        for index, _ in socket.if_nameindex():
-            if detach(index, Direction.EGRESS):
-                detach(index, Direction.INGRESS)
-        links.remove(CUTTER)
-
-
-def _cutter(mtu_bytes: int) -> tuple[int, int]:
-    """Return the devices (indexes) that segment packets, and create them if needed. Raises as `links`."""
-    if not links.exists(CUTTER):
-        links.make_veth(CUTTER, BEHIND_CUTTER, alias=_ALIAS)
-        links.bring_up(BEHIND_CUTTER, _ALIAS)
-    for device in (CUTTER, BEHIND_CUTTER):
-        # Never lower: a starting agent knows its uplinks late, and each change of a link costs packets.
-        if device_mtu_bytes(device) < mtu_bytes:
-            links.set_mtu(device, mtu_bytes)
-    cutter, behind = socket.if_nametoindex(CUTTER), socket.if_nametoindex(BEHIND_CUTTER)
-    set_joined(behind, _JOINED_BYTES)
-    return cutter, behind

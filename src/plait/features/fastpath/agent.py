@@ -10,10 +10,8 @@ Rule 2: where the kernel has no such programs, all packets pass the switch, and 
 
 import asyncio
 import socket
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -21,23 +19,22 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.api.calls import Handler
-from plait.agent.engine import Engine
-from plait.agent.part import Part, SwitchOnly, Turn
-from plait.agent.shares.budgets import Budgets
-from plait.agent.switch.junctions import Junctions
-from plait.agent.switch.link import SwitchLink
-from plait.agent.switch.openings import Openings
-from plait.agent.switch.packet_sizes import PacketSizes
+from plait.agent.options.switch import FastPathMode
+from plait.agent.part import Addition, Part, Turn
 from plait.agent.switch.packet_sockets import SwitchSockets
-from plait.agent.switch.past_counters import decided_past
-from plait.agent.switch.wires import BEHIND_CUTTER, Wires, leave
+from plait.agent.wiring.driver import Driver
+from plait.features.fastpath.links import FastPathLinks
+from plait.features.fastpath.openings import Openings
+from plait.features.fastpath.packet_sizes import PacketSizes
+from plait.features.fastpath.rule_counters import count_decisions
+from plait.features.fastpath.wires import Wires
 from plait.model.entities import LiveHost
 from plait.net.appctl import AppctlError, appctl
-from plait.net.fastpath import junction
+from plait.net.fastpath import veth
 from plait.net.fastpath.programs import Programs, stop_left
 from plait.net.openflow import OpenFlowConnection
 from plait.net.stream import Unreachable
-from plait.net.vswitch import Underlay
+from plait.net.vswitch import PortIo, Underlay
 
 log = structlog.get_logger("plait.fastpath")
 
@@ -45,77 +42,71 @@ GRACE_MS = 10.0
 """How long flows keep forwarding while they are revalidated, after changes that removed nothing."""
 
 
+def parts(driver: Driver) -> Iterator[Part]:
+    """Yield the fast path, if the switch is on this machine."""
+    for sockets in driver.parts.of_type(SwitchSockets):
+        yield FastPath(driver, sockets)
+
+
 class FastPath(Part):
-    """The fast path of this host. `place`: see `Junctions`. `rundir`: the switch's run directory."""
+    """The fast path of this host."""
 
     turn = Turn.DATAPATH
 
-    def __init__(
-        self,
-        engine: Engine,
-        switch: SwitchLink,
-        sockets: SwitchSockets,
-        budgets: Budgets,
-        *,
-        reasons: Sequence[SwitchOnly],
-        is_wanted: bool,
-        place: str,
-        rundir: str,
-    ) -> None:
-        self.wires = Wires(engine, on_filter=sockets.check, on_changed=self._forget)
-        sockets.filters.append(self.wires.filters)
-        self.junctions = Junctions(
-            engine, budgets, place, reasons=reasons, on_gone=self._forget, on_links=self.wires.links_changed
-        )
-        self.openings = Openings(engine, BEHIND_CUTTER)
-        self.sizes = PacketSizes()
-        self.subparts = self.junctions, self.openings, self.sizes
+    def __init__(self, driver: Driver, sockets: SwitchSockets) -> None:
+        engine, config = driver.engine, driver.config
         self._engine = engine
-        self._place = place
-        self._is_wanted = is_wanted
-        self._rundir = rundir
-        self._switch = switch
+        self._place = f"{config.ovsdb} {config.bridge} {config.host}"
+        self._is_wanted = config.fast_path is FastPathMode.AUTO and config.port_io is PortIo.PACKET
+        self._rundir = config.ovs_rundir
+        self._switch = driver.switch
+        self.wires = Wires(engine, sockets, on_changed=self._forget)
+        self.links = FastPathLinks(
+            engine,
+            self._place,
+            driver.parts.switch_only,
+            on_gone=self._forget,
+            on_links=self.wires.links_changed,
+        )
+        self.openings = Openings(engine)
+        self.sizes = PacketSizes()
+        self.subparts = self.links, self.openings, self.sizes
         self._state = "off"
         self._confirmed = (0, 0)
         self._is_behind = True
         self._ignores_sequences = False
 
-    @property
-    def leads(self) -> bool:
-        """Whether new endpoints get a junction."""
-        return self.junctions.programs is not None and self._is_wanted
-
     # -- the switch
 
     def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
         """Load the programs if the switch is the userspace datapath, and repeat tunnels of this underlay."""
-        if self.junctions.programs is None:
+        if self.links.programs is None:
             self._stop_left()
             self._state = "off" if is_userspace else "off: the kernel forwards"
             if not is_userspace:
                 return
             try:
                 if not self._is_wanted:
-                    leave(Path(self._rundir))
-                    if not junction.existing(self._place):
+                    veth.remove_cutter(self._rundir)
+                    if not veth.existing(self._place):
                         return
-                self.junctions.use(Programs(), is_on=self._is_wanted)
+                self.links.use(Programs(), is_on=self._is_wanted)
             except OSError as error:
                 self._state = f"off: {error.strerror or error}"
                 log.warning("no fast path, all packets pass the switch", reason=self._state)
                 return
         self._state = "on" if self._is_wanted else "off"
-        if self._is_wanted and self.junctions.programs is not None:
-            self.wires.use(self.junctions.programs, underlay)
-            self.openings.use(self.junctions.programs)
-            self.sizes.use(self.junctions.programs)
+        if self._is_wanted and self.links.programs is not None:
+            self.takes_offloads = True
+            self.wires.use(self.links.programs, underlay)
+            self.openings.programs = self.sizes.programs = self.links.programs
 
     def use_uplinks(self, devices: Mapping[str, int]) -> None:
         self.wires.use_uplinks(devices)
 
     def _stop_left(self) -> None:
         """Stop an earlier agent's programs: they know nothing of flows that change from now on."""
-        for device in junction.existing(self._place):
+        for device in veth.existing(self._place):
             with suppress(OSError, KeyError):
                 stop_left(socket.if_nametoindex(device))
                 return
@@ -131,7 +122,7 @@ class FastPath(Part):
             self._ignores_sequences = True
             self._forget()
         except (AppctlError, Unreachable) as error:
-            if self.junctions.programs is not None:
+            if self.links.programs is not None:
                 self._state = f"off: the switch checks sequence numbers ({error})"
                 log.warning("no fast path, all packets pass the switch", reason=str(error))
 
@@ -161,17 +152,17 @@ class FastPath(Part):
         self._is_behind = False
         self._forget()
         if not self._engine.behind and not self._engine.switch.pending:
-            self.junctions.flows_settled()
+            self.links.flows_settled()
 
     def connections_deleted(self) -> None:
         """Forget the connections that were deleted from conntrack."""
         self._forget(grace_ms=0)
 
     def _forget(self, *, grace_ms: float = GRACE_MS) -> None:
-        if self.junctions.programs is not None:
+        if self.links.programs is not None:
             learns = self._ignores_sequences and not self._is_behind
             with _logged():
-                self.junctions.programs.forget(learns=learns, grace_ms=grace_ms if learns else 0)
+                self.links.programs.forget(learns=learns, grace_ms=grace_ms if learns else 0)
                 self.openings.flows_changed()
 
     # -- reporting
@@ -180,28 +171,33 @@ class FastPath(Part):
         return replace(here, fast_path=self.state)
 
     def handlers(self) -> Mapping[str, Handler]:
-        return {"fast_path": self.ways}
+        return {"fast_path": self._list_flows}
 
-    @property
-    def report(self) -> dict[str, Any]:
-        """Return the state, and the packet counts by outcome."""
-        programs = self.junctions.programs
-        return {"state": self.state, **({} if programs is None else programs.counts)}
+    def additions(self) -> Mapping[str, Addition]:
+        return {"status": self._add_state, "rule_counters": self._add_rules, "drop_counters": self._add_port}
 
-    async def rules(self) -> tuple[Counter[str], Counter[str]]:
-        """Return packets that went past the switch, and their bytes, by the rules that decided on them."""
-        programs = self.junctions.programs
-        if programs is None:
-            return Counter(), Counter()
-        kinds = await asyncio.to_thread(lambda: list(programs.kinds()))
-        return await decided_past(self._engine, kinds, self.junctions.ports)
+    async def _add_state(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
+        """Add the state, and the packet counts by outcome."""
+        programs = self.links.programs
+        answer["fast_path"] = {"state": self.state, **({} if programs is None else programs.counts)}
 
-    async def ways(self, request: dict[str, Any]) -> dict[str, Any]:
+    async def _add_rules(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
+        """Add the packets that went past the switch to the rules that decided on them."""
+        if (programs := self.links.programs) is not None:
+            kinds = await asyncio.to_thread(lambda: list(programs.kinds()))
+            await count_decisions(self._engine, kinds, self.links.ports, answer["rules"])
+
+    async def _add_port(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
+        """Add the packets that a port of this host has sent and received past the switch."""
+        if answer["dropped"] is not None:
+            answer["past_switch"] = self.links.counters(request["port"])
+
+    async def _list_flows(self, request: dict[str, Any]) -> dict[str, Any]:
         """Answer a call: the flows that go past the switch, and the ports (ids) that they join.
 
         `packet_bytes`: the most that their sender may put into one packet, if it is here.
         """
-        programs, ports = self.junctions.programs, self.junctions.ports
+        programs, ports = self.links.programs, self.links.ports
         ways = [
             msgspec.to_builtins(way)
             | {

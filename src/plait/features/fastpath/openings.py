@@ -18,6 +18,7 @@ from plait.agent.part import Part
 from plait.model.policy import Action, Group, Rule
 from plait.model.view.records import Key, Observed
 from plait.net.fastpath.programs import Programs
+from plait.net.fastpath.veth import BEHIND_CUTTER
 from plait.tasks import wait_at_most
 
 TICK_S = 0.25
@@ -28,19 +29,14 @@ _HOLDS_S = 8 * TICK_S
 
 
 class Openings(Part):
-    """Packets that are sent to `device` reach the programs; see `Programs.opened`."""
+    """Begins when `programs` is set. Packets sent behind the cutter reach them; see `Programs.opened`."""
 
-    def __init__(self, engine: Engine, device: str) -> None:
+    def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._device = device
-        self._programs: Programs | None = None
+        self.programs: Programs | None = None
         self._hindering: set[str] = set()
         self._have_changed = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
-
-    def use(self, programs: Programs) -> None:
-        """Begin; the device is there."""
-        self._programs = programs
 
     def flows_changed(self) -> None:
         """Introduce all at once."""
@@ -67,14 +63,14 @@ class Openings(Part):
                 await wait_at_most(self._have_changed, TICK_S)
                 lasts_s = 0 if self._have_changed.is_set() else LASTS_S
                 self._have_changed.clear()
-                if self._programs is not None:
-                    self._programs.let_open(0 if self._hindering else _HOLDS_S)
-                    if self._programs.has_openings:
-                        await asyncio.to_thread(self._introduce, self._programs, lasts_s)
+                if self.programs is not None:
+                    self.programs.let_open(0 if self._hindering else _HOLDS_S)
+                    if self.programs.has_openings:
+                        await asyncio.to_thread(self._introduce, self.programs, lasts_s)
         finally:
-            if self._programs is not None:
-                self._programs.let_open(0)
-                self._introduce(self._programs, 0)
+            if self.programs is not None:
+                self.programs.let_open(0)
+                self._introduce(self.programs, 0)
 
     def _introduce(self, programs: Programs, lasts_s: float) -> None:
         """Send the SYNs of connections that have lasted for so long through the switch."""
@@ -85,7 +81,7 @@ class Openings(Part):
             with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as out:
                 for mark, frame in due:
                     out.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark.to_bytes(4, sys.byteorder))
-                    out.sendto(frame, (self._device, 0))
+                    out.sendto(frame, (BEHIND_CUTTER, 0))
 
 
 def _judges_each(group: Group) -> bool:

@@ -25,30 +25,26 @@ CALM_S = 2.0
 
 
 class PacketSizes(Part):
-    """The bytes that endpoints may put into one packet."""
+    """The bytes that endpoints may put into one packet. It begins when `programs` is set."""
 
     def __init__(self) -> None:
         self._limits: dict[int, int] = {}
         """By the index of their device; only of endpoints that have sent bulk past the switch."""
-        self._programs: Programs | None = None
+        self.programs: Programs | None = None
 
     def limit(self, device: int) -> int:
         """Return the limit of the endpoint with this device."""
         return self._limits.get(device, USUAL_BYTES)
 
-    def use(self, programs: Programs) -> None:
-        """Begin."""
-        self._programs = programs
-
     async def run(self) -> None:
         """Run for ever."""
         while True:
             await asyncio.sleep(TICK_S)
-            if self._programs is None:
+            if self.programs is None:
                 continue
             wanted = {
                 device: LARGE_BYTES if near_s > away_s + CALM_S else USUAL_BYTES
-                for device, near_s, away_s in self._programs.bulk()
+                for device, near_s, away_s in self.programs.bulk()
             }
             changed = wanted.items() - self._limits.items()
             self._limits = wanted

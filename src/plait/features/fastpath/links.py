@@ -1,10 +1,10 @@
-"""Junctions: the veth pairs that connect endpoints to the switch with a fast path; see net/fastpath.
+"""Fast path links: the veth pairs that connect endpoints to the switch with a fast path; see net/fastpath.
 
-    a port is plugged in --> its device gets a junction, and the switch the junction's end
-    the device comes or goes --> so does the junction
+    a port is plugged in --> its device gets a link, and the switch the link's end
+    the device comes or goes --> so does the link
 
-Rule 1: the switch sees a junction come and go as it would see the device.
-Rule 2: an endpoint that has a junction keeps it, regardless of the current options: its packets may be larger
+Rule 1: the switch sees a link come and go as it would see the device.
+Rule 2: an endpoint that has a link keeps it, regardless of the current options: its packets may be larger
 than the switch could take.
 Rule 3: a port learns nothing while a part has a reason against it (`SwitchOnly`).
 """
@@ -20,7 +20,6 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part, SwitchOnly
-from plait.agent.shares.budgets import Budgets
 from plait.apps.qos import dscp, is_limited
 from plait.model import qos
 from plait.model.entities import Network, Port
@@ -31,9 +30,9 @@ from plait.model.view.metering import FLOATING
 from plait.model.view.records import Key, Uplinks
 from plait.model.view.view import View
 from plait.net import links
-from plait.net.fastpath import junction
-from plait.net.fastpath.junction import Indexes, Junction
+from plait.net.fastpath import veth
 from plait.net.fastpath.programs import Programs
+from plait.net.fastpath.veth import FastPathLink, Indexes
 from plait.net.links import LinkState, LinkUnusable
 from plait.net.threads import to_its_end
 from plait.net.vswitch import PlugRequest, PortIo
@@ -56,12 +55,12 @@ def _is_in_chain(view: View, port: Port) -> bool:
     return bool(is_steered or view.members("steps of port", port.id))
 
 
-class Junctions(Part):
-    """The junctions of this host's ports: none until there are programs.
+class FastPathLinks(Part):
+    """The links of this host's ports: none until there are programs.
 
-    `place` names this agent among those of the machine; `on_gone` is called after a junction was removed.
+    `place` names this agent among those of the machine; `on_gone` is called after a link was removed.
     `on_links` gets the names of all devices of this host that came, changed or went. `reasons`: those of all
-    parts.
+    parts. `on_device` gets a port (id) and the index of its own device, or None when the link is removed.
     """
 
     switch_only = (
@@ -72,10 +71,9 @@ class Junctions(Part):
     def __init__(
         self,
         engine: Engine,
-        budgets: Budgets,
         place: str,
-        *,
         reasons: Sequence[SwitchOnly],
+        *,
         on_gone: Callable[[], None],
         on_links: Callable[[Set[str]], None],
     ) -> None:
@@ -83,7 +81,7 @@ class Junctions(Part):
         self._is_on = False
         self._has_programs = asyncio.Event()
         self._engine = engine
-        self._budgets = budgets
+        self.on_device: Callable[[str, int | None], None] = lambda port, device: None
         self._place = place
         self._on_gone = on_gone
         self._on_links = on_links
@@ -91,7 +89,7 @@ class Junctions(Part):
         self._indexes: dict[str, Indexes] = {}
         self._mtus: dict[str, int] = {}
         self._unclaimed: set[str] = set()
-        """Devices with a junction of an earlier agent whose ports were not plugged in again yet."""
+        """Devices with a link of an earlier agent whose ports were not plugged in again yet."""
         self._reasons = reasons
         self._held_back: set[str] = set()
         """Ports with a reason that `outlasts_view`, since the flows have last settled."""
@@ -105,17 +103,14 @@ class Junctions(Part):
         They replace those of an earlier agent at once, which would keep forwarding by outdated flows.
         """
         self.programs, self._is_on = programs, is_on
-        self._unclaimed = junction.existing(self._place)
+        self._unclaimed = veth.existing(self._place)
         has_inherited = False
         for device in self._unclaimed:
             with suppress(OSError):  # Without its device, it is removed when the view is complete.
-                indexes = self._junction(device).make()
+                indexes = FastPathLink(self._place, device).make()
                 has_inherited = has_inherited or programs.inherit(indexes.device)
                 programs.lead(*indexes)
         self._has_programs.set()
-
-    def _junction(self, device: str) -> Junction:
-        return Junction(self._place, device)
 
     @property
     def ports(self) -> Mapping[int, str]:
@@ -127,16 +122,12 @@ class Junctions(Part):
         indexes = self._indexes.get(self._devices.get(port, ""))
         return None if self.programs is None or indexes is None else self.programs.counters(indexes.device)
 
-    def devices_of(self, port: Port) -> tuple[str | None, ...]:
-        """Return the devices by which the switch may have a port: its own, and the end of its junction."""
-        return port.device, *(() if port.device is None else (self._junction(port.device).to_switch,))
+    def devices_for(self, device: str) -> Iterable[str]:
+        return (FastPathLink(self._place, device).to_switch,)
 
-    async def lead(self, request: PlugRequest, attached: str | None) -> PlugRequest:
-        """Return the request with the device that the switch is to have; `attached`: that which it has.
-
-        Raises LinkUnusable, OSError.
-        """
-        device, end = request.device, self._junction(request.device).to_switch
+    async def replace_device(self, request: PlugRequest, attached: str | None) -> PlugRequest:
+        """Put the end of a link in the place of the port's own device."""
+        device, end = request.device, FastPathLink(self._place, request.device).to_switch
         if self.programs is None:
             # An earlier agent's programs keep running on their devices.
             return replace(request, device=end) if attached == end else request
@@ -144,25 +135,25 @@ class Junctions(Part):
             return request
         async with self._alone:
             state = await to_its_end(partial(links.state, device))
-            if state is None or state.kind not in junction.KINDS:
+            if state is None or state.kind not in veth.KINDS:
                 return request
             if request.mtu_bytes is not None:
                 self._mtus[device] = request.mtu_bytes
                 await to_its_end(partial(links.set_mtu, device, request.mtu_bytes))
-            # First: if the device is gone meanwhile, so is the junction when the port is unplugged.
+            # First: if the device is gone meanwhile, so is the link when the port is unplugged.
             self._devices[request.port_id] = device
             self._unclaimed.discard(device)
             await self._join(self.programs, device, state)
         self._set_learning(request.port_id)
         return replace(request, device=end)
 
-    async def part(self, ports: Iterable[str]) -> None:
-        """Remove the junctions of ports that were unplugged."""
+    async def unplugged(self, ports: Iterable[str]) -> None:
+        """Remove the links of ports that were unplugged."""
         async with self._alone:
             for port in ports:
                 if (device := self._devices.pop(port, None)) is None:
                     continue
-                self._budgets.release(port)
+                self.on_device(port, None)
                 if device not in self._devices.values():
                     self._mtus.pop(device, None)
                     await self._remove(device)
@@ -175,12 +166,12 @@ class Junctions(Part):
             try:
                 with links.subscribe() as changes:
                     await self._clean_up()
-                    self._engine.faults.clear("junctions")
+                    self._engine.faults.clear("fast path links")
                     await self._follow_all(changes)
             except OSError as error:
                 log.warning("devices can't be followed, trying again", reason=str(error))
                 self._engine.faults.set(
-                    "junctions", f"devices can't be followed ({error}): restart the agent"
+                    "fast path links", f"devices can't be followed ({error}): restart the agent"
                 )
 
     async def _follow_all(self, changes: socket.socket) -> None:
@@ -215,7 +206,7 @@ class Junctions(Part):
             loop.remove_reader(changes)
 
     async def _clean_up(self) -> None:
-        """Remove junctions that an earlier agent left of ports that are gone."""
+        """Remove links that an earlier agent left of ports that are gone."""
         async with self._alone:
             for device in self._unclaimed - {port.device for port in self._engine.view.all(Port)}:
                 self._unclaimed.discard(device)
@@ -223,7 +214,7 @@ class Junctions(Part):
 
     async def _follow(self, device: str, state: LinkState | None) -> None:
         known = self._indexes.get(device)
-        self._engine.faults.clear(f"junction {device}")
+        self._engine.faults.clear(f"fast path link {device}")
         try:
             if known is not None and (state is None or known.device != state.index):
                 await self._remove(device)
@@ -239,12 +230,12 @@ class Junctions(Part):
             log.warning("device can't be led to the switch", device=device, reason=str(error))
             if links.exists(device):
                 text = f"device {device} can't be connected to the switch ({error}): restart its endpoint"
-                self._engine.faults.set(f"junction {device}", text)
+                self._engine.faults.set(f"fast path link {device}", text)
 
     async def _join(self, programs: Programs, device: str, state: LinkState) -> None:
-        """Create the junction to match the device, or correct an existing one."""
+        """Create the link to match the device, or correct an existing one."""
         if device not in self._indexes:
-            indexes = await to_its_end(self._junction(device).make)
+            indexes = await to_its_end(FastPathLink(self._place, device).make)
             programs.lead(*indexes)
             self._indexes[device] = indexes
         programs.change_port(*self._indexes[device], is_near=not state.leads_away)
@@ -253,8 +244,8 @@ class Junctions(Part):
         if (known := self._indexes.pop(device, None)) is not None and self.programs is not None:
             self.programs.part(known.device, known.inner)
         for port in (id for id, each in self._devices.items() if each == device):
-            self._budgets.release(port)
-        await to_its_end(self._junction(device).remove)
+            self.on_device(port, None)
+        await to_its_end(FastPathLink(self._place, device).remove)
 
     # -- learning
 
@@ -283,7 +274,7 @@ class Junctions(Part):
             self._held_back.add(id)
         if self.programs is None or indexes is None or network is None:
             return
-        self._budgets.bound(id, indexes.device)
+        self.on_device(id, indexes.device)
         is_free = endpoint is not None and not reasons and id not in self._held_back
         mark = None if endpoint is None else dscp(Lens(view), endpoint)
         segment = (view.get(Uplinks, "") or Uplinks()).segment(network)

@@ -6,7 +6,6 @@ Kinds are connections from and to the same ends and port. They count for the rul
 """
 
 import asyncio
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address
 
@@ -29,19 +28,18 @@ _Entrance = tuple[int, int, int]
 """An OpenFlow port, the MAC of the sender and a VNI."""
 
 
-async def decided_past(
-    engine: Engine, kinds: Kinds, devices: Mapping[int, str]
-) -> tuple[Counter[str], Counter[str]]:
-    """Return packets and bytes by rule (ids). `devices`: ports (ids) by the index of their device."""
+async def count_decisions(
+    engine: Engine, kinds: Kinds, devices: Mapping[int, str], counters: Mapping[str, dict[str, int]]
+) -> None:
+    """Add packets and bytes to the `counters` of rules (ids). `devices`: ports (ids) by device index."""
     traced = [
         (entrance, flow, mac, total)
         for flow, mac, total in kinds
         if total.packets
         for entrance in _entrances(engine, flow, devices)
     ]
-    packets, sizes = Counter[str](), Counter[str]()
     if not traced:
-        return packets, sizes
+        return
     compiler = engine.compiler
     rules = {key: entry.owner.id for key, entry in compiler.flows.items() if entry.owner.kind == "rule"}
     tunnels = {port for port, _, vni in (each[0] for each in traced) if vni}
@@ -62,11 +60,11 @@ async def decided_past(
             except NotSimulated:
                 continue
             for id in {rules[step.flow.key] for step in steps if step.flow and step.flow.key in rules}:
-                packets[id] += total.packets
-                sizes[id] += total.size
+                if id in counters:
+                    counters[id]["packets"] += total.packets
+                    counters[id]["bytes"] += total.size
 
     await asyncio.to_thread(count)
-    return packets, sizes
 
 
 def _entrances(engine: Engine, flow: entries.Flow, devices: Mapping[int, str]) -> Iterator[_Entrance]:

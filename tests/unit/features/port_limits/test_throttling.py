@@ -1,19 +1,24 @@
-"""Which ports are restrained, with which flows and meters, and for how long."""
+"""Which ports are exceeded_limits, with which flows and meters, and for how long."""
 
 import pytest
 
 from plait.agent.engine import Engine
 from plait.agent.last_view import from_disk, to_disk
-from plait.agent.shares.floods import RESTRAINED_S, WINDOW_S, Floods
-from plait.agent.shares.restraints import Restraints, restrained
 from plait.compile import compile_all
 from plait.dns.limits import Limits
+from plait.features.port_limits.fairness import Tenant, crowded
+from plait.features.port_limits.throttling import (
+    THROTTLED_S,
+    WINDOW_S,
+    Floods,
+    ThrottledPorts,
+    exceeded_limits,
+)
 from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.punt import NAMES_METER, POOL_OF, Punt
 from plait.model.entities import FixedAddress, Network, Port
 from plait.model.view.records import Attachment, Change, HostServices, Restraint
-from plait.protocols.shares import Tenant, crowded
 from plait.wire.openflow.actions import meter
 
 A, B, C = Tenant("a", "red"), Tenant("b", "red"), Tenant("c", "blue")
@@ -65,8 +70,8 @@ class Host:
             changes += Change(Port, id, port), Change(Attachment, id, Attachment(id, ofport))
         self.engine.change(changes)
         self.engine.open_gate()
-        self.restraints = Restraints(self.engine)
-        self.floods = Floods(self.engine, self.restraints, share, lambda: self.now)
+        self.throttled = ThrottledPorts(self.engine)
+        self.floods = Floods(self.engine, self.throttled, share, lambda: self.now)
 
     def send(self, reason: Punt, ofport: int, packets: int) -> None:
         for _ in range(packets):
@@ -87,12 +92,12 @@ def test_only_the_port_that_fills_a_meter_gets_its_own_and_only_for_a_while(reas
     host.send(reason, OFPORTS[C], 4)
     host.send(reason, OFPORTS[A], pool.packets_per_s)
     assert host.rates == {"a": [pool.packets_per_s // 2]}
-    assert restrained(host.engine.view) == {"a": [pool.reason.name.lower()]}
+    assert exceeded_limits(host.engine.view) == {"a": [pool.reason.name.lower()]}
     (added,) = compiler.flows.keys() - flows
     check(Flow(added, compiler.flows[added].instructions))
     assert len(compiler.meters) == len(meters) + 1
     assert compiler.flows == compile_all(host.engine.view).flows
-    host.now = RESTRAINED_S
+    host.now = THROTTLED_S
     host.floods.expire()
     assert (set(compiler.flows), set(compiler.meters)) == (flows, meters)
 
@@ -166,25 +171,25 @@ def test_a_crowded_port_has_flows_that_drop_and_keeps_its_meters() -> None:
     host.send(Punt.DHCP, OFPORTS[A], 1000)
     flows = host.engine.compiler.flows
     before = set(flows)
-    host.restraints.close({"a"})
-    assert restrained(host.engine.view) == {"a": ["connections", "dhcp"]}
+    host.throttled.close({"a"})
+    assert exceeded_limits(host.engine.view) == {"a": ["connections", "dhcp"]}
     for key in flows.keys() - before:
         check(Flow(key, flows[key].instructions))
     assert [flows[key].instructions for key in flows.keys() - before] == [b""] * 4
-    host.restraints.close(set())
+    host.throttled.close(set())
     assert set(flows) == before
 
 
 def test_the_next_agent_keeps_restraints_until_it_has_judged_them_itself() -> None:
     first, host = Host(), Host()
     first.send(Punt.DHCP, OFPORTS[A], 1000)
-    first.restraints.close({"b"})
+    first.throttled.close({"b"})
     saved = to_disk(Change(Restraint, each.port, each) for each in first.engine.view.all(Restraint))
     host.engine.change(from_disk({key: value or b"" for key, value in saved}))
-    restraints = Restraints(host.engine)
-    restraints.slow_down({})
+    throttled = ThrottledPorts(host.engine)
+    throttled.slow_down({})
     assert host.engine.compiler.flows == first.engine.compiler.flows
-    restraints.slow_down({("c", Punt.DHCP): (1, 1)})
+    throttled.slow_down({("c", Punt.DHCP): (1, 1)})
     assert len(host.engine.compiler.meters) == len(first.engine.compiler.meters) + 1
-    restraints.forget_recalled()
-    assert restrained(host.engine.view) == {"b": ["connections"], "c": ["dhcp"]}
+    throttled.forget_recalled()
+    assert exceeded_limits(host.engine.view) == {"b": ["connections"], "c": ["dhcp"]}

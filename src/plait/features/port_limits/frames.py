@@ -1,4 +1,4 @@
-"""Ports without the fast path are rate-limited by an eBPF guard on their device; see net/fastpath/guard.py.
+"""Rate limits of ports' frames, by the fast path's programs or else by a guard; see net/fastpath/guard.py.
 
     the switch has a port's device --> the device gets the guard, and the port its limits
     the device is recreated        --> the same, because the kernel's datapath takes it without a notification
@@ -6,33 +6,113 @@
 
 Rule 1: no port waits for its guard, and one that can't have it works without; `state` has the reason.
 Rule 2: with a rate of 0 no guard is loaded, and an earlier agent's is removed.
+Rule 3: the frames of subports count against their parent, whose device they share.
+Rule 4: a function of a chain has no limit, because it forwards the frames of others.
 """
 
 import asyncio
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import structlog
 from msgspec.structs import replace
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part, Turn
-from plait.agent.shares.budgets import Budgets
-from plait.agent.switch.junctions import Junctions
+from plait.agent.part import Addition, Part, Turn
 from plait.agent.switch.packet_sockets import SwitchSockets
-from plait.model.entities import LiveHost
+from plait.agent.wiring.driver import Driver
+from plait.features.fastpath.links import FastPathLinks
+from plait.model.entities import LiveHost, Port
+from plait.model.view.records import Key, ResolvedEndpoint
 from plait.net import links
-from plait.net.fastpath import guard, junction
+from plait.net.fastpath import guard, veth
 from plait.net.fastpath.guard import LEASE_S, Guard
-from plait.net.fastpath.shares import Rates
+from plait.net.fastpath.shares import Rates, Shares
 from plait.net.threads import to_its_end
 from plait.net.vswitch import Underlay
 from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.shares")
+
+_ANY_SOURCE, _LINK_LOCAL = "::/0", "fe80::/64"
+_OF_PORTS = "station", "port", "subports", "steps of port"
+
+
+class FrameLimits:
+    """Keeps the limits in step with the view: each port's project and allowed source addresses.
+
+    They are inactive until `shares` is set. Devices are indexes.
+    """
+
+    def __init__(self, engine: Engine) -> None:
+        self.shares: Shares | None = None
+        self._view = engine.view
+        self._faults = engine.faults
+        self._devices: dict[str, int] = {}
+        self._running: set[str] = set()
+        engine.on_dirty(self._on_dirty)
+
+    def expect_running(self, port: str) -> None:
+        """Note a port that was plugged in before this agent started, and may have flows."""
+        self._running.add(port)
+
+    def use_device(self, port: str, device: int | None) -> None:
+        """Limit the frames that come from a port's own device; None: it has left its device."""
+        if self._devices.get(port) == device:
+            return
+        former = self._devices.pop(port, None)
+        if self.shares is not None and former is not None and former not in self._devices.values():
+            self.shares.release(former)
+        if device is not None:
+            self._devices[port] = device
+            self._follow(port)
+
+    async def add_drops(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
+        """Add a port's frames that exceeded its limits, for each reason that has any."""
+        if self.shares is not None and answer["dropped"] is not None and request["port"] in self._devices:
+            dropped = self.shares.dropped(self._devices[request["port"]])
+            answer["dropped"] |= {reason: count for reason, count in dropped.items() if count}
+
+    def dropped_of_all(self) -> dict[str, int]:
+        """Return the frames of all ports that exceeded their limits, by reason."""
+        return {} if self.shares is None else self.shares.dropped_of_all()
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        ports = (self._view.get(Port, id) for kind, id in dirty if kind in _OF_PORTS) if self._devices else ()
+        for id in {port.parent or port.id for port in ports if port is not None} & self._devices.keys():
+            self._follow(id)
+
+    def _follow(self, id: str) -> None:
+        view, device = self._view, self._devices[id]
+        port = view.get(Port, id)
+        if self.shares is None or port is None or view.endpoint(id) is None:
+            return
+        senders = id, *view.members("subports", id)
+        if any(view.members("steps of port", each) for each in senders):
+            self.shares.release(device)
+            return
+        endpoints = (endpoint for endpoint in map(view.endpoint, senders) if endpoint is not None)
+        prefixes = (prefix for endpoint in endpoints for prefix in _sources(endpoint))
+        try:
+            self.shares.bound(device, prefixes, port.project, is_running=id in self._running)
+            self._faults.clear("budgets")
+        except OSError as error:
+            log.warning("the frames of a port have no bound", port=id, reason=str(error))
+            text = f"port {port.name!r} has no limit for floods ({error}): restart the agent"
+            self._faults.set("budgets", text, is_warning=True)
+            self.shares.release(device)
+        self._running.discard(id)
+
+
+def _sources(endpoint: ResolvedEndpoint) -> Iterator[str]:
+    """Yield the prefixes that port security lets a port send from."""
+    if endpoint.security:
+        yield from (*endpoint.ips, *(prefix for prefix, _ in endpoint.pairs), _LINK_LOCAL)
+    else:
+        yield _ANY_SOURCE
 
 
 class _Guarded(NamedTuple):
@@ -41,27 +121,19 @@ class _Guarded(NamedTuple):
 
 
 class Guards(Part):
-    """The guards of this host. `on_state` is called when their state in the host's record has changed."""
+    """The guards of the ports without a fast path link, and the `limits` of all ports."""
 
     turn = Turn.DATAPATH
 
-    def __init__(
-        self,
-        engine: Engine,
-        budgets: Budgets,
-        rates: Rates,
-        *,
-        fast_path: Junctions,
-        sockets: SwitchSockets,
-        on_state: Callable[[], None],
-    ) -> None:
-        self._engine = engine
-        self._budgets = budgets
-        self._rates = rates
-        self._on_state = on_state
+    def __init__(self, driver: Driver, fast_path: FastPathLinks) -> None:
+        self._driver = driver
+        self._engine = driver.engine
+        self.limits = FrameLimits(driver.engine)
+        self._rates = Rates(*driver.config.first_packets_per_s)
         self._fast_path = fast_path
-        self._sockets = sockets
-        sockets.filters.append(self._filters)
+        fast_path.on_device = self.limits.use_device
+        (self._sockets,) = driver.parts.of_type(SwitchSockets)
+        self._sockets.filters.append(self._filters)
         self._guard: Guard | None = None
         self._is_kernel = False
         self._state = ""
@@ -86,11 +158,11 @@ class Guards(Part):
             self._state = f"off: eBPF can't be loaded ({error.strerror or error})"
             log.warning("frames have no budgets, so a flood can slow other ports", reason=self._state)
             return
-        self._state, self._guard, self._budgets.shares = "on", loaded, loaded.shares
+        self._state, self._guard, self.limits.shares = "on", loaded, loaded.shares
 
     def use_ports(self, devices: Mapping[str, str | None]) -> None:
         for port in () if self._engine.gate.is_open else devices:
-            self._budgets.expect_running(port)
+            self.limits.expect_running(port)
         self._changed |= devices
         self._woken.set()
 
@@ -104,6 +176,9 @@ class Guards(Part):
             problem = f"on, but not at ports without the fast path: {self._sockets.problem}"
             return replace(here, budgets=problem)
         return replace(here, budgets=self.state)
+
+    def additions(self) -> Mapping[str, Addition]:
+        return {"drop_counters": self.limits.add_drops}
 
     def _filters(self) -> dict[str, int]:
         """Return the program that the userspace datapath's socket of each device needs."""
@@ -150,15 +225,15 @@ class Guards(Part):
             self._problems.pop(port, None)
             known = self._guarded.get(port)
             if known is not None and known.device != changed[port]:
-                self._budgets.release(port)
+                self.limits.use_device(port, None)
                 await to_its_end(partial(_remove, self._guarded.pop(port).ifindex))
         for port, device in changed.items():
-            if device is not None and not junction.is_end(device):
+            if device is not None and not veth.is_end(device):
                 await self._attach(port, device)
         if changed:
             self._sockets.check()
         if self.state != before:
-            self._on_state()
+            self._driver.appear_again()
 
     async def _attach(self, port: str, device: str) -> None:
         try:
@@ -171,12 +246,12 @@ class Guards(Part):
             return
         if index is not None:
             self._guarded[port] = _Guarded(device, index)
-            self._budgets.bound(port, index)
+            self.limits.use_device(port, index)
 
     def _set_up(self, device: str) -> int | None:
         """Return the index of a device that has the guard now. Blocks; raises OSError."""
         state = links.state(device)
-        if state is None or state.kind not in junction.KINDS:
+        if state is None or state.kind not in veth.KINDS:
             return None
         if self._guard is None:
             _remove(state.index)

@@ -18,9 +18,11 @@ from time import monotonic
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.options.config import Config
 from plait.agent.part import Part
-from plait.agent.shares.restraints import Restraints, tenant_at
 from plait.agent.switch.conntrack import conntrack_room
+from plait.features.port_limits.fairness import OPENS_AGAIN, crowded
+from plait.features.port_limits.throttling import ThrottledPorts, tenant_at
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost
 from plait.model.view.records import Attachment
@@ -28,7 +30,6 @@ from plait.net import conntrack
 from plait.net.appctl import AppctlError, appctl
 from plait.net.stream import Unreachable
 from plait.net.vswitch.types import USERSPACE
-from plait.protocols.shares import OPENS_AGAIN, crowded
 
 log = structlog.get_logger("plait.shares")
 
@@ -43,18 +44,16 @@ _NEVER_REACHED = 0xFFFFFFFF
 _ZONE = re.compile(r"zone=(\d+),limit=\d+,count=(\d+)")
 
 
-class ConnectionShares(Part):
-    """`rundir` is the switch's run directory. For the limits, see `plait.protocols.shares.crowded`."""
+class ConnectionLimits(Part):
+    """Reads the connection tracker, and closes the ports that `fairness.crowded` names."""
 
-    def __init__(
-        self, engine: Engine, restraints: Restraints, *, rundir: str, port_share: float, project_share: float
-    ) -> None:
+    def __init__(self, engine: Engine, throttled: ThrottledPorts, config: Config) -> None:
         self._engine = engine
-        self._restraints = restraints
-        self._rundir = rundir
-        self._port_share = port_share
-        self._project_share = project_share
-        self._smallest_share = min(port_share, project_share)
+        self._throttled = throttled
+        self._rundir = str(config.ovs_rundir)
+        self._port_share = config.port_connections_percent / 100
+        self._project_share = config.project_connections_percent / 100
+        self._smallest_share = min(self._port_share, self._project_share)
 
     async def run(self) -> None:
         """Run until cancelled, unless all limits are disabled."""
@@ -99,7 +98,7 @@ class ConnectionShares(Part):
             if tenant is not None
         }
         shares = {"port_share": self._port_share, "project_share": self._project_share}
-        before = {each for each in held if each.port in self._restraints.crowded}
+        before = {each for each in held if each.port in self._throttled.crowded}
         self._close({each.port for each in crowded(held, total=total, room=limit, before=before, **shares)})
 
     async def _in_switch(self, zones: Set[int]) -> Mapping[int, int]:
@@ -111,10 +110,10 @@ class ConnectionShares(Part):
         return counts
 
     def _close(self, ports: Set[str]) -> None:
-        if closed := ports - self._restraints.crowded:
+        if closed := ports - self._throttled.crowded:
             log.warning(
                 "ports hold too many connections, and open no more", port=min(closed), ports=len(closed)
             )
-        if opened := self._restraints.crowded - ports:
+        if opened := self._throttled.crowded - ports:
             log.info("ports open connections again", port=min(opened), ports=len(opened))
-        self._restraints.close(ports)
+        self._throttled.close(ports)

@@ -1,0 +1,10 @@
+"""Limits of each port's and project's frames, connections and requests; see docs/design/port-limits.md.
+
+agent.py        the parts that a driver gets
+frames.py       rate limits of frames, by eBPF programs on the ports' devices
+connections.py  finds the ports that hold too much of the connection tracker
+throttling.py   finds the ports that flood the agent or the resolver, and puts throttled ports into the view
+fairness.py     the arithmetic of both (pure)
+
+Ports within their limits have no flow or meter for this.
+"""
