@@ -26,8 +26,9 @@ from plait.net.wireguard import DeviceState
 
 _MARK = "@th,80,16"
 """Behind the UDP header, the kind of message and one reserved byte; offset and length in bits."""
-_CHECKSUM = "@th,48,16"
-_BEFORE_FIREWALLS, _AFTER_FIREWALLS = -450, 10_000
+_PORT, _CHECKSUM = "@th,16,16", "@th,48,16"
+"""The destination port and the checksum of UDP. Setting a raw field leaves the checksum as it is."""
+_BEFORE_FIREWALLS, _AFTER_REASSEMBLY, _AFTER_FIREWALLS = -450, -350, 10_000
 """Priorities of nftables: the host's own rules and its connection tracker see the mesh's port only."""
 _LOOSE = "2"
 """With this `rp_filter` a host's packets may arrive by one device while answers take the other."""
@@ -55,18 +56,31 @@ def ensure_open(way: MeshPath, *, mesh_port: int, mtu_bytes: int) -> DeviceState
     if not (found := _state(way)).public_key:
         mesh_way.of_device(way, partial(wireguard.set_device, way.detour, key=wireguard.new_key()))
         found = _state(way)
-    leave = f"udp sport {found.port} udp sport set {mesh_port} {_MARK} set 0xffff"
-    arrive = f"udp dport {mesh_port} {_MARK} 0xffff udp dport set {found.port} {_MARK} set 0"
-    # nft 1.1 spoils the sum that the kernel has computed of an arrived packet when it sets a UDP port. IPv4
-    # allows a datagram without a checksum, and WireGuard authenticates the content.
-    arrive += f"; meta nfproto ipv4 udp dport {found.port} {_CHECKSUM} set 0"
-    rules = nftables.script(
-        way.detour_table,
-        f"chain leave {{ type filter hook output priority {_BEFORE_FIREWALLS}; {leave}; }}",
-        f"chain arrive {{ type filter hook input priority {_AFTER_FIREWALLS}; {arrive}; }}",
-    )
-    run("nft", rules)
+    run("nft", _rules(way.detour_table, mesh_port=mesh_port, detour_port=found.port))
     return found
+
+
+def _rules(table: str, *, mesh_port: int, detour_port: int) -> str:
+    """Return the rules that give the detour's packets the mesh's port on the wire.
+
+    When nft 1.1 sets a UDP port, it spoils the sum that the connection tracker has computed of the packet.
+    IPv4 allows a datagram without a checksum, and WireGuard authenticates the content. In IPv6, the checksum
+    is adjusted before the tracker reads it, and the mark makes up for the old port until both are replaced.
+    """
+    leave = f"udp sport {detour_port} udp sport set {mesh_port} {_MARK} set 0xffff"
+    marked = f"udp dport {mesh_port} {_MARK} 0xffff"
+    arrive_v4 = f"meta nfproto ipv4 {marked} {_PORT} set {detour_port} {_MARK} set 0 {_CHECKSUM} set 0"
+    balance = (detour_port - mesh_port) % 0xFFFF
+    adjust = f"udp dport set {detour_port} {_PORT} set {mesh_port} {_MARK} set {balance}"
+    adjust_v6 = f"meta nfproto ipv6 {marked} fib daddr type local {adjust}"
+    balanced = f"udp dport {mesh_port} {_MARK} {balance}"
+    arrive_v6 = f"meta nfproto ipv6 {balanced} {_PORT} set {detour_port} {_MARK} set 0"
+    return nftables.script(
+        table,
+        f"chain leave {{ type filter hook output priority {_BEFORE_FIREWALLS}; {leave}; }}",
+        f"chain adjust {{ type filter hook prerouting priority {_AFTER_REASSEMBLY}; {adjust_v6}; }}",
+        f"chain arrive {{ type filter hook input priority {_AFTER_FIREWALLS}; {arrive_v4}; {arrive_v6}; }}",
+    )
 
 
 def close(way: MeshPath) -> None:

@@ -34,6 +34,9 @@ FIREWALL = f"""table ip firewall {{
     chain in {{ type filter hook input priority 0; iifname {UNDERLAY_LINK} udp dport != {PORT} drop; }};
     chain out {{ type filter hook output priority 0; oifname {UNDERLAY_LINK} udp sport != {PORT} drop; }};
 }}"""
+STATEFUL_FIREWALL = """table ip6 firewall {
+    chain in { type filter hook input priority 0; meta l4proto udp ct state invalid drop; };
+}"""
 
 
 @pytest.fixture(scope="module")
@@ -149,6 +152,8 @@ def test_a_host_that_fails_in_a_handover_is_not_waited_for_and_catches_up(lab: L
 @pytest.mark.slow
 def test_keys_change_between_hosts_that_reach_each_other_by_ipv6() -> None:
     with Lab.up(lab_name(), hosts=2, encryption=True, v6_underlay=True) as lab:
+        for host in lab.hosts.values():
+            host.run("nft", STATEFUL_FIREWALL)
         lab.start_agents()
         lab.network("blue", "10.0.0.0/24")
         for name in lab.hosts:
