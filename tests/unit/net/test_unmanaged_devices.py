@@ -27,7 +27,8 @@ def test_the_patterns_match_plaits_devices_only(file: str, pattern: str) -> None
     ours = [
         *(*way.devices, way.entry, way.link, link.DEVICE, link.TO_SWITCH, place_of(**AGENT).device),
         *(fast_link.inner, fast_link.to_switch, veth.CUTTER, veth.BEHIND_CUTTER, "p0a1b-0a1b2c3d4"),
+        *("gre_sys", "ip6gre_sys", "vxlan_sys_7948", "genev_sys_7949"),
     ]
-    others = ["eth0", "enp1s0", "wg0", "wg-internal", "br-ex", "tailscale0", "mesh-office"]
+    others = ["eth0", "enp1s0", "wg0", "wg-internal", "br-ex", "tailscale0", "mesh-office", "vxlan0"]
     patterns = re.findall(pattern, (PACKAGING / file).read_text())
     assert [name for name in (*ours, *others) if any(fnmatchcase(name, each) for each in patterns)] == ours
