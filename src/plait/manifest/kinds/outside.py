@@ -28,6 +28,7 @@ class FloatingObject(FloatingFields, NamedObject):
     """An outside address that belongs to one endpoint."""
 
     kind, section = "floating address", "floating"
+    exposes = True
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.address is None else ((self.network, self.address),)
@@ -91,6 +92,7 @@ class PublishedObject(Object):
     """A port number on an external network that is forwarded (DNAT) to a port or a service."""
 
     kind, section = "published port", "published"
+    exposes = True
     is_whole = True
 
     number: str = option(REQUIRED, "NUMBER[-LAST][:TARGET[-LAST]][/PROTOCOL], like 8080:80/tcp.")
