@@ -21,9 +21,9 @@ from plait.model.codec import decode, encode
 from plait.model.membership import Admission, ClusterSettings
 from plait.store import keys
 from plait.store.api import Put
-from plait.store.etcd import EtcdStore
-from plait.store.etcd_admin import EtcdAdmin, Range
-from plait.store.etcd_client import Tls
+from plait.store.etcd.admin import EtcdAdmin, Range
+from plait.store.etcd.client import Tls
+from plait.store.etcd.driver import EtcdStore
 
 
 async def until(condition) -> None:

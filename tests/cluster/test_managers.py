@@ -22,7 +22,7 @@ from plait.intent.cluster.encryption import switch_on
 from plait.model.mesh import Encryption
 from plait.store import keys
 from plait.store.api import Delete, StoreUnavailable
-from plait.store.etcd_admin import EtcdAdmin
+from plait.store.etcd.admin import EtcdAdmin
 
 DAY_S = 86400.0
 

@@ -20,7 +20,7 @@ from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, Put, Store
 from plait.store.memory import MemoryStore
-from plait.store.sqlite import SqliteStore
+from plait.store.sqlite.driver import SqliteStore
 
 from .evpn_cluster import EvpnCluster
 from .gossip_cluster import GossipCluster

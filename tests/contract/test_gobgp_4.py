@@ -16,7 +16,7 @@ from plait.reach.evpn.plane import EvpnReach
 from plait.reach.evpn.routes import Segment
 from plait.reach.evpn.segments import Segments
 from plait.reach.hosts import HostsKnown, HostUp
-from plait.store.etcd_grpc import grpc
+from plait.store.etcd.quiet_grpc import grpc
 
 from .reach_clusters import endpoint
 

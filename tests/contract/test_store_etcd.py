@@ -24,7 +24,7 @@ from plait.store.api import (
     Store,
     StoreUnavailable,
 )
-from plait.store.etcd import EtcdStore
+from plait.store.etcd.driver import EtcdStore
 from plait.store.open import open_store
 
 

@@ -21,11 +21,11 @@ from plait.store.api import (
     StoreError,
     StoreUnavailable,
 )
-from plait.store.etcd import EtcdStore
-from plait.store.etcd_client import Login, Tls
-from plait.store.etcd_compaction import Compaction
-from plait.store.etcd_grpc import grpc
-from plait.store.etcd_pb import etcd_pb2 as pb
+from plait.store.etcd.client import Login, Tls
+from plait.store.etcd.compaction import Compaction
+from plait.store.etcd.driver import EtcdStore
+from plait.store.etcd.pb import etcd_pb2 as pb
+from plait.store.etcd.quiet_grpc import grpc
 from plait.store.open import open_store
 
 PASSWORD = "correct horse"

@@ -17,8 +17,8 @@ from plait.store.api import (
     Put,
     StoreDenied,
 )
-from plait.store.etcd import EtcdStore
-from plait.store.etcd_client import Login
+from plait.store.etcd.client import Login
+from plait.store.etcd.driver import EtcdStore
 
 from .test_store_etcd_access import PASSWORD, enable_logins
 

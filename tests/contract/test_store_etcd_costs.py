@@ -6,12 +6,12 @@ import sys
 from contextlib import aclosing
 
 from plait.store.api import ABSENT, Committed, Conflict, KeyAt, Put, Revision
-from plait.store.etcd import EtcdStore
+from plait.store.etcd.driver import EtcdStore
 
 WRITER = """
 import asyncio, sys
 from plait.store.api import Put
-from plait.store.etcd import EtcdStore
+from plait.store.etcd.driver import EtcdStore
 
 async def write(endpoint, commits, *prefixes):
     store = EtcdStore([endpoint])

@@ -15,8 +15,8 @@ from plait.agent.report.presence import Presence
 from plait.model.entities import LiveHost
 from plait.store import keys
 from plait.store.api import Committed, Delete, Put, Revision, Store, StoreUnavailable
-from plait.store.etcd import EtcdStore
-from plait.store.etcd_compaction import RECORD, Turns
+from plait.store.etcd.compaction import RECORD, Turns
+from plait.store.etcd.driver import EtcdStore
 
 QUOTA_BYTES = 8 << 20
 VALUE = bytes(100_000)

@@ -16,7 +16,6 @@ from tempfile import gettempdir
 
 import pytest
 
-from plait.store import sqlite, sqlite_file
 from plait.store.api import (
     Change,
     Committed,
@@ -28,7 +27,9 @@ from plait.store.api import (
     StoreUnavailable,
 )
 from plait.store.contract.programs import count_up
-from plait.store.sqlite import SqliteStore
+from plait.store.sqlite import driver
+from plait.store.sqlite import file as sqlite_file
+from plait.store.sqlite.driver import SqliteStore
 
 PROGRAMS = Path(__file__).parent / "programs"
 
@@ -322,7 +323,7 @@ async def test_closing_while_a_watch_begins_ends_it(path):
 async def test_a_nearly_full_disk_is_reported_before_writes_fail(path, monkeypatch):
     store = SqliteStore(path)
     assert await store.problems() == ()
-    monkeypatch.setattr(sqlite, "LEAST_FREE_BYTES", 1 << 60)
+    monkeypatch.setattr(driver, "LEAST_FREE_BYTES", 1 << 60)
     (problem,) = await store.problems()
     assert re.fullmatch(rf"the disk of {path} has \d+ MiB left: free some space", problem)
     await store.close()

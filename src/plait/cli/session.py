@@ -168,7 +168,7 @@ class Session(Context):
         file = open_file(self.store_url) if self.bundle is None else None
         if file is None:
             return self.run(lambda intent: work(intent.store))
-        from plait.store.sqlite_reader import at_once
+        from plait.store.sqlite.file import at_once
 
         self.intent = Intent(cast("Store", file), project=self.project)
         try:

@@ -36,7 +36,7 @@ from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.net.notify import Notifier
 from plait.store.api import Store, StoreError
-from plait.store.etcd_admin import EtcdAdmin
+from plait.store.etcd.admin import EtcdAdmin
 
 log = structlog.get_logger("plait.manager")
 

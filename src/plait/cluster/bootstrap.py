@@ -16,7 +16,7 @@ from plait.model.codec import encode
 from plait.model.membership import Admission, ClusterSettings
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Put, Store
-from plait.store.etcd_admin import ROOT, EtcdAdmin
+from plait.store.etcd.admin import ROOT, EtcdAdmin
 
 JOIN_WITHIN_S = 7 * 86400.0
 """How long the hosts of a cluster that is taken over count as alive before they have joined."""

@@ -12,9 +12,9 @@ from plait.cluster.files import Files, write
 from plait.cluster.services import MachineError
 from plait.model.mesh import endpoint_text
 from plait.store.api import StoreError
-from plait.store.etcd import EtcdStore
-from plait.store.etcd_admin import EtcdAdmin
-from plait.store.etcd_client import Tls
+from plait.store.etcd.admin import EtcdAdmin
+from plait.store.etcd.client import Tls
+from plait.store.etcd.driver import EtcdStore
 
 ETCD_PORT = 2379
 PEER_PORT = 2380

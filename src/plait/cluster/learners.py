@@ -14,7 +14,7 @@ from plait.cluster.reconciling import keep_reconciled
 from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Store
-from plait.store.etcd_admin import EtcdAdmin, Member
+from plait.store.etcd.admin import EtcdAdmin, Member
 
 log = structlog.get_logger("plait.manager")
 

@@ -30,7 +30,7 @@ from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.net.netlink import device_with_address
 from plait.store.api import StoreDenied, StoreError, StoreUnavailable
-from plait.store.etcd_admin import EtcdAdmin, Member
+from plait.store.etcd.admin import EtcdAdmin, Member
 from plait.store.open import open_store
 
 T = TypeVar("T")

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from plait.cluster import certificates
 from plait.model.membership import Admission
 from plait.store import keys
-from plait.store.etcd_admin import Range
+from plait.store.etcd.admin import Range
 from plait.store.limits import after_prefix
 
 MANAGER, MEMBER, EARLIER = "manager", "member", "host"

@@ -17,7 +17,7 @@ from plait.model.codec import decode
 from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Item, Store
-from plait.store.etcd_admin import EtcdAdmin
+from plait.store.etcd.admin import EtcdAdmin
 
 log = structlog.get_logger("plait.manager")
 

@@ -146,7 +146,7 @@ class Storage:
         """Open the store as a frontend on a host does, by a connection that is no slower than a host's."""
         if self._settings.store != _ETCD:
             return open_store(self._settings.store_url)
-        from plait.store.etcd import EtcdStore
+        from plait.store.etcd.driver import EtcdStore
 
         return EtcdStore([f"unix:{each.socket}" for each in self.members])
 

@@ -13,8 +13,7 @@ from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 from plait.store.api import Driver, StoreError, StoreUnavailable
 
 if TYPE_CHECKING:
-    from plait.store.sqlite_file import Synchronous
-    from plait.store.sqlite_reader import SqliteReader
+    from plait.store.sqlite.file import SqliteReader, Synchronous
 
 FORMS = "memory:, sqlite:///var/lib/plait/plait.db, etcd://host:2379,host:2379, etcds://host:2379?ca=ca.pem"
 """Forms of a store URL, for error texts and documentation."""
@@ -54,11 +53,11 @@ def open_store(url: str) -> Driver:
 
             return MemoryStore()
         case "sqlite" if parts.path and not parts.netloc:
-            from plait.store.sqlite import SqliteStore
+            from plait.store.sqlite.driver import SqliteStore
 
             return SqliteStore(unquote(parts.path), synchronous=_synchronous(parts))
         case "etcd" | "etcds" if parts.netloc and parts.path in ("", "/"):
-            return cast(Driver, import_module("plait.store.etcd").open_store(url))
+            return cast(Driver, import_module("plait.store.etcd.driver").open_store(url))
         case scheme if scheme not in _DIRECT:
             return _open_by_name(scheme.removesuffix(TLS_SUFFIX), url)
     raise _wrong(url)
@@ -69,7 +68,7 @@ def open_file(url: str) -> "SqliteReader | None":
     parts = _split(url)
     if parts.scheme != "sqlite" or parts.netloc or not parts.path:
         return None
-    from plait.store.sqlite_reader import SqliteReader
+    from plait.store.sqlite.file import SqliteReader
 
     return SqliteReader(unquote(parts.path), synchronous=_synchronous(parts))
 

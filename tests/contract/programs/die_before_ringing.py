@@ -6,8 +6,8 @@ import signal
 import sys
 
 from plait.store.api import Put
-from plait.store.bell import Bell
 from plait.store.open import open_store
+from plait.store.sqlite.bell import Bell
 
 
 def die(bell: Bell) -> None:

@@ -18,9 +18,9 @@ from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.store.api import StoreUnavailable
-from plait.store.etcd import EtcdStore
-from plait.store.etcd_client import ALARM
-from plait.store.etcd_pb import etcd_pb2 as pb
+from plait.store.etcd.client import ALARM
+from plait.store.etcd.driver import EtcdStore
+from plait.store.etcd.pb import etcd_pb2 as pb
 from plait.wire.dhcp import DhcpMessageType
 
 LEASE_TTL_S = 2

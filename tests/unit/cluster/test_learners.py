@@ -4,7 +4,7 @@ import pytest
 
 from plait.cluster import learners
 from plait.model.membership import Admission
-from plait.store.etcd_admin import Member
+from plait.store.etcd.admin import Member
 
 
 def member(name: str, number: int, *, is_learner: bool = True) -> Member:

@@ -2,7 +2,7 @@
 
 import itertools
 
-from plait.store.etcd_compaction import STEPS, Turns, take_turn
+from plait.store.etcd.compaction import STEPS, Turns, take_turn
 
 
 def after(count: int, *, written: int = 100, is_gone: bool = False) -> tuple[Turns, list[int | None]]:

@@ -4,10 +4,10 @@ import sys
 import pytest
 
 from plait.store.api import StoreError
-from plait.store.etcd import EtcdStore
+from plait.store.etcd.driver import EtcdStore
 from plait.store.memory import MemoryStore
 from plait.store.open import open_store, without_password
-from plait.store.sqlite import SqliteStore
+from plait.store.sqlite.driver import SqliteStore
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
 from plait.reach.evpn.wrapping import InAny, InOneof, Wrapping
-from plait.store.etcd_grpc import grpc
+from plait.store.etcd.quiet_grpc import grpc
 
 _PATHS_AT_ONCE = 500
 _EVENTS_AT_ONCE = 1000

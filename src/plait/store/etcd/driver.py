@@ -3,6 +3,7 @@
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
 from pathlib import Path
 from typing import assert_never
 from urllib.parse import unquote, urlsplit
@@ -23,7 +24,7 @@ from plait.store.api import (
     Write,
     WrittenSince,
 )
-from plait.store.etcd_client import (
+from plait.store.etcd.client import (
     COMPACT,
     GRANT,
     KEEP_ALIVE,
@@ -33,14 +34,14 @@ from plait.store.etcd_client import (
     Login,
     Tls,
 )
-from plait.store.etcd_combining import Combiner
-from plait.store.etcd_compaction import HISTORY_S, Compaction
-from plait.store.etcd_condition import EtcdCondition
-from plait.store.etcd_grpc import grpc
-from plait.store.etcd_pb import etcd_pb2 as pb
-from plait.store.etcd_ranges import range_of, text
-from plait.store.etcd_reading import EtcdReading, is_compacted, item
-from plait.store.etcd_watch import BUFFER_BYTES, PATIENCE_S, EtcdWatches
+from plait.store.etcd.combining import Combiner
+from plait.store.etcd.compaction import HISTORY_S, Compaction
+from plait.store.etcd.condition import EtcdCondition
+from plait.store.etcd.errors import expecting
+from plait.store.etcd.pb import etcd_pb2 as pb
+from plait.store.etcd.quiet_grpc import grpc
+from plait.store.etcd.reading import EtcdReading, is_compacted, item, range_of, text
+from plait.store.etcd.watch import BUFFER_BYTES, PATIENCE_S, EtcdWatches
 from plait.store.limits import check_commit, check_get, check_ttl
 from plait.store.open import options_of
 from plait.store.url import address_of, password_of
@@ -103,12 +104,9 @@ class EtcdStore:
     async def _read(self, prefixes: Sequence[str], *, most: float = math.inf) -> list[Snapshot]:
         while True:
             self._check_open()
-            try:
+            # The revision was compacted between two requests: start again at a newer one.
+            with expecting(grpc.StatusCode.OUT_OF_RANGE):
                 return await self._reading.read(prefixes, most=most)
-            except grpc.aio.AioRpcError as error:
-                # The revision was compacted between two requests: start again at a newer one.
-                if error.code() is not grpc.StatusCode.OUT_OF_RANGE:
-                    raise
 
     async def get(self, keys: Sequence[str]) -> Snapshot:
         check_get(keys)
@@ -142,21 +140,15 @@ class EtcdStore:
         )
 
     async def _transact(self, request: pb.TxnRequest) -> pb.TxnResponse:
-        try:
+        with expecting(grpc.StatusCode.NOT_FOUND):
             return await self._client.ask_once(TXN, request)
-        except grpc.aio.AioRpcError as error:
-            if error.code() is not grpc.StatusCode.NOT_FOUND:
-                raise
-            raise LeaseLost("the lease of a write is gone: grant a new one and write again") from error
+        raise LeaseLost("the lease of a write is gone: grant a new one and write again")
 
     async def watch(self, prefix: str, after: Revision) -> AsyncGenerator[Batch, None]:
         self._check_open()
-        batches = self._watches.follow(prefix, after)
-        try:
+        async with aclosing(self._watches.follow(prefix, after)) as batches:
             async for batch in batches:
                 yield batch
-        finally:
-            await batches.aclose()
 
     async def grant(self, ttl_s: float) -> LeaseId:
         """A lease of whole seconds, rounded up; etcd itself gives no less than two."""
@@ -176,11 +168,8 @@ class EtcdStore:
 
     async def revoke(self, lease: LeaseId) -> None:
         self._check_open()
-        try:
+        with expecting(grpc.StatusCode.NOT_FOUND):
             await self._client.ask(REVOKE, pb.LeaseRevokeRequest(ID=lease))
-        except grpc.aio.AioRpcError as error:
-            if error.code() is not grpc.StatusCode.NOT_FOUND:
-                raise
 
     async def problems(self) -> tuple[str, ...]:
         return await self._condition.problems()
@@ -188,11 +177,8 @@ class EtcdStore:
     async def compact(self, revision: Revision) -> None:
         """Make etcd compact the history before `revision`."""
         self._check_open()
-        try:
+        with expecting(grpc.StatusCode.OUT_OF_RANGE):
             await self._client.ask(COMPACT, pb.CompactionRequest(revision=revision, physical=True))
-        except grpc.aio.AioRpcError as error:
-            if error.code() is not grpc.StatusCode.OUT_OF_RANGE:
-                raise
 
     async def close(self) -> None:
         if not self._closed:

@@ -11,9 +11,9 @@ from urllib.parse import urlsplit
 import msgspec
 
 from plait.store.api import StoreError, StoreUnavailable
-from plait.store.etcd_client import ALARM, MEMBERS, STATUS, EtcdClient
-from plait.store.etcd_errors import FULL, ON_MANAGERS
-from plait.store.etcd_pb import etcd_pb2 as pb
+from plait.store.etcd.client import ALARM, MEMBERS, STATUS, EtcdClient
+from plait.store.etcd.errors import FULL, ON_MANAGERS
+from plait.store.etcd.pb import etcd_pb2 as pb
 
 DEFAULT_QUOTA_BYTES = 2 << 30
 """Etcd's own, where none is configured."""
@@ -28,6 +28,8 @@ _LARGEST = 0.95
 TIMEOUT_S = 2.0
 """How long a member may take before it counts as unavailable."""
 
+_ANY_REFUSAL = ""
+"""Some servers answer only administrators."""
 _QUOTA = b"etcd_server_quota_backend_bytes "
 
 
@@ -71,28 +73,18 @@ class EtcdCondition:
 
     async def _never_started(self) -> list[str]:
         """Return a problem for each member that was announced, and has no name because it has not started."""
-        try:
-            members = (await self._client.ask(MEMBERS, pb.MemberListRequest())).members
-        except StoreUnavailable:
-            raise
-        except StoreError:
-            return []  # Only administrators may ask this server.
+        answer = await self._client.ask_unless(_ANY_REFUSAL, MEMBERS, pb.MemberListRequest())
         return [
             f"etcd member {each.ID:x} at {each.peerURLs[0]} has never started, and blocks new members: "
             "start it, or remove it "
             f"(on a manager: `plait cluster demote {urlsplit(each.peerURLs[0]).hostname}`)"
-            for each in members
+            for each in (answer.members if answer else ())
             if not each.name
         ]
 
     async def _alarms(self) -> list[str]:
-        try:
-            return [_alarm(alarm) for alarm in (await self._client.ask(ALARM, pb.AlarmRequest())).alarms]
-        except StoreUnavailable:
-            raise
-        except StoreError:
-            # Only administrators may ask this server.
-            return []
+        answer = await self._client.ask_unless(_ANY_REFUSAL, ALARM, pb.AlarmRequest())
+        return [_alarm(alarm) for alarm in (answer.alarms if answer else ())]
 
     async def is_crowded(self) -> bool:
         """Whether half of its quota is in use at one of the members."""

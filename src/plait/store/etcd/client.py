@@ -19,8 +19,9 @@ from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
 
 from plait.input_file import load_key_pair, pem_file, read_key_pair, read_pem
+from plait.retry import Retry
 from plait.store.api import StoreError, StoreUnavailable
-from plait.store.etcd_errors import (
+from plait.store.etcd.errors import (
     WAY_OUT,
     explain,
     is_elsewhere_better,
@@ -28,8 +29,8 @@ from plait.store.etcd_errors import (
     short,
     wants_new_login,
 )
-from plait.store.etcd_grpc import grpc, settled
-from plait.store.etcd_pb import etcd_pb2 as pb
+from plait.store.etcd.pb import etcd_pb2 as pb
+from plait.store.etcd.quiet_grpc import grpc, settled
 
 _RETRY_AFTER_S = 0.05
 _CHANNEL_OPTIONS = (
@@ -42,7 +43,7 @@ _CHANNEL_OPTIONS = (
     ("grpc.http2.ping_timeout_ms", 5_000),
     # Else an idle watch gets a ping a minute from the third on.
     ("grpc.http2.max_pings_without_data", 0),
-    # A small, fixed window (`etcd_watch.py`, rule 6). gRPC widens it for a larger message that is being read.
+    # A small, fixed window (`watch.py`, rule 6). gRPC widens it for a larger message that is being read.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", 64 << 10),
     ("grpc.enable_http_proxy", 0),
@@ -60,17 +61,17 @@ class Message(Protocol):
     def SerializeToString(self) -> bytes: ...  # noqa: N802
 
 
-_Question = TypeVar("_Question", bound=Message)
-_Answer = TypeVar("_Answer", bound=Message)
+Q = TypeVar("Q", bound=Message)
+A = TypeVar("A", bound=Message)
 
 
 @dataclass(frozen=True, slots=True)
-class Method(Generic[_Question, _Answer]):
+class Method(Generic[Q, A]):
     """A method of an etcd service, by its path on the wire."""
 
     path: str
-    question: type[_Question]
-    answer: type[_Answer]
+    question: type[Q]
+    answer: type[A]
 
 
 TXN = Method("/etcdserverpb.KV/Txn", pb.TxnRequest, pb.TxnResponse)
@@ -187,11 +188,11 @@ class Endpoint:
 
 async def unary(
     endpoint: Endpoint,
-    method: Method[_Question, _Answer],
-    question: _Question,
+    method: Method[Q, A],
+    question: Q,
     metadata: Metadata,
     timeout_s: float,
-) -> _Answer:
+) -> A:
     """Send one request and return its answer. Raises AioRpcError."""
     call = endpoint.channel().unary_unary(
         method.path,
@@ -199,13 +200,13 @@ async def unary(
         response_deserializer=method.answer.FromString,  # type: ignore[attr-defined]
     )
     with endpoint.in_use():
-        answer: _Answer = await call(question, metadata=metadata, timeout=timeout_s)
+        answer: A = await call(question, metadata=metadata, timeout=timeout_s)
     return answer
 
 
 def stream(
     endpoint: Endpoint,
-    method: Method[_Question, _Answer],
+    method: Method[Q, A],
     questions: Any,
     metadata: Metadata,
     timeout_s: float | None = None,
@@ -221,12 +222,12 @@ def stream(
 
 async def _first_answer(
     endpoint: Endpoint,
-    method: Method[_Question, _Answer],
-    question: _Question,
+    method: Method[Q, A],
+    question: Q,
     metadata: Metadata,
     timeout_s: float,
-) -> _Answer:
-    first: _Answer | None = None
+) -> A:
+    first: A | None = None
     with endpoint.in_use():
         # Read to the end, which follows: a stream that is abandoned earlier leaves gRPC tasks behind.
         async with aclosing(aiter(stream(endpoint, method, [question], metadata, timeout_s))) as answers:
@@ -237,7 +238,7 @@ async def _first_answer(
     return first
 
 
-_Send = Callable[[Endpoint, Method[_Question, _Answer], _Question, Metadata, float], Awaitable[_Answer]]
+_Send = Callable[[Endpoint, Method[Q, A], Q, Metadata, float], Awaitable[A]]
 
 
 class EtcdClient:
@@ -276,7 +277,7 @@ class EtcdClient:
             for address in self.addresses
         ]
 
-    async def ask(self, method: Method[_Question, _Answer], question: _Question) -> _Answer:
+    async def ask(self, method: Method[Q, A], question: Q) -> A:
         """Return the answer to a request that may be repeated: a read, or an idempotent write.
 
         Raises StoreUnavailable when no endpoint answers in time, StoreError, and AioRpcError for what is not
@@ -284,16 +285,25 @@ class EtcdClient:
         """
         return await self._request(unary, method, question, lambda error: True)
 
-    async def ask_stream(self, method: Method[_Question, _Answer], question: _Question) -> _Answer:
+    async def ask_stream(self, method: Method[Q, A], question: Q) -> A:
         """As `ask`, for a method that has a stream of answers: the first of them."""
         return await self._request(_first_answer, method, question, lambda error: True)
 
-    async def ask_once(self, method: Method[_Question, _Answer], question: _Question) -> _Answer:
+    async def ask_once(self, method: Method[Q, A], question: Q) -> A:
         """As `ask`, for a write that must not be done twice.
 
         Raises StoreUnavailable also when the answer was lost: then the write may have been done, or not.
         """
         return await self._request(unary, method, question, is_surely_not_done)
+
+    async def ask_unless(self, refusal: str, method: Method[Q, A], question: Q) -> A | None:
+        """As `ask`; None if etcd refuses with this text, as when another manager was faster."""
+        try:
+            return await self.ask(method, question)
+        except StoreError as error:
+            if isinstance(error, StoreUnavailable) or refusal not in str(error):
+                raise
+        return None
 
     async def connected(self) -> tuple[Endpoint, Metadata]:
         """Return an endpoint that is usable now, and the metadata for a request to it. Raises StoreError."""
@@ -322,13 +332,14 @@ class EtcdClient:
 
     async def _request(
         self,
-        send: _Send[_Question, _Answer],
-        method: Method[_Question, _Answer],
-        question: _Question,
+        send: _Send[Q, A],
+        method: Method[Q, A],
+        question: Q,
         may_repeat: Callable[[grpc.aio.AioRpcError], bool],
-    ) -> _Answer:
+    ) -> A:
         deadline = self._now() + self._timeout_s
         logged_in_again = False
+        retry = Retry(first_s=_RETRY_AFTER_S, last_s=_RETRY_AFTER_S)
         while True:
             endpoint = await self._connect(deadline)
             metadata: Metadata = ()
@@ -347,7 +358,7 @@ class EtcdClient:
                 self.avoid(endpoint)
                 if self._now() + _RETRY_AFTER_S >= deadline or not may_repeat(error):
                     raise explain(error, endpoint.address, self.user) from error
-            await asyncio.sleep(_RETRY_AFTER_S)
+            await retry.pause()
 
     async def _connect(self, deadline: float) -> Endpoint:
         """The first endpoint that can be connected to, beginning with the one used last."""

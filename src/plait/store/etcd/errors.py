@@ -5,9 +5,11 @@ compare.
 """
 
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from plait.store.api import StoreDenied, StoreError, StoreUnavailable
-from plait.store.etcd_grpc import grpc
+from plait.store.etcd.quiet_grpc import grpc
 
 _RENEW_LOGIN = ("invalid auth token", "revision of auth store is old", "user name is empty")
 _NOT_DONE = (
@@ -103,3 +105,13 @@ def explain(error: grpc.aio.AioRpcError, endpoint: str, user: str | None) -> Sto
     if is_elsewhere_better(error):
         return StoreUnavailable(f"etcd {endpoint}: {short(details)}: {WAY_OUT}")
     return StoreError(f"etcd {endpoint}: {short(details)}")
+
+
+@contextmanager
+def expecting(code: grpc.StatusCode) -> Iterator[None]:
+    """Leave the block quietly if a request ends with this status."""
+    try:
+        yield
+    except grpc.aio.AioRpcError as error:
+        if error.code() is not code:
+            raise

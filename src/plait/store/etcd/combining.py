@@ -26,8 +26,8 @@ from plait.store.api import (
     StoreDenied,
     Write,
 )
-from plait.store.etcd_client import USERS, EtcdClient
-from plait.store.etcd_pb import etcd_pb2 as pb
+from plait.store.etcd.client import USERS, EtcdClient
+from plait.store.etcd.pb import etcd_pb2 as pb
 
 MOST_COMBINED = 128 - MAX_COMMIT_OPS - FENCE_OPS
 """Each nested transaction takes one of the 128 operations from all of them (`checkTxnRequest` in etcd)."""

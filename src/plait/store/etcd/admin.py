@@ -5,14 +5,9 @@ etcd takes the common name of a client's certificate for its user (etcd's guide,
 
 from collections.abc import Sequence, Set
 from dataclasses import dataclass
-from typing import TypeVar
 
-from plait.store.api import StoreError, StoreUnavailable
-from plait.store.etcd_client import MEMBERS, STATUS, USERS, EtcdClient, Message, Method, Tls
-from plait.store.etcd_pb import etcd_pb2 as pb
-
-Q = TypeVar("Q", bound=Message)
-A = TypeVar("A", bound=Message)
+from plait.store.etcd.client import MEMBERS, STATUS, USERS, EtcdClient, Method, Tls
+from plait.store.etcd.pb import etcd_pb2 as pb
 
 ROOT = "root"
 """The user and role that etcd requires before any others."""
@@ -90,7 +85,7 @@ class EtcdAdmin:
 
     async def roles_of(self, user: str) -> set[str] | None:
         """Return a user's roles; None if there is no such user."""
-        found = await self._unless("not found", _USER, pb.AuthNameRequest(name=user))
+        found = await self._client.ask_unless("not found", _USER, pb.AuthNameRequest(name=user))
         return None if found is None else set(found.roles)
 
     async def set_user(self, name: str, roles: Set[str]) -> None:
@@ -98,23 +93,25 @@ class EtcdAdmin:
         present = await self.roles_of(name)
         if present is None:
             present, options = set(), pb.UserAddOptions(no_password=True)
-            await self._unless("already exists", _ADD_USER, pb.AuthUserAddRequest(name=name, options=options))
+            await self._client.ask_unless(
+                "already exists", _ADD_USER, pb.AuthUserAddRequest(name=name, options=options)
+            )
         for role in sorted(roles - present):
             await self._client.ask(_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=name, role=role))
         for role in sorted(present - roles):
-            await self._unless(
+            await self._client.ask_unless(
                 "not granted", _REVOKE_ROLE, pb.AuthUserRevokeRoleRequest(name=name, role=role)
             )
 
     async def delete_user(self, name: str) -> None:
         """Refuse a user's next requests; a watch that is open goes on until its connection ends."""
-        await self._unless("not found", _DELETE_USER, pb.AuthUserDeleteRequest(name=name))
+        await self._client.ask_unless("not found", _DELETE_USER, pb.AuthUserDeleteRequest(name=name))
 
     async def set_role(self, name: str, ranges: Set[Range]) -> None:
         """Create or update a role with exactly these rights; new ones are granted first."""
-        found = await self._unless("not found", _ROLE, pb.AuthNameRequest(name=name))
+        found = await self._client.ask_unless("not found", _ROLE, pb.AuthNameRequest(name=name))
         if found is None:
-            await self._unless("already exists", _ADD_ROLE, pb.AuthRoleAddRequest(name=name))
+            await self._client.ask_unless("already exists", _ADD_ROLE, pb.AuthRoleAddRequest(name=name))
         present = {(each.key, each.range_end): each.permType for each in (found.perm if found else ())}
         for each in ranges:
             kind = pb.Permission.READWRITE if each.is_writable else pb.Permission.READ
@@ -124,10 +121,10 @@ class EtcdAdmin:
                 await self._client.ask(_PERMIT, pb.AuthRoleGrantPermissionRequest(name=name, perm=permission))
         for first, end in present:
             question = pb.AuthRoleRevokePermissionRequest(role=name, key=first, range_end=end)
-            await self._unless("not granted", _FORBID, question)
+            await self._client.ask_unless("not granted", _FORBID, question)
 
     async def delete_role(self, name: str) -> None:
-        await self._unless("not found", _DELETE_ROLE, pb.AuthNameRequest(name=name))
+        await self._client.ask_unless("not found", _DELETE_ROLE, pb.AuthNameRequest(name=name))
 
     async def close_to_strangers(self) -> None:
         """Enable authentication: from now on etcd answers only its users."""
@@ -135,15 +132,6 @@ class EtcdAdmin:
 
     async def close(self) -> None:
         await self._client.close()
-
-    async def _unless(self, refusal: str, method: Method[Q, A], question: Q) -> A | None:
-        """Return the answer; None if etcd refuses with this text, as when another manager was faster."""
-        try:
-            return await self._client.ask(method, question)
-        except StoreError as error:
-            if isinstance(error, StoreUnavailable) or refusal not in str(error):
-                raise
-        return None
 
 
 def _members(found: Sequence[pb.Member]) -> list[Member]:

@@ -27,12 +27,11 @@ from typing import Self
 
 from plait.retry import Retry
 from plait.store.api import ABSENT, Batch, Change, Compacted, Revision, StoreError, StoreUnavailable
-from plait.store.etcd_client import WATCH, Endpoint, EtcdClient, Metadata, stream
-from plait.store.etcd_errors import explain, is_elsewhere_better, wants_new_login
-from plait.store.etcd_grpc import grpc
-from plait.store.etcd_pb import etcd_pb2 as pb
-from plait.store.etcd_ranges import range_of, text
-from plait.store.etcd_reading import latest_revision
+from plait.store.etcd.client import WATCH, Endpoint, EtcdClient, Metadata, stream
+from plait.store.etcd.errors import explain, is_elsewhere_better, wants_new_login
+from plait.store.etcd.pb import etcd_pb2 as pb
+from plait.store.etcd.quiet_grpc import grpc
+from plait.store.etcd.reading import latest_revision, range_of, text
 
 PATIENCE_S = 4.0
 """How long watches wait for a server to come back before they report the store as unavailable.

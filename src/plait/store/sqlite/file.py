@@ -1,6 +1,6 @@
 """The SQLite file of a store: its tables, and every transaction as a function that blocks.
 
-Rule 1: one thread uses an object of this class (`sqlite.py` owns it).
+Rule 1: one thread uses an object of this class (`driver.py` owns it).
 Rule 2: every operation is one SQL transaction, and runs again from its start while another process is busy.
 Rule 3: leases that are due end before anything else is read or written, so no reader sees expired keys.
 
@@ -16,10 +16,10 @@ import random
 import sqlite3
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple, TypeVar
 
 from plait.store.api import (
     ABSENT,
@@ -44,9 +44,9 @@ from plait.store.api import (
     Write,
     WrittenSince,
 )
-from plait.store.bell import Bell
-from plait.store.limits import after_prefix
-from plait.store.sqlite_schema import empty_database, explain, open_database
+from plait.store.limits import after_prefix, check_get
+from plait.store.sqlite.bell import Bell
+from plait.store.sqlite.schema import empty_database, explain, open_database
 
 _T = TypeVar("_T")
 
@@ -82,7 +82,7 @@ class ChangedKeys(NamedTuple):
     next_expiry_s: float | None
 
 
-class Read(NamedTuple):
+class HistoryRead(NamedTuple):
     """A watch's next batch (None: nothing that concerns it), how far it goes, and whether there is more."""
 
     batch: Batch | None
@@ -166,10 +166,10 @@ class SqliteFile:
             raise outcome
         return outcome
 
-    def changes(self, prefix: str, first: Revision) -> Read:
+    def changes(self, prefix: str, first: Revision) -> HistoryRead:
         """The commits from `first` on, as far as they fit a batch. Raises Compacted."""
 
-        def work(db: sqlite3.Connection) -> Read:
+        def work(db: sqlite3.Connection) -> HistoryRead:
             if first <= (compacted := _compacted(db)):
                 raise Compacted(
                     f"revision {first} has been compacted, up to {compacted}: take a new snapshot"
@@ -184,11 +184,11 @@ class SqliteFile:
             last, size_bytes = Revision(first - 1), 0
             for revision, key, value in rows:
                 if revision != last and (len(found) >= _BATCH_CHANGES or size_bytes >= _BATCH_BYTES):
-                    return Read(Batch(last, tuple(found)), last, more=True)
+                    return HistoryRead(Batch(last, tuple(found)), last, more=True)
                 last = revision
                 found.append(Change(key, value))
                 size_bytes += len(value or b"")
-            return Read(Batch(last, tuple(found)) if found else None, _revision(db), more=False)
+            return HistoryRead(Batch(last, tuple(found)) if found else None, _revision(db), more=False)
 
         return self._read(work)
 
@@ -436,3 +436,41 @@ def _holds(db: sqlite3.Connection, compare: Compare) -> bool:
 def _written_at(db: sqlite3.Connection, key: str) -> Revision:
     row = db.execute("SELECT revision FROM items WHERE key = ?", (key,)).fetchone()
     return ABSENT if row is None else Revision(row[0])
+
+
+class SqliteReader:
+    """The reading part of the store contract over the file `path`, for a command that prints a list and ends.
+
+    It reads in the thread that asks. Its coroutines never wait, so no event loop has to run them.
+    """
+
+    def __init__(self, path: str | Path, *, synchronous: Synchronous = "full") -> None:
+        self._file = SqliteFile(Path(path).absolute(), synchronous=synchronous)
+
+    async def snapshot(self, prefix: str) -> Snapshot:
+        return self._file.snapshots([prefix])[0]
+
+    async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
+        return self._file.snapshots(prefixes)
+
+    async def first(self, prefix: str, count: int) -> Snapshot:
+        return self._file.snapshots([prefix], count)[0]
+
+    async def get(self, keys: Sequence[str]) -> Snapshot:
+        check_get(keys)
+        return self._file.get(keys)
+
+    def close(self) -> None:
+        """Close the file."""
+        self._file.close()
+
+
+def at_once(work: Coroutine[Any, Any, _T]) -> _T:
+    """Return what `work` returns, which awaits nothing but a `SqliteReader`."""
+    try:
+        work.send(None)
+    except StopIteration as end:
+        result: _T = end.value
+        return result
+    work.close()
+    raise RuntimeError("reading a file waited for something else: run it in an event loop")

@@ -14,11 +14,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from plait.store.api import Item, Revision, Snapshot
-from plait.store.etcd_client import TXN, EtcdClient
-from plait.store.etcd_grpc import grpc
-from plait.store.etcd_pb import etcd_pb2 as pb
-from plait.store.etcd_ranges import range_of, text
+from plait.store.etcd.client import TXN, EtcdClient
+from plait.store.etcd.errors import expecting
+from plait.store.etcd.pb import etcd_pb2 as pb
+from plait.store.etcd.quiet_grpc import grpc
+from plait.store.limits import after_prefix
 
+_ALL = b"\0"
 _PAGE_KEYS = 100
 """About 25 KB of endpoints."""
 
@@ -159,10 +161,18 @@ async def latest_revision(client: EtcdClient, prefix: str) -> Revision:
 async def is_compacted(client: EtcdClient, revision: Revision) -> bool:
     """Whether the history at `revision` is gone. Raises StoreError."""
     read = pb.RangeRequest(key=b"plait/", revision=revision, count_only=True)
-    try:
+    with expecting(grpc.StatusCode.OUT_OF_RANGE):
         await client.ask(TXN, pb.TxnRequest(success=[pb.RequestOp(request_range=read)]))
-    except grpc.aio.AioRpcError as error:
-        if error.code() is not grpc.StatusCode.OUT_OF_RANGE:
-            raise
-        return True
-    return False
+        return False
+    return True
+
+
+def range_of(prefix: str) -> tuple[bytes, bytes]:
+    """`key` and `range_end` of everything under `prefix`. Source: rpc.proto, RangeRequest.range_end."""
+    end = after_prefix(prefix)
+    return prefix.encode() or _ALL, _ALL if end is None else end.encode()
+
+
+def text(key: bytes) -> str:
+    """Return a key as text; bytes that are not UTF-8, written by another program, are replaced."""
+    return key.decode(errors="replace")

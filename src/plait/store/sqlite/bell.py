@@ -15,7 +15,7 @@ from pathlib import Path
 
 
 class Bell:
-    """The bell of the database at `database`, held and rung by one thread; see also `bell_listener.py`."""
+    """The bell of the database at `database`, held and rung by one thread; `driver.py` listens to it."""
 
     def __init__(self, database: Path) -> None:
         self._database = database
