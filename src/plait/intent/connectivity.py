@@ -6,7 +6,6 @@
 Rule 1: a project whose `leftover/` has no request is removed by any command or agent that finds it.
 """
 
-import asyncio
 import random
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -38,13 +37,13 @@ from plait.model.entities import Network, TransportChoice
 from plait.model.external import RouterGateway, V6Way
 from plait.model.policy import Direction, Protocol
 from plait.model.services import ServicePort
+from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, Store
 
 _PUBLISHED = range(61000, 65000)
 """Above the port numbers that connections from inside leave with."""
 _ATTEMPTS = 20
-_PAUSE_S = 0.1
 
 
 class Entrance(NamedTuple):
@@ -151,11 +150,12 @@ async def remove_leftovers(store: Store) -> None:
     for id in await leftovers(store):
         intent = Intent(store, project=project_of(id))
         # An agent may still be plugging an endpoint in.
+        retry = Retry(first_s=0.05, last_s=0.2)
         for _ in range(_ATTEMPTS):
             with suppress(InUse, NotFound):
                 await _empty(intent)
                 break
-            await asyncio.sleep(_PAUSE_S)
+            await retry.pause()
         else:
             problem = f"project {intent.project!r} of a connectivity test is in use"
             raise IntentError(problem, "delete the objects that were added to it")

@@ -12,11 +12,12 @@ class LeaseKeeper:
 
     With four renewals, a lease of 8 s outlasts a stall of 6 s. A lost lease is held until `forget` or
     `grant`, so that its owner notices the loss at each use. `async with` grants a lease and releases it.
+    An owner that opens its store again replaces `store`.
     """
 
     def __init__(self, store: Store, ttl_s: float, *, renewals: int = 4) -> None:
         self.interval_s = ttl_s / renewals
-        self._store = store
+        self.store = store
         self._ttl_s = ttl_s
         self._id: LeaseId | None = None
         self._renewed_at = 0.0
@@ -37,14 +38,14 @@ class LeaseKeeper:
 
     async def grant(self) -> LeaseId:
         """Return a new lease; the former one is left to expire. Raises StoreError."""
-        self._id = await self._store.grant(self._ttl_s)
+        self._id = await self.store.grant(self._ttl_s)
         self._renewed_at = _now()
         return self._id
 
     async def ensure(self) -> LeaseId:
         """Return the lease that is held, or else a new one. Raises StoreError."""
         if self._id is None:
-            granted = await self._store.grant(self._ttl_s)
+            granted = await self.store.grant(self._ttl_s)
             if self._id is None:  # Another task may have been faster.
                 self._id, self._renewed_at = granted, _now()
         return self.id
@@ -56,7 +57,7 @@ class LeaseKeeper:
     async def renew(self) -> None:
         """Renew the lease, if one is held. Raises LeaseLost, StoreError."""
         if self._id is not None:
-            await self._store.keep_alive(self._id)
+            await self.store.keep_alive(self._id)
             self._renewed_at = _now()
 
     async def renew_if_due(self) -> None:
@@ -75,7 +76,7 @@ class LeaseKeeper:
         if self._id is not None:
             with suppress(StoreError, TimeoutError):
                 async with asyncio.timeout(within_s):
-                    await self._store.revoke(self._id)
+                    await self.store.revoke(self._id)
 
     async def __aenter__(self) -> Self:
         await self.grant()

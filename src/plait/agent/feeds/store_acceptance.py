@@ -10,7 +10,6 @@ agent creates a store only if its state cache has no network, so the agent and t
 any order.
 """
 
-import asyncio
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from uuid import uuid4
@@ -21,9 +20,11 @@ from plait.agent.feeds.known_store import KnownStore
 from plait.agent.part import Part
 from plait.model.codec import encode
 from plait.model.entities import Port
+from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, KeyAt, LeaseId, LeaseLost, Put, Snapshot, Store, StoreError
+from plait.store.api import MAX_COMMIT_OPS, KeyAt, LeaseLost, Put, Snapshot, Store, StoreError
 from plait.store.identity import Difference, HeldHost, StoreIdentity, identity_in
+from plait.store.lease import LeaseKeeper
 
 log = structlog.get_logger("plait.store")
 
@@ -54,7 +55,7 @@ class StoreAcceptance(Part):
         self._ports = ports
         self._restart = restart
         self._check_every_s = check_every_s
-        self._lease: LeaseId | None = None
+        self._lease: LeaseKeeper | None = None
         self._declared: HeldHost | None = None
         self._rollback: Difference | None = None
 
@@ -63,23 +64,27 @@ class StoreAcceptance(Part):
         await self._known.closed.wait()
         different = self._known.difference
         self._rollback = different if different is not None and different.is_rollback else None
-        while not await self._may_follow():  # noqa: ASYNC110 (a server that was replaced sends no event)
-            await asyncio.sleep(self._check_every_s)
+        # A server that was replaced sends no event.
+        async for _ in Retry(first_s=self._check_every_s, last_s=self._check_every_s):
+            if await self._may_follow():
+                break
         log.info("the store is known or accepted, the agent begins anew")
         self._restart()
 
     async def _may_follow(self) -> bool:
         # Open the store again: its file may have been replaced by another one.
         store = self._open_store()
+        lease = self._lease = self._lease or LeaseKeeper(store, LEASE_TTL_S)
+        lease.store = store
         try:
             found, different = await self._known.examine(store)
             # Other clients may by now have written as many revisions as were lost.
             different = self._rollback or different
             if different is None:
-                await self._withdraw(store)
+                await lease.release()
                 return True
             if found.revision:
-                await self._declare(store, found, different)
+                await self._declare(store, lease, found, different)
             self._rollback = None
         except StoreError as error:
             log.debug("the store can't be looked at, trying again", reason=str(error))
@@ -87,17 +92,13 @@ class StoreAcceptance(Part):
             await store.close()
         return False
 
-    async def _withdraw(self, store: Store) -> None:
-        """Remove the host's record at once; without the store its lease does."""
-        if self._lease is not None:
-            with suppress(StoreError):
-                await store.revoke(self._lease)
-
     @property
     def _known_id(self) -> str | None:
         return None if self._known.known is None else self._known.known.id
 
-    async def _declare(self, store: Store, found: Snapshot, different: Difference) -> None:
+    async def _declare(
+        self, store: Store, lease: LeaseKeeper, found: Snapshot, different: Difference
+    ) -> None:
         identity = identity_in(found)
         if different.is_rollback and identity is not None and identity.id == self._known_id:
             renamed = StoreIdentity(id=str(uuid4()), restored=identity.id)
@@ -113,12 +114,12 @@ class StoreAcceptance(Part):
             doubled=await _doubled(store, lost),
             is_by_seal=different.is_seal,
         )
-        if self._lease is not None and held == self._declared:
+        if held == self._declared:
             with suppress(LeaseLost):
-                await store.keep_alive(self._lease)
+                await lease.renew()
                 return
-        self._declared, self._lease = None, await store.grant(LEASE_TTL_S)
-        await store.commit([], [Put(keys.held(self._host), encode(held), self._lease)])
+        self._declared = None
+        await store.commit([], [Put(keys.held(self._host), encode(held), await lease.grant())])
         self._declared = held
 
 
