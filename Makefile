@@ -47,7 +47,7 @@ lint: ## ruff, mypy --strict, import layers
 	cd openstack && ../$(BIN)/mypy
 	$(BIN)/lint-imports
 
-check: $(if $(TESTS),setup,lint) ## Lint and the quick tests that need no root (TESTS="tests/unit/dns -x": only these)
+check: $(if $(TESTS),setup,lint) ## Lint and the quick tests that need no root (TESTS="tests/unit/wire -x": only these)
 	env $(IN_MEMORY) $(PYTEST) $(if $(TESTS),-n 0 --slow $(TESTS),$(PER_CORE) $(ROOTLESS)) $(PYTEST_ARGS)
 
 # Labs count packets, so they run after the tests that keep all processors busy, not beside them.

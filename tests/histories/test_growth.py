@@ -18,11 +18,11 @@ from plait.agent.last_view_journal import DiskView
 from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping
 from plait.agent.report.exits import Exits
-from plait.agent.resolver.entries import EntryFeed
 from plait.agent.switch import database, tunnel_ports
 from plait.agent.switch.underlay import Vtep
-from plait.dns.book import Book
 from plait.features import PARTS
+from plait.features.dns.feed import EntryFeed
+from plait.features.dns.resolver.name_index import NameIndex
 from plait.intent import Intent, PortSpec
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec
@@ -109,7 +109,7 @@ class Host:
         )
         self.agent = Agent(config, store, DiskView(folder / "view"), Vtep("192.0.2.1"), PARTS).driver
         self.engine = self.agent.engine
-        self.names, self.book = EntryFeed(self.engine, lambda: None), Book("plait")
+        self.names, self.index = EntryFeed(self.engine, lambda: None), NameIndex("plait")
         self.switch = FakeSwitch()
 
     @asynccontextmanager
@@ -148,7 +148,7 @@ class Host:
             while not condition() or self.engine.switch.pending or self.names.is_stale:
                 self._plug()
                 self._program()
-                self.book.apply(self.names.changes())
+                self.index.apply(self.names.changes())
                 await asyncio.sleep(0)
 
     def _plug(self) -> None:
@@ -213,7 +213,7 @@ async def live(host: Host, store: Store, number: int) -> None:
     floating = await intent.floating.create(office, port="a")
     published = await intent.published.publish(PortNumber(8080), network=office, port="b")
     await host.until(lambda: host.agent.reporting.statuses.counts().get("up") == len(near) + 1)
-    assert all(host.book.client(ofport) for ofport in host.book.clients())
+    assert all(host.index.client(ofport) for ofport in host.index.clients())
 
     await intent.published.unpublish(published.id)
     await intent.floating.delete(floating.id)
@@ -243,7 +243,7 @@ async def test_an_agent_and_its_store_hold_nothing_of_what_is_gone(tmp_path: Pat
             await live(host, store, number)
             gc.collect()
             held.append(
-                entries((host.agent, host.names, host.book)) + Counter(tasks=len(asyncio.all_tasks()))
+                entries((host.agent, host.names, host.index)) + Counter(tasks=len(asyncio.all_tasks()))
             )
             stored.append(set((await store.snapshot("")).items))
     grown = {place: more for place, more in (held[5] - held[2]).items() if not place.startswith(NOT_COUNTED)}

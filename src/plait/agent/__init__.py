@@ -2,8 +2,7 @@
 
 feeds/   store, reach planes --+                            +--> switch/       flows, bridge, ports, tunnels
                                +--> engine.py: the view, ---+--> report/       status, reach, the host itself
-switch/  OVSDB: ports, peers --+    compiled into flows     +--> resolver/     names that endpoints ask for
-                                                            +--> last_view.py  the state cache
+switch/  OVSDB: ports, peers --+    compiled into flows     +--> last_view.py  the state cache
 
 part.py   the interface that all parts have; machine.py: those that only a local switch has
 wiring/   all parts joined: those that work from anywhere, and those that need the host's own machine

@@ -9,8 +9,6 @@ from pathlib import Path
 from plait.agent.api.calls import listening
 from plait.agent.last_view_journal import DiskView
 from plait.agent.options.config import Config
-from plait.agent.resolver.options import socket_of
-from plait.agent.resolver.supervisor import end_resolver
 from plait.agent.shutdown import host_is_shutting_down
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
@@ -50,14 +48,10 @@ class Agent:
             loop.add_signal_handler(number, self._stop)
         # Open the socket first: a second agent on this host ends here, before it changes anything.
         async with listening(config.socket, self.driver.parts.handlers):
-            if not (config.dns and config.host_services):
-                # An agent with another configuration may have left one behind.
-                await end_resolver(socket_of(config))
             await self.driver.run()
             for_good = host_is_shutting_down()
-            if for_good:
-                await end_resolver(socket_of(config))
-            await self.driver.presence.part(for_good=for_good)
+            for part in reversed(self.driver.parts.as_added):
+                await part.leave(for_good=for_good)
         return self.driver.restarts
 
     def _stop(self) -> None:

@@ -5,6 +5,8 @@ from collections.abc import Callable, Iterable
 from plait.model.entities import Problem
 from plait.reach.refusals import Refusals
 
+STARTING = "starting"
+"""The state of a component until it works or has failed. The agent is not ready before."""
 MAX_REPORTED = 20
 MAX_TEXT = 600
 """Limits of the host's record of health, which every `plait status` reads."""

@@ -1,12 +1,11 @@
 """The parts that a driver has beyond OVSDB and OpenFlow, if it runs on its host's machine."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.part import Part
 from plait.agent.switch.host_services import HostServicesPlace
-from plait.dns.protocol import Report
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -18,5 +17,3 @@ class Machine:
     """The folder of the switch's control socket."""
     services: HostServicesPlace | None = None
     host_uplink: HostUplink | None = None
-    names_report: Callable[[], Report] = Report
-    """Returns the counters of DNS queries."""

@@ -69,6 +69,9 @@ class Part:
     async def run(self) -> None:
         """Work until cancelled. An exception ends the driver."""
 
+    async def leave(self, *, for_good: bool) -> None:
+        """Clean up after an agent's parts have ended, the last one first. `for_good`: the host shuts down."""
+
     def handlers(self) -> Mapping[str, Handler]:
         """Return the calls that it answers on the host's socket."""
         return {}

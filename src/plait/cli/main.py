@@ -120,7 +120,7 @@ _CORE_COMMANDS = {
     "config": ("plait.cli.cluster.config:config", "The settings of this host, and where each comes from."),
     "docker": ("plait.cli.cluster.docker:docker", "Set up this host's Docker to use Plait."),
     "podman": ("plait.cli.cluster.podman:podman", "Set up this host's podman to use Plait."),
-    "resolver": ("plait.agent.resolver.process:resolver", ""),
+    "resolver": ("plait.features.dns.process:resolver", ""),
     "lab": ("plait.cli.lab:lab", "Run a cluster on this machine, to try Plait."),
     "completion": ("plait.cli.completion:completion", "Print the completion script of a shell."),
 }

@@ -6,6 +6,7 @@ import dataclasses
 import structlog
 
 from plait.agent.api.calls import listening
+from plait.agent.machine import Machine
 from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping, Datapath
 from plait.agent.part import Part
@@ -16,8 +17,8 @@ from plait.agent.switch.underlay import Vtep
 from plait.agent.wiring.driver import Driver
 from plait.controller.calling_switch import CallingSwitch
 from plait.controller.docker.far_docker import FarDocker
-from plait.controller.far_machine import far_machine
 from plait.controller.memory import SwitchMemory
+from plait.controller.neighbours import TunnelNeighbours
 from plait.controller.options import Options
 from plait.controller.switchboard import Line
 from plait.features import PARTS
@@ -46,6 +47,13 @@ def config_of(host: AgentlessHost) -> Config:
         )
     except ValueError as error:
         raise Invalid(f"host {host.name!r}: {error}") from None
+
+
+def _far_machine(driver: Driver) -> Machine:
+    """Return a machine that is limited to what OpenFlow can do; `AgentlessHost.lacks` names the rest."""
+    if driver.config.datapath is not Datapath.NETDEV:
+        return Machine()
+    return Machine(parts=[TunnelNeighbours(driver.engine, driver.switch, driver.vtep.address)])
 
 
 class DrivenHost:
@@ -90,7 +98,7 @@ class DrivenHost:
             access=self._access,
             last_view=memory,
             boot="",
-            machine=far_machine,
+            machine=_far_machine,
             extensions=[*PARTS, self._frontends],
             tenure=self._tenure,
         )

@@ -5,7 +5,7 @@ NAME, or NAME.NETWORK: an endpoint by its name, hostname or alias; a service by 
 tasks.SERVICE: the endpoints behind a service
 
 All with the domain of a subnet, or our zone, behind it or not. The sender's network comes first, then those
-that are joined with it, of its project before others (`dns/book.py`).
+that are joined with it, of its project before others (`features/dns/resolver/name_index.py`).
 """
 
 from collections.abc import Iterator, Sequence

@@ -112,6 +112,7 @@ FEATURES = (
         (Command("mirror", "Port mirroring to another port or a collector.", _ENDPOINTS, before="group"),),
     ),
     Feature("encryption", (PARTS,)),
+    Feature("dns", (PARTS,)),
     Feature("fastpath", (PARTS,)),
     Feature("port_limits", (PARTS,)),
     Feature("metrics", (PARTS,)),

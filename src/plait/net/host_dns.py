@@ -8,7 +8,7 @@ a file lists the servers behind it.
 from ipaddress import ip_address
 from pathlib import Path
 
-from plait.dns.resolv_conf import LOCAL_SERVERS, Server, ServerOptions, options, servers
+from plait.wire.resolv_conf import LOCAL_SERVERS, Server, ServerOptions, options, servers
 
 RESOLV_CONF = Path("etc/resolv.conf")
 _BEHIND_STUBS = (

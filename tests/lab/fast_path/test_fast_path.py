@@ -69,6 +69,8 @@ def test_a_filtered_connection_goes_past_the_switch(
     goes_past_the_switch(lab, client_host, address_of(server, family), sending)
     counted_by = lab.host("h1").ask("rule_counters")["rules"][allowing.id]
     assert counted_by["bytes"] > STREAM_BYTES / 2, "the host may have a little less by now than its sender"
+    past = lab.host("h1").ask("drop_counters", port=server.record.port)["past_switch"]
+    assert max(past.values()) > 100
     shown = lab.host(client_host).run(plait_command(), "flows", "--fast", "--port", client.name, "-o", "json")
     ways = {each["destination"]: each for each in json.loads(shown)}
     assert ways[f"{address_of(server, family)} 5001"]["packets"] > 100

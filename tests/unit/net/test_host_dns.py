@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from plait.dns.resolv_conf import ServerOptions
 from plait.net.host_dns import of_containers, of_host
+from plait.wire.resolv_conf import ServerOptions
 
 ETC, RESOLVED, MANAGED, DNSMASQ = (
     "etc/resolv.conf",

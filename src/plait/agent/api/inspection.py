@@ -75,7 +75,7 @@ class Inspection(Part):
 
     async def status(self, request: JsonObject) -> JsonObject:
         """Return the agent's status: parts, counts, awaited sources, pending and refused flows."""
-        view, switch, names = self._engine.view, self._engine.switch, self._machine.names_report()
+        view, switch = self._engine.view, self._engine.switch
         return {
             "host": view.host,
             "components": dict(self._engine.components.states),
@@ -94,9 +94,6 @@ class Inspection(Part):
             "repaired": self._programming.repaired,
             "packets_answered": self._punts.answered,
             "packets_refused": self._punts.refused,
-            "questions_answered": names.answered,
-            "questions_forwarded": names.forwarded,
-            "questions_dropped": names.dropped,
             "fast_path": {"state": "off"},
             "conflicts": [
                 {"flow": _named(key), "owners": [owner.id for owner in owners]}

@@ -1,7 +1,7 @@
 """On-demand lookup (`reach = "ask"`): the host reads and watches only the endpoints that it talks to.
 
 waiting.py   a packet waits (apps/ask.py) --+                  +--> lookups.py    which ports may have it?
-names.py     the resolver asks -------------+--> inquiries.py -+
+features/dns the resolver asks -------------+--> inquiries.py -+
 standing.py  needed without any packet -----+                  +--> locations.py  where they live --> the view
 recall.py    the switch has flows for it ---+
 

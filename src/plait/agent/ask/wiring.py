@@ -8,7 +8,6 @@ from plait.agent.ask.hints import Hints
 from plait.agent.ask.idle import Idle
 from plait.agent.ask.inquiries import Inquiries
 from plait.agent.ask.listing import Listing
-from plait.agent.ask.names import Names
 from plait.agent.ask.networks import AskedNetworks
 from plait.agent.ask.recall import recall
 from plait.agent.ask.waiting import WaitingPackets
@@ -44,7 +43,6 @@ class Ask(Part):
         self.idle = Idle(engine, store, self.inquiries, switch=switch, idle_s=options.ask_idle_s)
         self.hints = Hints(engine, self.inquiries.locations, switch.put_out)
         self.packets = WaitingPackets(engine, self.inquiries, self.hints)
-        self.names = Names(engine, self.inquiries)
         listing = Listing(engine, store, ttl_s=max(options.stopped_ttl_s, options.lease_ttl_s))
         self.subparts = (self.inquiries, self.networks, self.idle, self.packets, self.hints, listing)
 

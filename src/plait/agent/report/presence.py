@@ -161,7 +161,7 @@ class Presence(Part):
             if clock() - entered_at > self._ttl_s:
                 retry.succeeded()
 
-    async def part(self, *, for_good: bool) -> None:
+    async def leave(self, *, for_good: bool) -> None:
         """Revoke the host's lease after `run` has ended, within a few seconds; without a store it expires."""
         if not self._lease.is_held:
             return

@@ -41,7 +41,7 @@ class HostServicesPlace(Part):
 
     def __init__(self, engine: Engine, place: Place) -> None:
         self._engine = engine
-        self._place = place
+        self.place = place
         self.repairs = 0
         self.next_repair = asyncio.Event()
         self._is_there = asyncio.Event()
@@ -52,7 +52,7 @@ class HostServicesPlace(Part):
         """Return the namespace's device, and create it if it is missing; None if that fails."""
         async with self._ensuring:
             try:
-                is_made = await to_its_end(partial(ensure, self._place))
+                is_made = await to_its_end(partial(ensure, self.place))
             except NamespaceUnusable as error:
                 self._engine.components.set("host services", str(error))
                 if self._is_there.is_set():
@@ -60,19 +60,19 @@ class HostServicesPlace(Part):
                 return None
             if is_made:
                 self.repairs += 1
-                log.info("host services have their namespace", namespace=self._place.namespace)
+                log.info("host services have their namespace", namespace=self.place.namespace)
                 self._leave()
                 if self._is_there.is_set():
                     self.next_repair.set()
                     self.next_repair = asyncio.Event()
             self._is_there.set()
             self._engine.components.set("host services", "ok")
-            return self._place.device
+            return self.place.device
 
     async def device(self) -> str:
         """Return the namespace's device as soon as it is connected."""
         await self._is_there.wait()
-        return self._place.device
+        return self.place.device
 
     async def inside(self, work: Callable[[], T]) -> T:
         """Run `work` in a thread inside the namespace, one call after the other, and return its result.
@@ -81,8 +81,8 @@ class HostServicesPlace(Part):
         """
         await self._is_there.wait()
         if self._entered is None:
-            self._entered = ThreadPoolExecutor(1, thread_name_prefix=self._place.namespace)
-            name = self._place.namespace
+            self._entered = ThreadPoolExecutor(1, thread_name_prefix=self.place.namespace)
+            name = self.place.namespace
             await asyncio.get_running_loop().run_in_executor(self._entered, namespaces.enter, name)
         return await asyncio.get_running_loop().run_in_executor(self._entered, work)
 

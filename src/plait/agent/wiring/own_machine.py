@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from plait.agent.engine import Engine
+from plait.agent.faults import STARTING
 from plait.agent.health.checks import HealthChecks
 from plait.agent.health.published import PublishedListeners
 from plait.agent.host_uplink.uplink import HostUplink
@@ -13,8 +14,6 @@ from plait.agent.metadata.nova import Nova
 from plait.agent.metadata.server import MetadataServer
 from plait.agent.part import Part
 from plait.agent.report.small_mtus import SmallMtus
-from plait.agent.resolver import supervisor
-from plait.agent.resolver.options import settings_of, socket_of
 from plait.agent.switch.cached_flows import CachedFlows
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.agent.switch.kernel_packets import KernelPackets
@@ -22,7 +21,6 @@ from plait.agent.switch.own_address import OwnAddress
 from plait.agent.switch.packet_sockets import SwitchSockets
 from plait.agent.switch.underlay import UnderlayNeighbours
 from plait.agent.wiring.driver import Driver
-from plait.dns.protocol import Report
 from plait.model.entities import Port
 from plait.model.mesh import Encryption
 from plait.net.host_services import place_of
@@ -48,20 +46,17 @@ def own_machine(driver: Driver, *, notifier: Notifier) -> Machine:
     ]
     if config.self_checks:
         parts.append(PublishedListeners(engine))
-    services = names = None
+    services = None
     if config.host_services:
         place = place_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
         services = HostServicesPlace(engine, place)
         parts += services, HealthChecks(engine, driver.store, services, switch=driver.switch)
         parts.append(MetadataServer(Guests(engine), services, _nova(driver), faults=engine.faults))
-        if config.dns:
-            parts.append(names := _resolver(driver, place.namespace))
     return Machine(
         parts=parts,
         rundir=rundir,
         services=services,
         host_uplink=host_uplink,
-        names_report=lambda: Report() if names is None else names.report,
     )
 
 
@@ -75,25 +70,13 @@ def _underlay_parts(driver: Driver) -> Iterator[Part]:
         yield OwnAddress(vtep.outside, config.store, driver.restart)
 
 
-def _resolver(driver: Driver, namespace: str) -> supervisor.ResolverSupervisor:
-    config = driver.config
-    return supervisor.ResolverSupervisor(
-        driver.engine,
-        namespace=namespace,
-        socket=socket_of(config),
-        settings=lambda: settings_of(config),
-        log_options=("--log-level", config.log_level, "--log-format", config.log_format),
-        ask=driver.ask.names.answer,
-    )
-
-
 def _nova(driver: Driver) -> Nova | None:
     url, secret = driver.config.metadata_proxy, driver.config.metadata_proxy_secret
     return None if url is None else Nova(url, secret or "", partial(driver.engine.components.set, "metadata"))
 
 
 class Readiness(Part):
-    """Notifies systemd once the switch has all flows, and names are answered or can't be.
+    """Notifies systemd once the switch has all flows, and no component is still `STARTING`.
 
     A user who starts the agent then finds all well, and containers that start after it find names.
     """
@@ -103,6 +86,7 @@ class Readiness(Part):
         self._notifier = notifier
         self._status = ""
         """Counts of what the switch has; empty until it has all."""
+        self._starting: set[str] = set()
         engine.components.on_change(self._on_component)
 
     async def run(self) -> None:
@@ -119,9 +103,12 @@ class Readiness(Part):
         self._notifier.ready(reason)
 
     def _on_component(self, name: str) -> None:
-        if name == supervisor.COMPONENT:
+        if self._engine.components.states[name] == STARTING:
+            self._starting.add(name)
+        elif name in self._starting:
+            self._starting.remove(name)
             self._report()
 
     def _report(self) -> None:
-        if self._status and self._engine.components.states.get(supervisor.COMPONENT) != supervisor.STARTING:
+        if self._status and not self._starting:
             self._notifier.ready(self._status)

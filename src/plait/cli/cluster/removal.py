@@ -8,8 +8,8 @@ import click
 from plait.agent.host_uplink import uplink
 from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError
-from plait.agent.resolver.options import socket_of
 from plait.cli.cluster import firewall
+from plait.features.dns.launcher import socket_of
 from plait.frontends.host_networks import interface_of
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.mesh import Encryption

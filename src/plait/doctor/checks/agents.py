@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from plait.agent.api.calls import NoAgent
+from plait.agent.faults import STARTING
 from plait.agent.preflight import unwritable
-from plait.agent.resolver.supervisor import STARTING
 from plait.diagnose.status import HostOverview
 from plait.doctor.facts import Facts
 from plait.doctor.finding import Finding, Results, error, error_of, warning

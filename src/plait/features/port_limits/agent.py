@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from plait.agent.part import Part
-from plait.agent.resolver.supervisor import ResolverSupervisor
 from plait.agent.wiring.driver import Driver
+from plait.features.dns.supervisor import ResolverSupervisor
 from plait.features.fastpath.agent import FastPath
 from plait.features.port_limits.connections import ConnectionLimits
 from plait.features.port_limits.frames import Guards

@@ -20,7 +20,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Addition, Part
-from plait.dns.limits import RATE_PER_S
+from plait.features.dns.resolver.limits import RATE_PER_S
 from plait.features.port_limits.fairness import Tenant, divided, flooders
 from plait.flows.punt import FIRST_OWN_METER, POOL_OF, RESOLVER, Pool, Punt
 from plait.model.entities import Port

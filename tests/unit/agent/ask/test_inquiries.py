@@ -23,7 +23,7 @@ from plait.agent.punts.learning import Learning
 from plait.agent.punts.punted import Punted
 from plait.agent.switch.link import SwitchLink
 from plait.apps.ask import HINT_HEADER, hint_to
-from plait.dns.asking import Ask as AskOfResolver
+from plait.features.dns.resolver.held_queries import Ask as AskOfResolver
 from plait.features.mirrors.model import Mirroring, Tapped
 from plait.intent import Intent, PortSpec
 from plait.intent.errors import IntentError

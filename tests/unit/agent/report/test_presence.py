@@ -92,7 +92,7 @@ async def test_a_clean_stop_leaves_the_host_alive_for_its_time_and_the_agent_gon
     present = presence(store)
     async with running(present.run()):
         await until_stands(store, keys.host("h1"), LIVE)
-    await present.part(for_good=False)
+    await present.leave(for_good=False)
     assert await found(store, keys.host("h1")) == LIVE
     assert await found(store, keys.health("h1")) is None
     lease, ttl_s = store.granted[-1]
@@ -108,7 +108,7 @@ async def test_a_clean_stop_leaves_no_word_about_other_hosts() -> None:
     testimony = LiveHost(name="h1", vtep=HERE, misses=("h2",), denies=("h3",))
     async with running(present.run()):
         await until_stands(store, keys.host("h1"), codec.encode(testimony))
-    await present.part(for_good=False)
+    await present.leave(for_good=False)
     assert await found(store, keys.host("h1")) == LIVE
 
 
@@ -117,7 +117,7 @@ async def test_a_host_that_shuts_down_leaves_at_once() -> None:
     present = presence(store)
     async with running(present.run()):
         await until_stands(store, keys.host("h1"), LIVE)
-    await present.part(for_good=True)
+    await present.leave(for_good=True)
     assert await found(store, keys.host("h1")) is None
 
 
@@ -204,7 +204,7 @@ async def test_a_host_whose_address_changed_is_no_stranger_once_its_old_agent_is
     before = presence(store, THERE)
     async with running(before.run()):
         await until_stands(store, keys.host("h1"), codec.encode(LiveHost(name="h1", vtep=THERE)))
-    await before.part(for_good=False)
+    await before.leave(for_good=False)
     async with running(presence(store).run()):
         await until_stands(store, keys.host("h1"), LIVE)
 
@@ -224,7 +224,7 @@ async def test_a_host_that_is_stopped_before_it_hears_that_it_appeared_stays_ali
     present = presence(store)
     async with running(present.run()):
         await until_stands(store, keys.host("h1"), LIVE)
-    await present.part(for_good=False)
+    await present.leave(for_good=False)
     assert await found(store, keys.host("h1")) == LIVE
     assert await found(store, keys.health("h1")) is None
 
@@ -237,7 +237,7 @@ async def test_a_stopped_agent_leaves_the_time_until_it_runs_again() -> None:
             await until_stands(store, keys.host("h1"), LIVE)
             await until_stands(store, keys.health("h1"), HEALTH)
             assert await found(store, keys.inventory("h1")) == codec.encode(Host(name="h1"))
-        await present.part(for_good=False)
+        await present.leave(for_good=False)
         since = (await silent_among(store, ["h1"]))["h1"]
         assert since is not None
         assert began <= since <= time.time()

@@ -1,0 +1,123 @@
+"""Start a resolver process if none answers. A socket has one at a time, whichever agent started it.
+
+the one that this agent started lives --> it still starts, on a busy host: wait for it
+another one lives                     --> it ends, or hangs: see that it is gone, then start one
+none lives                            --> start one
+"""
+
+import asyncio
+import signal
+import subprocess
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from time import monotonic
+from typing import TYPE_CHECKING
+
+import structlog
+
+from plait.net.process_id import ProcessId
+from plait.net.threads import to_its_end
+from plait.own_modules import environment
+
+if TYPE_CHECKING:
+    from plait.agent.options.config import Config
+
+log = structlog.get_logger("plait.names")
+
+PATIENCE_S = 20.0
+"""The time after which a slow start is reported as a problem. The process keeps running."""
+STARTS_WITHIN_S = 300.0
+"""No host is that busy: a process that does not answer by then hangs, and is ended."""
+ENDS_WITHIN_S = 5.0
+
+
+class NoResolver(Exception):
+    """No resolver answers; the message has the reason."""
+
+
+class ResolverLauncher:
+    """The launcher of the resolver process. `command` starts a resolver that listens at `socket`."""
+
+    def __init__(
+        self,
+        socket: Path,
+        command: Sequence[str],
+        *,
+        patience_s: float = PATIENCE_S,
+        starts_within_s: float = STARTS_WITHIN_S,
+        ends_within_s: float = ENDS_WITHIN_S,
+    ) -> None:
+        self._socket = socket
+        self._command = command
+        self._patience_s = patience_s
+        self._starts_within_s = starts_within_s
+        self._ends_within_s = ends_within_s
+        self._child: subprocess.Popen[bytes] | None = None
+        self._started_at = 0.0
+
+    async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Connect to the resolver that starts. Raises NoResolver, OSError; then call again to wait on."""
+        if self._child is None or self._child.poll() is not None:
+            await end_process(self._socket, self._ends_within_s)
+            await to_its_end(self._start)
+        assert self._child is not None
+        return await self._started(self._child)
+
+    def reap(self) -> None:
+        """Reap a child that has exited."""
+        if self._child is not None:
+            self._child.poll()
+
+    def _start(self) -> None:
+        # It outlives the agent, also after Ctrl-C; asyncio's subprocess would end with the agent.
+        self._child = subprocess.Popen(
+            self._command, stdin=subprocess.DEVNULL, start_new_session=True, env=environment()
+        )
+        self._started_at = monotonic()
+        log.info("resolver started", pid=self._child.pid)
+
+    async def _started(
+        self, child: subprocess.Popen[bytes]
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        until = monotonic() + self._patience_s
+        while child.poll() is None:
+            with suppress(FileNotFoundError, ConnectionRefusedError):
+                return await asyncio.open_unix_connection(self._socket)
+            age_s = monotonic() - self._started_at
+            if age_s > self._starts_within_s:
+                child.kill()
+                await to_its_end(child.wait)
+                raise NoResolver(
+                    f"the new process {child.pid} did not answer for {age_s:.0f} s and was stopped"
+                )
+            if monotonic() > until:
+                raise NoResolver(
+                    f"the new process {child.pid} does not answer after {age_s:.0f} s, waiting for it: is "
+                    "this host overloaded?"
+                )
+            await asyncio.sleep(0.02)
+        raise NoResolver(f"the new process exited with status {child.returncode}: see its log")
+
+
+def socket_of(config: "Config") -> Path:
+    """Return the path of the resolver's socket, which is beside the agent's own."""
+    return config.socket.with_name(f"{config.socket.stem}.resolver.sock")
+
+
+def pid_file_of(socket: Path) -> Path:
+    """Return the file in which a socket's resolver writes its pid and start time."""
+    return socket.with_name(socket.name + ".pid")
+
+
+async def end_process(socket: Path, within_s: float = ENDS_WITHIN_S) -> None:
+    """Stop a resolver that no longer answers, because it would keep the socket and the ports."""
+    try:
+        pid, start = map(int, pid_file_of(socket).read_text().split())
+    except (OSError, ValueError):
+        return
+    process = ProcessId(pid, start)
+    if not await to_its_end(lambda: process.wait_gone(within_s)):
+        log.warning("resolver does not end, killing it", pid=pid)
+        process.signal(signal.SIGKILL)
+        await to_its_end(lambda: process.wait_gone(within_s))

@@ -1,0 +1,163 @@
+"""Carry out the resolver's outputs: queries to upstream servers, late answers, and its timer."""
+
+import asyncio
+import math
+import socket
+from collections.abc import Callable
+from time import monotonic
+
+from plait.features.dns.resolver.forwarding import GIVEN_UP_AFTER_S, Forwarding
+from plait.features.dns.resolver.held_queries import Ask
+from plait.features.dns.resolver.resolver import Resolver
+from plait.features.dns.resolver.upstream import Close, Open, Reply
+from plait.wire.dns import MAX_MESSAGE_BYTES, PORT
+
+
+class Outputs:
+    """`reply` gets each late answer, behind the token of its query; `ask` each question for the agent."""
+
+    def __init__(
+        self, resolver: Resolver, reply: Callable[[object, bytes], None], ask: Callable[[Ask], None]
+    ) -> None:
+        self._resolver = resolver
+        self._ask = ask
+        self._reply = reply
+        self._upstream_sockets = UpstreamSockets(resolver.forwarding, self.turn)
+        self._timer: asyncio.TimerHandle | None = None
+        self._due = math.inf
+
+    def tick(self) -> None:
+        """Advance the resolver's time."""
+        self._timer, self._due = None, math.inf
+        self._resolver.tick(monotonic())
+        self.turn()
+
+    def turn(self) -> None:
+        """Carry out the resolver's pending outputs. Call it after each of its turns."""
+        for output in self._resolver.take_output():
+            match output:
+                case Open():
+                    self._upstream_sockets.open(output)
+                case Close(attempt):
+                    self._upstream_sockets.close(attempt)
+                case Reply(token, data):
+                    self._reply(token, data)
+        for ask in self._resolver.asking.take_output():
+            self._ask(ask)
+        due = self._resolver.next_deadline()
+        if due < self._due:
+            self._cancel_timer()
+            self._due = due
+            self._timer = asyncio.get_running_loop().call_later(max(0.0, due - monotonic()), self.tick)
+
+    def end(self) -> None:
+        """Abandon all queries in progress."""
+        self._cancel_timer()
+        self._upstream_sockets.end()
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+
+class UpstreamSockets:
+    """The sockets of open queries. `on_turn` is called after each answer, which may cause more work.
+
+    Each query has its own socket, and so its own source port: a forger has to guess the port besides the id,
+    and the kernel drops packets from any other address. The sockets are opened in the host's own namespace,
+    not in that of endpoints.
+    """
+
+    def __init__(self, forwarding: Forwarding, on_turn: Callable[[], None]) -> None:
+        self._forwarding = forwarding
+        self._on_turn = on_turn
+        self._sockets: dict[int, socket.socket] = {}
+        self._tasks: dict[int, asyncio.Task[None]] = {}
+
+    def open(self, wanted: Open) -> None:
+        """Send a query. `forwarding` gets the answer or the failure."""
+        if wanted.by_tcp:
+            self._tasks[wanted.attempt] = asyncio.create_task(self._ask_by_tcp(wanted))
+            return
+        try:
+            opened = _connected(wanted.server)
+        except OSError:
+            self._report_failure_soon(wanted.attempt)
+            return
+        self._sockets[wanted.attempt] = opened
+        asyncio.get_running_loop().add_reader(opened, self._take, wanted.attempt)
+        try:
+            opened.send(wanted.message)
+        except OSError:
+            self._report_failure_soon(wanted.attempt)
+
+    def close(self, attempt: int) -> None:
+        """Close an attempt's socket: no answer is expected any more."""
+        if (opened := self._sockets.pop(attempt, None)) is not None:
+            asyncio.get_running_loop().remove_reader(opened)
+            opened.close()
+        if (task := self._tasks.pop(attempt, None)) is not None:
+            task.cancel()
+
+    def end(self) -> None:
+        """Close all sockets."""
+        for attempt in [*self._sockets, *self._tasks]:
+            self.close(attempt)
+
+    def _report_failure_soon(self, attempt: int) -> None:
+        # Later, because the caller of `open` has not finished yet.
+        asyncio.get_running_loop().call_soon(self._report_failure, attempt)
+
+    def _report_failure(self, attempt: int) -> None:
+        self._forwarding.failed(attempt, monotonic())
+        self.close(attempt)
+        self._on_turn()
+
+    def _take(self, attempt: int) -> None:
+        try:
+            data = self._sockets[attempt].recv(MAX_MESSAGE_BYTES)
+        except BlockingIOError:
+            return
+        except OSError:
+            # Such as a refusal: no server listens there.
+            self._report_failure(attempt)
+            return
+        self._forwarding.received(attempt, data, monotonic())
+        self._on_turn()
+
+    async def _ask_by_tcp(self, wanted: Open) -> None:
+        data = None
+        try:
+            async with asyncio.timeout(GIVEN_UP_AFTER_S):
+                data = await _exchange(wanted)
+        except (OSError, TimeoutError, asyncio.IncompleteReadError):
+            self._forwarding.failed(wanted.attempt, monotonic())
+        self._tasks.pop(wanted.attempt, None)
+        if data is not None:
+            self._forwarding.received(wanted.attempt, data, monotonic())
+            # Only one message is expected, so if it was not the answer, none will come.
+            self._forwarding.failed(wanted.attempt, monotonic())
+        self._on_turn()
+
+
+async def _exchange(wanted: Open) -> bytes:
+    reader, writer = await asyncio.open_connection(wanted.server, PORT)
+    try:
+        writer.write(len(wanted.message).to_bytes(2, "big") + wanted.message)
+        length = int.from_bytes(await reader.readexactly(2), "big")
+        return await reader.readexactly(length)
+    finally:
+        writer.transport.abort()
+
+
+def _connected(server: str) -> socket.socket:
+    ((family, *_, address), *_) = socket.getaddrinfo(
+        server, PORT, type=socket.SOCK_DGRAM, flags=socket.AI_NUMERICHOST
+    )
+    opened = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
+    try:
+        opened.connect(address)
+    except OSError:
+        opened.close()
+        raise
+    return opened

@@ -1,0 +1,77 @@
+"""Entries that the agent sends to the resolver: single facts, each under a key, added and removed one by one.
+
+The names are derived from all entries together (name_index.py): several endpoints may share one, and each
+client sees only those of its networks.
+"""
+
+from typing import NamedTuple
+
+import msgspec
+
+from plait.model.entities import OtherNames
+
+
+class EntryKey(NamedTuple):
+    """A kind of entry, and which one: a port number, or the id of a network, port or service."""
+
+    kind: str
+    id: str
+
+
+class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
+    """The network of the port with an OpenFlow port number. A client there sees the names of its network, and
+    of the networks `beside` it, where the same container is."""
+
+    network: str
+    beside: tuple[str, ...] = ()
+    other_names: OtherNames = OtherNames.FORWARD
+
+
+class NamedNetwork(msgspec.Struct, frozen=True, tag="network"):
+    """A network: its name, project, and prefixes, each with the domain that its endpoints have, if any.
+
+    `joined` are the ids of the other networks that its packets reach. From one that `is_internal`, no
+    question goes to other servers. If it `is_asked`, the entries lack endpoints that nobody has asked for.
+    One that `is_physical` also has machines that Plait does not know.
+    """
+
+    name: str
+    project: str
+    prefixes: tuple[tuple[str, str | None], ...] = ()
+    joined: tuple[str, ...] = ()
+    is_internal: bool = False
+    is_asked: bool = False
+    is_physical: bool = False
+
+
+class NamedEndpoint(msgspec.Struct, frozen=True, gc=False, tag="endpoint"):
+    """An endpoint, and what it is found by; lower-case."""
+
+    network: str
+    names: tuple[str, ...]
+    ips: tuple[str, ...]
+
+
+class NamedService(msgspec.Struct, frozen=True, tag="service"):
+    """A service: its own addresses, those of its living backends, and (protocol, number, name) of its
+    ports."""
+
+    network: str
+    names: tuple[str, ...]
+    ips: tuple[str, ...]
+    backends: tuple[str, ...] = ()
+    ports: tuple[tuple[str, int, str], ...] = ()
+
+
+Entry = Client | NamedNetwork | NamedEndpoint | NamedService
+
+CLIENT, NETWORK, ENDPOINT, SERVICE = "client", "network", "endpoint", "service"
+"""The kinds of keys."""
+
+
+class EntryChange(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """An entry's new value; None: it is gone."""
+
+    kind: str
+    id: str
+    entry: Entry | None

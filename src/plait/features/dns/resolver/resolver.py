@@ -1,0 +1,191 @@
+"""The resolver of a host: it limits clients, answers our names and forwards the others. No sockets, no
+clock."""
+
+from enum import Enum
+
+import msgspec
+
+from plait.features.dns.resolver.answering import Answering, Forward
+from plait.features.dns.resolver.entries import EntryChange
+from plait.features.dns.resolver.forwarding import Forwarding
+from plait.features.dns.resolver.held_queries import Asking, EarlyQueries, LookupResult, Waiting
+from plait.features.dns.resolver.limits import Limits
+from plait.features.dns.resolver.name_index import Found, NameIndex, Scope
+from plait.features.dns.resolver.upstream import Bits, Output, Reply
+from plait.model.entities import OtherNames
+from plait.wire.dns import Code, decode_query, query_of, refusal
+from plait.wire.errors import MalformedMessage
+from plait.wire.resolv_conf import Server, ServerOptions
+
+
+class Later(Enum):
+    """Returned instead of an answer that follows as `Reply`."""
+
+    LATER = "later"
+
+
+LATER = Later.LATER
+
+
+class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The zone behind every name, the TTL of answers, and the servers for other names, in their order."""
+
+    zone: str = "plait.internal"
+    ttl_s: int = 5
+    servers: tuple[Server, ...] = ()
+    options: ServerOptions = ServerOptions()
+
+
+class Counts(msgspec.Struct):
+    """Since the start: questions answered by ourselves, passed on, and not answered."""
+
+    answered: int = 0
+    forwarded: int = 0
+    dropped: int = 0
+
+
+class Resolver:
+    """A host's DNS resolver. Drops all queries until it has a client list."""
+
+    def __init__(self, bits: Bits, settings: Settings | None = None) -> None:
+        self.settings = settings or Settings()
+        self.counts = Counts()
+        self.limits = Limits()
+        self.forwarding = Forwarding(self.settings.servers, bits, near_ttl_s=self.settings.ttl_s)
+        self.asking = Asking()
+        self._early = EarlyQueries(self._is_held)
+        self._replies: list[Output] = []
+        self._serial = 0
+        self._begin(self.settings)
+
+    def _begin(self, settings: Settings) -> None:
+        self.index = NameIndex(settings.zone)
+        self._answering = Answering(settings.ttl_s, lambda: self._serial)
+
+    # -- messages from the agent
+
+    def configure(self, settings: Settings, now: float) -> None:
+        """Apply the agent's options, which may differ from before."""
+        before, self.settings = self.settings, settings
+        if (before.zone, before.ttl_s) != (settings.zone, settings.ttl_s):
+            self._begin(settings)
+        self.forwarding.use(settings.servers, settings.options, now)
+
+    def replace(self, entries: list[EntryChange]) -> None:
+        """Replace all entries."""
+        self._serial += 1
+        self.index.replace(entries)
+        self.limits.keep(self.index.clients())
+
+    def apply(self, changes: list[EntryChange]) -> None:
+        """Apply changed entries."""
+        self._serial += 1
+        self.index.apply(changes)
+
+    def answered(self, answer: LookupResult, now: float) -> None:
+        """Answer the query that has waited for the agent."""
+        if (query := self.asking.answered(answer, now)) is not None:
+            self._go_on(query, now, is_whole=answer.is_whole)
+
+    # -- time
+
+    def tick(self, now: float) -> None:
+        """Give up on upstream servers, and on the agent, where they are late."""
+        self.forwarding.tick(now)
+        for query in self.asking.overdue(now):
+            self._go_on(query, now, is_whole=False)
+        for query in self._early.release(now):
+            self._go_on(query, now, is_whole=True, may_wait=False)
+
+    def next_deadline(self) -> float:
+        return min(self.forwarding.next_deadline(), self.asking.next_deadline(), self._early.next_deadline())
+
+    # -- what it is asked
+
+    def ask(
+        self, client: int, data: bytes, *, token: object, now: float, by_tcp: bool
+    ) -> bytes | Later | None:
+        """Return the answer to a client (its port number) if it is ready; None to drop the query."""
+        scope = self.index.client(client)
+        if scope is None or not self.limits.admits(client, now):
+            self.counts.dropped += 1
+            return None
+        return self._start(scope, Waiting(client, data, token, by_tcp), now)
+
+    def amend(self, client: int, answer: bytes, *, token: object, now: float) -> bytes | Later:
+        """Return the answer of a client's own server, or ours in its place if the name is Plait's."""
+        scope = self.index.client(client)
+        if scope is None or scope.other_names is OtherNames.FORWARD:
+            return answer
+        try:
+            data = query_of(answer)
+        except MalformedMessage:
+            return answer
+        if data is None or not self.limits.admits(client, now):
+            return answer
+        return self._start(scope, Waiting(client, data, token, False, answer), now) or answer
+
+    def _start(self, scope: Scope, query: Waiting, now: float) -> bytes | Later | None:
+        """Answer a query, unless it has to wait until the agent has looked its name up."""
+        if not scope.is_asked:
+            return self._answer(scope, query, now)
+        try:
+            missing = self.asking.missing(scope.questions(decode_query(query.data).labels), now)
+        except MalformedMessage:
+            missing = ()
+        if missing and self.asking.hold(missing, query, now):
+            return LATER
+        failure = self._failure(scope, query) if missing else None
+        return failure or self._answer(scope, query, now)
+
+    def _go_on(self, query: Waiting, now: float, *, is_whole: bool, may_wait: bool = True) -> None:
+        """Answer a query that has waited."""
+        scope = self.index.client(query.client)
+        if scope is None:
+            self.counts.dropped += 1
+            return
+        failure = None if is_whole else self._failure(scope, query)
+        answer = failure or self._answer(scope, query, now, may_wait=may_wait)
+        if isinstance(answer, bytes):
+            self._replies.append(Reply(query.token, answer))
+
+    def _is_held(self, client: int) -> bool:
+        scope = self.index.client(client)
+        return scope is not None and scope.other_names is OtherNames.HOLD
+
+    def _failure(self, scope: Scope, waiting: Waiting) -> bytes | None:
+        """Return SERVFAIL for a name of ours that is not known, and could not be asked for: it may exist."""
+        query = decode_query(waiting.data)
+        found = scope.find(query.labels)
+        if not isinstance(found, Found) or found.node is not None:
+            return None
+        self.counts.answered += 1
+        return waiting.own_answer or refusal(query, Code.SERVFAIL)
+
+    def _answer(
+        self, scope: Scope, query: Waiting, now: float, *, may_wait: bool = True
+    ) -> bytes | Later | None:
+        client, data, token, by_tcp, own_answer = query
+        answer = self._answering.answer(scope, data, by_tcp=by_tcp)
+        if isinstance(answer, Forward) and own_answer is not None:
+            return own_answer
+        if isinstance(answer, Forward) and scope.other_names is OtherNames.REFUSE:
+            answer = refusal(answer.query, Code.REFUSED)
+        if isinstance(answer, Forward):
+            if may_wait and scope.other_names is OtherNames.HOLD and self._early.hold(query, now):
+                return LATER
+            self.counts.forwarded += 1
+            cached = self.forwarding.ask(
+                answer.query, client=client, token=token, now=now, by_tcp=by_tcp, is_near=answer.is_near
+            )
+            return LATER if cached is None else cached
+        if answer is None:
+            self.counts.dropped += 1
+        else:
+            self.counts.answered += 1
+        return answer
+
+    def take_output(self) -> list[Output]:
+        """Return the pending outputs, each once."""
+        replies, self._replies = self._replies, []
+        return replies + self.forwarding.take_output()

@@ -1,0 +1,228 @@
+"""Keep one resolver running on this host, with this version, the current namespace and all names.
+
+no resolver answers        --> start one
+one of another version     --> end it, start one
+one of this version        --> send it all entries, then the changes
+the agent ends             --> the resolver goes on; the next agent finds it
+"""
+
+import asyncio
+import os
+import sys
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from time import monotonic
+
+import structlog
+
+from plait import __version__
+from plait.agent.engine import Engine
+from plait.agent.faults import STARTING
+from plait.agent.part import Part
+from plait.features.dns.feed import EntryFeed
+from plait.features.dns.launcher import NoResolver, ResolverLauncher, end_process
+from plait.features.dns.resolver.held_queries import Ask, LookupResult
+from plait.features.dns.resolver.protocol import (
+    FORMAT,
+    Changes,
+    Configure,
+    End,
+    Hello,
+    Message,
+    Reader,
+    Report,
+    encode,
+    whole,
+)
+from plait.features.dns.resolver.resolver import Settings
+from plait.net import namespaces
+from plait.retry import Retry
+from plait.tasks import until_one_ends, wait_at_most
+from plait.wire.errors import MalformedMessage
+
+log = structlog.get_logger("plait.names")
+
+COMPONENT = "names"
+ANSWERS_WITHIN_S = 5.0
+_READ_BYTES = 1 << 16
+_CHECK_EVERY_S = 5.0
+"""Whether the namespace is still the one in which the resolver listens."""
+
+
+class ResolverSupervisor(Part):
+    """Starts and feeds the resolver. `report` is the resolver's last one.
+
+    `ask` returns when the view has the endpoints that the resolver asks for, or False. `on_queries` gets the
+    rates of its busy clients.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        *,
+        namespace: str,
+        socket: Path,
+        settings: Callable[[], Settings],
+        log_options: tuple[str, ...],
+        ask: Callable[[Ask], Awaitable[bool]] | None = None,
+    ) -> None:
+        self._engine = engine
+        self._namespace = namespace
+        self._socket = socket
+        self._settings = settings
+        command = [sys.executable, "-m", "plait.cli.main", "resolver", "--namespace", namespace]
+        self._launcher = ResolverLauncher(socket, [*command, "--socket", str(socket), *log_options])
+        self._ask = ask
+        self._asked: asyncio.Queue[Ask] = asyncio.Queue()
+        self._wake = asyncio.Event()
+        self._entries = EntryFeed(engine, self._wake.set)
+        self.report = Report()
+        self.on_queries: Callable[[Mapping[int, int]], None] = lambda queries_per_s: None
+        self._engine.components.set(COMPONENT, STARTING)
+
+    async def run(self) -> None:
+        """Run for ever."""
+        await self._engine.gate.opened()
+        self._entries.mark_all_stale()
+        async for retry in Retry():
+            try:
+                reader, writer = await self._connect()
+            except (NoResolver, OSError) as error:
+                self._engine.components.set(COMPONENT, f"no resolver: {error}")
+            else:
+                try:
+                    await self._feed(reader, writer, retry)
+                except (NoResolver, OSError, MalformedMessage) as error:
+                    log.warning("resolver is lost, looking for another", reason=str(error))
+                    self._engine.components.set(COMPONENT, f"no resolver: {error}")
+                finally:
+                    writer.transport.abort()
+            self._launcher.reap()
+
+    # -- a resolver
+
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Connect to the running resolver, else to a new one. Raises NoResolver, OSError."""
+        with suppress(FileNotFoundError, ConnectionRefusedError):
+            return await asyncio.open_unix_connection(self._socket)
+        if not namespaces.exists(self._namespace):
+            raise NoResolver(f"network namespace {self._namespace} is missing")
+        return await self._launcher.connect()
+
+    async def _feed(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, retry: Retry) -> None:
+        """Send all entries, then the changes, until the connection is lost.
+
+        Raises NoResolver, OSError, MalformedMessage.
+        """
+        decoder, self._asked = Reader(), asyncio.Queue()
+        hello = await _hello(reader, decoder)
+        if (reason := self._mismatch(hello)) is not None:
+            log.info("another resolver is needed", reason=reason)
+            writer.write(encode(End()))
+            with suppress(TimeoutError):
+                async with asyncio.timeout(ANSWERS_WITHIN_S):
+                    await reader.read()
+            raise NoResolver(reason)
+        writer.write(encode(Configure(self._settings())))
+        while self._entries.is_stale:
+            self._entries.changes()
+            await asyncio.sleep(0)
+        for portion in whole(self._entries.everything()):
+            writer.write(encode(portion))
+            await writer.drain()
+        retry.succeeded()
+        self._engine.components.set(COMPONENT, "ok")
+        await until_one_ends(
+            self._send_changes(writer, hello), self._receive(reader, decoder), self._answer_all(writer)
+        )
+
+    def _mismatch(self, hello: Hello) -> str | None:
+        if (hello.version, hello.format) != (__version__, FORMAT):
+            return f"the running resolver has version {hello.version}, build {hello.format}"
+        # A namespace whose name was deleted exists as long as a process is in it.
+        if self._inode() not in (None, hello.namespace):
+            return "the running resolver listens in a deleted namespace"
+        return None
+
+    def _inode(self) -> int | None:
+        try:
+            return os.stat(namespaces.NAMED / self._namespace).st_ino
+        except OSError:
+            return None
+
+    async def _send_changes(self, writer: asyncio.StreamWriter, hello: Hello) -> None:
+        settings, next_check = self._settings(), monotonic() + _CHECK_EVERY_S
+        while True:
+            await self._engine.switch_idle()
+            self._wake.clear()
+            await self._send_stale(writer)
+            await wait_at_most(self._wake, max(0.0, next_check - monotonic()))
+            if monotonic() < next_check:
+                continue
+            next_check = monotonic() + _CHECK_EVERY_S
+            if (reason := self._mismatch(hello)) is not None:
+                # Its sockets would keep the namespace and its veth half alive.
+                writer.write(encode(End()))
+                await writer.drain()
+                # The resolver ends the connection, which `_receive` notices before this is over.
+                await asyncio.sleep(ANSWERS_WITHIN_S)
+                raise NoResolver(reason)
+            if self._settings() != settings:
+                raise NoResolver("the options of this host changed: the resolver gets all of them again")
+
+    async def _send_stale(self, writer: asyncio.StreamWriter) -> None:
+        while self._entries.is_stale:
+            if changes := self._entries.changes():
+                writer.write(encode(Changes(tuple(changes))))
+                await writer.drain()
+            await asyncio.sleep(0)
+
+    async def _answer_all(self, writer: asyncio.StreamWriter) -> None:
+        async def answer(ask: Ask) -> None:
+            is_whole = self._ask is not None and await self._ask(ask)
+            with suppress(OSError):  # `_receive` notices it, too.
+                await self._send_stale(writer)
+                writer.write(encode(LookupResult(ask.number, is_whole)))
+
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                tasks.create_task(answer(await self._asked.get()), name="question of the resolver")
+
+    async def _receive(self, reader: asyncio.StreamReader, decoder: Reader) -> None:
+        while data := await reader.read(_READ_BYTES):
+            for message in decoder.feed(data):
+                self._note(message)
+        raise NoResolver("it closed the connection")
+
+    def _note(self, message: Message) -> None:
+        if isinstance(message, Report):
+            self.report = message
+            self.on_queries(dict(message.busy))
+            self._engine.components.set(COMPONENT, message.problem or "ok")
+        elif isinstance(message, Ask):
+            self._asked.put_nowait(message)
+
+
+async def end_resolver(socket: Path) -> None:
+    """End the resolver, if one runs, because the host shuts down or names are turned off."""
+    with suppress(OSError, TimeoutError):
+        async with asyncio.timeout(ANSWERS_WITHIN_S):
+            reader, writer = await asyncio.open_unix_connection(socket)
+            writer.write(encode(End()))
+            # Read to the end first: closing a socket with unread data discards what was sent (unix(7)).
+            await reader.read()
+            writer.transport.abort()
+    await end_process(socket)
+
+
+async def _hello(reader: asyncio.StreamReader, decoder: Reader) -> Hello:
+    try:
+        async with asyncio.timeout(ANSWERS_WITHIN_S):
+            while data := await reader.read(_READ_BYTES):
+                for message in decoder.feed(data):
+                    if isinstance(message, Hello):
+                        return message
+    except TimeoutError:
+        raise NoResolver("the running resolver does not answer") from None
+    raise NoResolver("it closed the connection")

@@ -1,0 +1,181 @@
+"""Entries for a host's resolver: worked out anew exactly when its view changes."""
+
+from typing import Any
+
+import pytest
+
+from plait.agent.engine import Engine
+from plait.features.dns.feed import EntryFeed
+from plait.features.dns.resolver.entries import Client, EntryKey, NamedEndpoint, NamedNetwork, NamedService
+from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
+from plait.model.policy import Protocol
+from plait.model.services import Backend, BackendHealth, Service, ServicePort
+from plait.model.view.records import Attachment, Change
+
+SERVICE = Service(
+    id="s",
+    name="Shop",
+    network="n",
+    mac="02:00:00:00:00:99",
+    addresses=(FixedAddress("sub", "10.0.0.100"),),
+    ports=(ServicePort(Protocol.TCP, 80, 8080, "http"),),
+)
+
+
+def remote(**changes: Any) -> Endpoint:
+    fields: dict[str, Any] = {"network": "n", "port": "r", "mac": "02:00:00:00:00:02", "host": "h2"}
+    return Endpoint(**fields | {"ips": ("10.0.0.3",), "names": ("db",)} | changes)
+
+
+class Feed:
+    def __init__(self) -> None:
+        self.engine = Engine("h1")
+        self.feeding = EntryFeed(self.engine, lambda: None)
+        self.entries: dict[EntryKey, object] = {}
+        self.changes_sent = 0
+
+    def change(self, record: Any, id: str, value: Any) -> None:
+        self.engine.change([Change(record, id, value)])
+        while self.feeding.is_stale:
+            for each in self.feeding.changes():
+                self.changes_sent += 1
+                self.entries[EntryKey(each.kind, each.id)] = each.entry
+                if each.entry is None:
+                    del self.entries[EntryKey(each.kind, each.id)]
+
+
+@pytest.fixture
+def fed() -> Feed:
+    made = Feed()
+    port = Port(
+        id="p",
+        name="Web",
+        network="n",
+        mac="02:00:00:00:00:01",
+        host="h1",
+        hostname="www",
+        addresses=(FixedAddress("sub", "10.0.0.2"),),
+    )
+    made.change(Network, "n", Network(id="n", name="blue", vni=5))
+    made.change(Subnet, "sub", Subnet(id="sub", name="sub", network="n", prefix="10.0.0.0/24"))
+    made.change(Port, "p", port)
+    made.change(Attachment, "p", Attachment("p", 7))
+    made.change(LiveHost, "h2", LiveHost(name="h2", vtep="172.16.0.2"))
+    made.change(Endpoint, "r", remote())
+    made.change(Service, "s", SERVICE)
+    for port_id, address in (("p", "10.0.0.2"), ("r", "10.0.0.3")):
+        backend = Backend(service="s", port=port_id, network="n", ips=(address,), slots=(0,))
+        made.change(Backend, backend.id, backend)
+    return made
+
+
+def backends(fed: Feed) -> tuple[str, ...]:
+    service = fed.entries[EntryKey("service", "s")]
+    assert isinstance(service, NamedService)
+    return service.backends
+
+
+def test_the_resolver_gets_all_entries(fed: Feed) -> None:
+    assert fed.entries == {
+        EntryKey("client", "7"): Client("n"),
+        EntryKey("network", "n"): NamedNetwork("blue", "default", (("10.0.0.0/24", None),)),
+        EntryKey("endpoint", "p"): NamedEndpoint("n", ("web", "www"), ("10.0.0.2",)),
+        EntryKey("endpoint", "r"): NamedEndpoint("n", ("db",), ("10.0.0.3",)),
+        EntryKey("service", "s"): NamedService(
+            "n", ("shop",), ("10.0.0.100",), ("10.0.0.2", "10.0.0.3"), (("tcp", 80, "http"),)
+        ),
+    }
+    assert len(fed.feeding.everything()) == 5
+
+
+def test_names_get_no_change_when_a_record_does_not_concern_them(fed: Feed) -> None:
+    before = fed.changes_sent
+    fed.change(Endpoint, "r", remote(multicast=("224.0.0.251",)))
+    assert fed.changes_sent == before
+
+
+def test_the_resolver_gets_a_change_of_a_name_alone(fed: Feed) -> None:
+    fed.change(Endpoint, "r", remote(names=("db", "sql")))
+    assert fed.entries[EntryKey("endpoint", "r")] == NamedEndpoint("n", ("db", "sql"), ("10.0.0.3",))
+
+
+def test_names_go_with_their_endpoint_and_stay_while_its_host_is_only_suspected(fed: Feed) -> None:
+    fed.change(LiveHost, "h2", None)
+    assert EntryKey("endpoint", "r") in fed.entries
+    fed.change(Endpoint, "r", None)
+    assert EntryKey("endpoint", "r") not in fed.entries
+    fed.change(Attachment, "p", None)
+    fed.change(Port, "p", None)
+    assert not {kind for kind, _ in fed.entries} & {"endpoint", "client"}
+
+
+def test_a_backend_is_one_of_the_tasks_as_long_as_it_gets_connections(fed: Feed) -> None:
+    dead = BackendHealth(service="s", port="p", host="h1", is_alive=False, reason="refused")
+    fed.change(BackendHealth, dead.id, dead)
+    assert backends(fed) == ("10.0.0.3",)
+    fed.change(BackendHealth, dead.id, None)
+    fed.change(LiveHost, "h2", None)
+    assert backends(fed) == ("10.0.0.2",)
+    fed.change(LiveHost, "h2", LiveHost(name="h2", vtep="172.16.0.2"))
+    draining = Backend(service="s", port="r", network="n", ips=("10.0.0.3",), slots=(0,), is_draining=True)
+    fed.change(Backend, draining.id, draining)
+    assert backends(fed) == ("10.0.0.2",)
+    fed.change(Attachment, "p", None)
+    assert backends(fed) == ()
+
+
+def test_a_backend_on_an_unattended_host_is_a_task_only_if_no_other_one_is(fed: Feed) -> None:
+    fed.change(LiveHost, "h2", LiveHost(name="h2", vtep="172.16.0.2", is_unattended=True))
+    assert backends(fed) == ("10.0.0.2",)
+    fed.change(Attachment, "p", None)
+    assert backends(fed) == ("10.0.0.3",)
+
+
+def test_a_container_finds_the_names_of_all_its_networks(fed: Feed) -> None:
+    def plug(id: str, network: str, ofport: int) -> None:
+        mac = f"02:00:00:00:01:{ofport:02x}"
+        port = Port(id=id, name=id, network=network, mac=mac, host="h1", namespace="/run/netns/c")
+        fed.change(Port, id, port)
+        fed.change(Attachment, id, Attachment(id, ofport))
+
+    plug("one", "n", 8)
+    plug("two", "m", 9)
+    assert fed.entries[EntryKey("client", "7")] == Client("n")
+    assert fed.entries[EntryKey("client", "8")] == Client("n", ("m",))
+    assert fed.entries[EntryKey("client", "9")] == Client("m", ("n",))
+    fed.change(Port, "two", None)
+    assert fed.entries[EntryKey("client", "8")] == Client("n")
+
+
+def test_physical_networks_have_names(fed: Feed) -> None:
+    fed.change(Network, "out", Network(id="out", name="out", vni=9, physical="public"))
+    assert fed.entries[EntryKey("network", "out")] == NamedNetwork("out", "default", is_physical=True)
+
+
+def test_removed_records_leave_nothing_in_the_feed(fed: Feed) -> None:
+    held = (fed.feeding._entries, fed.feeding._readers._readers, fed.feeding._stale)
+    before = [len(each) for each in held]
+    for number in range(200):
+        port = Port(id=f"g{number}", name=f"guest{number}", network="n", mac="02:00:00:00:00:03", host="h1")
+        fed.change(Port, port.id, port)
+        fed.change(Attachment, port.id, Attachment(port.id, 8))
+        fed.change(Endpoint, f"far{number}", remote(port=f"far{number}"))
+        fed.change(Attachment, port.id, None)
+        fed.change(Port, port.id, None)
+        fed.change(Endpoint, f"far{number}", None)
+    assert [len(each) for each in held] == before
+
+
+def test_a_name_stands_for_the_lasting_address_that_a_guest_made(fed: Feed) -> None:
+    of_mac, link, lasting, temporary = "fd00::ff:fe00:2", "fe80::7:1", "fd00::7:2", "fd00::7:3"
+
+    def ips(*made: str) -> tuple[str, ...]:
+        fed.change(Endpoint, "r", remote(ips=("10.0.0.3", of_mac, *made), learned=made))
+        entry = fed.entries[EntryKey("endpoint", "r")]
+        assert isinstance(entry, NamedEndpoint)
+        return entry.ips
+
+    assert ips() == ("10.0.0.3", of_mac)
+    assert ips(temporary) == ("10.0.0.3", of_mac)
+    assert ips(link) == ("10.0.0.3", of_mac)
+    assert ips(link, lasting, temporary) == ("10.0.0.3", lasting)
