@@ -23,6 +23,7 @@ from plait.agent.punts.learning import Learning
 from plait.agent.punts.punted import Punted
 from plait.agent.switch.link import SwitchLink
 from plait.apps.ask import HINT_HEADER, hint_to
+from plait.features.dns.feed import NameLookups
 from plait.features.dns.resolver.held_queries import Ask as AskOfResolver
 from plait.features.mirrors.model import Mirroring, Tapped
 from plait.intent import Intent, PortSpec
@@ -369,9 +370,13 @@ async def test_a_malformed_question_of_the_resolver_reads_nothing(
     async with agent(world) as h1:
         h1.plug(world.own)
         reads = h1.store.count("get")
-        assert not await h1.ask.names.answer(AskOfResolver(1, 1, (world.question(subject, about),)))
+        assert not await NameLookups(h1.engine, h1.ask.inquiries).answer(
+            AskOfResolver(1, 1, (world.question(subject, about),))
+        )
         assert h1.store.count("get") == reads
-        assert await h1.ask.names.answer(AskOfResolver(2, 1, (world.question("far0", About.NAME),)))
+        assert await NameLookups(h1.engine, h1.ask.inquiries).answer(
+            AskOfResolver(2, 1, (world.question("far0", About.NAME),))
+        )
 
 
 async def test_ask_is_refused_on_physical_networks_and_beside_hosts_that_can_not_be_asked(
