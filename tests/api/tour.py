@@ -10,9 +10,9 @@ from tests.api.client import Client, Served
 
 from plait.api.resource import P, Resource
 from plait.api.resources import RESOURCES
+from plait.features.chains.model import CHAINS
 from plait.features.mirrors.model import MIRRORS
 from plait.intent import Intent
-from plait.model.chains import CHAINS
 from plait.model.codec import encode
 from plait.model.entities import Host, LiveHost, PortState, PortStatus, Transport
 from plait.model.routers import ROUTES_MULTICAST

@@ -15,10 +15,11 @@ from unittest.mock import patch
 from tests.releases.record import WORLD
 
 from plait.cli.main import run
+from plait.features.chains.model import CHAINS, MemberHealth
+from plait.features.chains.records import HEALTH
 from plait.features.mirrors.model import MIRRORS
 from plait.intent import Intent
 from plait.model import host_uplink
-from plait.model.chains import CHAINS, MemberHealth
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.entities import FixedAddress, Health, LiveHost, PortState, PortStatus
@@ -141,9 +142,7 @@ async def _report(store: Store) -> None:
         keys.backend_health(shop.id, backend.id): BackendHealth(
             service=shop.id, port=backend.id, host="h2", is_alive=False, reason="refused"
         ),
-        keys.member_health(*member): MemberHealth(
-            chain=member[0], function=member[1], port=member[2], is_alive=True
-        ),
+        HEALTH.key(*member): MemberHealth(chain=member[0], function=member[1], port=member[2], is_alive=True),
         keys.agentless("h3"): AgentlessHost(name="h3", certificate="ab" * 32, underlay_address="192.0.2.3"),
         keys.controller("c1"): Controller(name="c1", address="192.0.2.200", authority="cd" * 32),
     }

@@ -15,14 +15,23 @@ from tests.support.stored import stored_with
 
 from plait.compile import Compiler, compile_all
 from plait.diagnose.path import Path, Site, trace_path
+from plait.features.chains.members import SIDE_MACS
+from plait.features.chains.model import (
+    Chain,
+    Function,
+    Member,
+    MemberHealth,
+    Mode,
+    OnFailure,
+    PortRange,
+    Step,
+)
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
-from plait.flows.chain import SIDE_MACS
 from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
-from plait.model.chains import Chain, Function, Member, MemberHealth, Mode, OnFailure, PortRange, Step
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port
 from plait.model.policy import Action, Group, Protocol
 from plait.model.routers import Router, RouterInterface

@@ -26,7 +26,6 @@ from plait.operations.diagnose.why import why
 from plait.operations.operation import Operation
 from plait.operations.project.addresses import addresses
 from plait.operations.project.backends import backend
-from plait.operations.project.chains import chain, function
 from plait.operations.project.connections import connect, connections, disconnect
 from plait.operations.project.floating import floating
 from plait.operations.project.groups import group
@@ -107,8 +106,6 @@ _CORE = (
     Resource("DELETE", _SERVICE + "/backends/{port}", backend["remove"]),
     Resource("PUT", _SERVICE + "/backends/{port}/drain", backend["drain"]),
     Resource("DELETE", _SERVICE + "/backends/{port}/drain", backend["undrain"]),
-    *collection(P + "/functions/{function}", function),
-    *collection(P + "/chains/{chain}", chain),
     Resource("GET", P + "/export", export),
     Resource("POST", P + "/diff", diff, without=("more_files",), only_reads=True),
     Resource("POST", P + "/apply", apply, without=("more_files", "yes")),

@@ -14,7 +14,6 @@ from plait.api.access.edits import Edit
 from plait.api.access.tokens import Caller, Role
 from plait.api.problems import Forbidden
 from plait.api.resource import Resource
-from plait.model.chains import Function
 from plait.model.entities import Network, Port, Subnet
 from plait.model.metadata import Metadata
 from plait.model.numbers import Space
@@ -76,8 +75,6 @@ def _privileges(edit: Edit, external: Collection[str], vnis: Space) -> Iterator[
         case Port() if thing.network in external and edit.after is not None:
             if edit.sets("address_pairs") or (edit.changes("security") and not thing.security):
                 yield "let a port send from other addresses on a physical network"
-        case Function() if edit.sets("controller") or (thing.controller is not None and edit.sets("members")):
-            yield "connect a host's switch to a controller"
         case Metadata() if edit.sets("instance", "tenant"):
             yield "set an OpenStack instance id"
     for each in features.API:

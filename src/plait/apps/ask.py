@@ -1,6 +1,5 @@
 """Networks whose endpoints are asked for: a packet waits in each table that needs an unknown endpoint.
 
-    CHAIN_END                    which endpoint gets the packet that a function of a chain returns?
     RESOLVE                      which endpoint has the address that ARP or ND asks for?
     SERVICE                      which backends of the service live?
     EGRESS_RULES, INGRESS_RULES  which groups is the other side in?
@@ -20,12 +19,10 @@ vSwitch 3.1 ignores the meter of a pausing action, so the flow has a meter of it
 from collections.abc import Iterable, Iterator
 from functools import cache
 from ipaddress import IPv6Address
-from itertools import product
 
 from plait.apps.balance import networks_of_clients
 from plait.apps.resolve import REQUEST, SOLICITATION
 from plait.flows.address_numbers import ipv4_number, ipv6_number, link_local_number, mac_number, prefix_match
-from plait.flows.chain import Direction, step_mark
 from plait.flows.flow import Flow, Meter, flow
 from plait.flows.pipeline import Table
 from plait.flows.policy_match import Fields, from_or_to, in_domain
@@ -40,7 +37,6 @@ from plait.flows.registers import (
     NEXT_HOP,
     NEXT_HOP_V6,
     QUESTION,
-    STEP,
     Register,
 )
 from plait.flows.vtep import tunnel_to
@@ -53,15 +49,13 @@ from plait.wire.openflow.actions import apply, controller, instructions, meter, 
 from plait.wire.openflow.oxm import match
 
 _RULES = (Table.EGRESS_RULES, Table.INGRESS_RULES)
+_LOWEST = 10
 _PRIORITIES = {
-    Table.CHAIN_END: 10,
     Table.RESOLVE: 58,
     Table.SERVICE: 150,
-    Table.NEIGHBOUR: 10,
-    Table.L2: 10,
     **dict.fromkeys(_RULES, 5850),
 }
-"""The priority of the flows that ask; those that spare a packet the question have the next one.
+"""The priority of the flows that ask, if not `_LOWEST`; those that spare the question have the next one.
 
 They are below the flows of known endpoints, but above all rules and the flows of a service. Later fragments,
 which no rule judges, wait too: Open vSwitch's tracker joins only fragments that took the same path.
@@ -88,22 +82,22 @@ def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     yield HINTS_METER
     hint = match(**FROM_TUNNEL.is_(1), eth_dst=0, eth_type=ETH_EXPERIMENTAL)
     to_agent = punt(Punt.HINT, _HINT_MAX_BYTES, meter=HINTS_METER)
-    yield flow(Table.L2, _PRIORITIES[Table.L2] + 2, hint, apply(to_agent))
+    yield flow(Table.L2, _LOWEST + 2, hint, apply(to_agent))
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow]:
     """The questions about a network's endpoints."""
-    network = _asked(lens, id)
+    network = asked_network(lens, id)
     if network is None:
         return
     here: Fields = {**NETWORK.is_(network.vni)}
     for request in (REQUEST, SOLICITATION):
-        yield _ask(Table.RESOLVE, {**here, **request}, network)
+        yield asking(Table.RESOLVE, {**here, **request}, network)
     for eth_type in (ETH_IPV4, ETH_IPV6):
-        yield _ask(Table.NEIGHBOUR, {**here, "eth_type": eth_type}, network)
-    yield _ask(Table.L2, {**here, "eth_dst": _UNICAST}, network)
+        yield asking(Table.NEIGHBOUR, {**here, "eth_type": eth_type}, network)
+    yield asking(Table.L2, {**here, "eth_dst": _UNICAST}, network)
     prefixes = (_LINK_LOCAL, *(subnet.prefix for subnet in lens.subnets(id)))
-    yield from (_ask(table, fields, network) for table, fields in _other_sides(lens, network, prefixes))
+    yield from (asking(table, fields, network) for table, fields in _other_sides(lens, network, prefixes))
 
 
 def backends(lens: Lens, id: str) -> Iterator[Flow]:
@@ -116,28 +110,13 @@ def backends(lens: Lens, id: str) -> Iterator[Flow]:
         return
     for vni in networks_of_clients(lens, service):
         for address in service.ips:
-            yield _ask(Table.SERVICE, {**NETWORK.is_(vni), **prefix_match(address, "dst")}, network)
-
-
-def chain(lens: Lens, id: str) -> Iterator[Flow]:
-    """The questions for receivers, on hosts that have a member of the chain."""
-    number = lens.chain_number(id) if lens.chain(id) is not None else None
-    if number is None or not lens.asks_at_all() or not lens.has_members_here(id):
-        return
-    joined = {each for of_function in lens.networks_of_functions(id) for each in lens.joined(of_function)}
-    for network in filter(None, (_asked(lens, each) for each in sorted(joined))):
-        for direction, subnet in product(Direction, lens.subnets(network.id)):
-            returned: Fields = {
-                **STEP.is_(step_mark(number, direction)),
-                **prefix_match(subnet.prefix, "dst"),
-            }
-            yield _ask(Table.CHAIN_END, returned, network)
+            yield asking(Table.SERVICE, {**NETWORK.is_(vni), **prefix_match(address, "dst")}, network)
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Let rules judge the packets from and to a known endpoint."""
     endpoint = lens.endpoint(id)
-    network = None if endpoint is None else _asked(lens, endpoint.network)
+    network = None if endpoint is None else asked_network(lens, endpoint.network)
     if endpoint is None or network is None:
         return
     macs = {endpoint.mac_of(address) for address in endpoint.ips if ":" in address}
@@ -148,7 +127,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
 def question(lens: Lens, id: str) -> Iterator[Flow]:
     """Keep packets from the agent whose address or MAC is known to have no owner."""
     question = lens.question(id)
-    network = None if question is None else _asked(lens, question.network)
+    network = None if question is None else asked_network(lens, question.network)
     if question is None or network is None:
         return
     here, subject = NETWORK.is_(network.vni), question.subject
@@ -176,7 +155,8 @@ def origin_of(register: int) -> tuple[int, int]:
     return register & 0xFF, register >> 8
 
 
-def _asked(lens: Lens, id: str) -> Network | None:
+def asked_network(lens: Lens, id: str) -> Network | None:
+    """Return a network if its endpoints are looked up on demand."""
     return lens.network(id) if lens.asks(id) else None
 
 
@@ -189,13 +169,18 @@ def _other_sides(lens: Lens, network: Network, prefixes: Iterable[str]) -> Itera
             yield from ((table, {**scope, **from_or_to(table, prefix)}) for table in _RULES)
 
 
-def _ask(table: Table, fields: Fields, about: Network) -> Flow:
+def asking(table: Table, fields: Fields, about: Network) -> Flow:
+    """Return the flow by which packets wait in a table until the agent has looked up their endpoint."""
     wait = QUESTION.set(about.vni << 8 | table) + resubmit(Table.ASK)
-    return flow(table, _PRIORITIES[table], _before_asking(table, fields), apply(wait, _again(table)))
+    return flow(
+        table, _PRIORITIES.get(table, _LOWEST), _before_asking(table, fields), apply(wait, _again(table))
+    )
 
 
 def _spare(table: Table, fields: Fields) -> Flow:
-    return flow(table, _PRIORITIES[table] + 1, _before_asking(table, fields), apply(_again(table)))
+    return flow(
+        table, _PRIORITIES.get(table, _LOWEST) + 1, _before_asking(table, fields), apply(_again(table))
+    )
 
 
 def _before_asking(table: Table, fields: Fields) -> bytes:

@@ -5,7 +5,6 @@ from plait.apps import (
     ask,
     assignment,
     balance,
-    chains,
     defaults,
     direct,
     direct_connections,
@@ -54,6 +53,8 @@ from plait.apps import (
 )
 from plait.features import FeatureKey, load
 from plait.model.view.records import KeyKind
+
+_CHAIN, _MIRROR = FeatureKey("chain"), FeatureKey("mirror")
 
 WAYS_TO_ENDPOINTS = (
     App(4, "resolve", "station", resolve.endpoint),
@@ -132,13 +133,13 @@ APPS: tuple[App, ...] = (
     App(63, "routers elsewhere", "router", remote_prefixes.router),
     App(64, "remote prefixes", "remote prefix", remote_prefixes.prefix),
     App(75, "subports", "station", subports.endpoint, is_local=True),
-    App(150, "chains", "chain", chains.chain),
-    App(151, "ends of chains", "station", chains.endpoint),
+    App(150, "chains", _CHAIN, load("chains.flows:chain")),
+    App(151, "ends of chains", "station", load("chains.flows:endpoint")),
     App(120, "ask", "switch", ask.switch),
     App(121, "asked networks", "network", ask.network),
     ASKED_SERVICES,
     *SPARING,
-    App(125, "asked ends of chains", "chain", ask.chain),
+    App(125, "asked ends of chains", _CHAIN, load("chains.flows:lookups")),
     App(130, "direct link", "switch", direct.switch),
     App(131, "direct hosts", "host", direct.host),
     App(132, "direct networks", "network", direct.network),
@@ -148,7 +149,7 @@ APPS: tuple[App, ...] = (
     App(170, "restraints", "station", restraints.endpoint, is_local=True),
     App(171, "meters of logs", "switch", verdicts.switch),
     App(110, "mirrored ports", "station", load("mirrors.flows:endpoint"), is_local=True),
-    App(111, "mirrors", FeatureKey("mirror"), load("mirrors.flows:mirror")),
+    App(111, "mirrors", _MIRROR, load("mirrors.flows:mirror")),
     App(113, "tunnels to collectors", "host", load("mirrors.flows:host")),
 )
 """All apps. Numbers are part of cookies on switches: never give one to another app."""
@@ -161,9 +162,9 @@ OBSERVING: tuple[App, ...] = (
 """Apps that run only while the host is observed."""
 
 _IN_ORDER: tuple[KeyKind, ...] = (
-    *("switch", "host", "network", "router", "interface", "rule", "slot", "policy", "prefix", "chain"),
+    *("switch", "host", "network", "router", "interface", "rule", "slot", "policy", "prefix", _CHAIN),
     *("station", "service", "backends", "backends of port", "exit", "neighbour", "publication", "floating"),
-    *("remote prefix", FeatureKey("mirror"), "question", "direct connection", "withheld"),
+    *("remote prefix", _MIRROR, "question", "direct connection", "withheld"),
 )
 APPS_BY_KIND = {kind: tuple(app for app in APPS if app.kind == kind) for kind in _IN_ORDER}
 FAR_APPS_BY_KIND = {kind: tuple(app for app in of if not app.is_local) for kind, of in APPS_BY_KIND.items()}

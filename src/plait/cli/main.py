@@ -60,8 +60,6 @@ _CORE_COMMANDS = {
         "plait.operations.project.backends:backend",
         "Add, drain and remove the backends of services.",
     ),
-    "chain": ("plait.operations.project.chains:chain", "Service chains: steer traffic through functions."),
-    "function": ("plait.operations.project.chains:function", "Firewalls and other functions of chains."),
     "connect": (
         "plait.operations.project.connections:connect",
         "Allow traffic between security groups or ports.",
@@ -132,16 +130,7 @@ _CORE_HEADINGS = {
     ),
     "Projects as files": ("apply", "diff", "validate", "export", "schema", "project"),
     "Networks and endpoints": ("network", "subnet", "port", "router", "metadata", "qos"),
-    "Security groups": (
-        "group",
-        "rule",
-        "addresses",
-        "connect",
-        "disconnect",
-        "connections",
-        "chain",
-        "function",
-    ),
+    "Security groups": ("group", "rule", "addresses", "connect", "disconnect", "connections"),
     "Load balancing and external access": (
         *("service", "backend", "publish", "unpublish", "published", "floating", "host-uplink"),
     ),

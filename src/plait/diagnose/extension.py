@@ -1,14 +1,35 @@
 """The interface by which a feature takes part in diagnosis."""
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from plait.diagnose.live.records import Lens
     from plait.diagnose.live.summaries import Summary
     from plait.features import Placed
+    from plait.flows.packet import Packet
+    from plait.intent.lookup.stored_view import Stored
     from plait.model.entities import Entity, Port
+    from plait.model.verdict import Attempt
+    from plait.model.view.view import View
     from plait.store.api import Store
+
+
+class ObjectOverview(NamedTuple):
+    """The state of a feature's object, for `plait status`; each of its `problems` enters the verdict."""
+
+    kind: str
+    name: str
+    project: str
+    condition: str
+    problems: tuple[str, ...]
+
+
+class Detour(NamedTuple):
+    """A feature's effect on a connection. `reason`: why it drops the packets; "" if it does not."""
+
+    notes: tuple[str, ...] = ()
+    reason: str = ""
 
 
 class Diagnosis:
@@ -24,3 +45,23 @@ class Diagnosis:
     async def trace_notes(self, store: "Store", sender: "Port", receiver: "Port | None") -> list[str]:
         """Return notes for the trace of a packet between two ports."""
         return []
+
+    # -- for a feature that sends packets through further ports
+
+    def ports_passed(self, stored: "Stored") -> Iterable[str]:
+        """Return the keys of the ports that packets may pass, according to the records read so far."""
+        return ()
+
+    def detour(
+        self, stored: "Stored", unready: Mapping[str, str], ends: tuple["Port", "Port"], attempt: "Attempt"
+    ) -> Detour:
+        """Return its effect on a connection between two ports. `unready`: why ports are not up, by id."""
+        return Detour()
+
+    def return_port(self, view: "View", port: str, packet: "Packet") -> str | None:
+        """Return the port by which a packet comes back that a host has delivered to `port`, if any."""
+        return None
+
+    def name_behind(self, stored: "Stored", port: str) -> str | None:
+        """Return the name of the function that such a packet has passed, by its `return_port`."""
+        return None

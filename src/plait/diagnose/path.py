@@ -10,12 +10,12 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 
 import msgspec
 
+from plait import features
 from plait.compile import Compiler, compile_all
 from plait.diagnose.direct import Restored, restored
 from plait.flows import reasons
 from plait.flows.address_numbers import mac_number
 from plait.flows.alias import SERVICES_OFPORT
-from plait.flows.chain import SIDE_MACS
 from plait.flows.connection import FIRST, State
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
@@ -23,7 +23,6 @@ from plait.flows.pipeline import UNFOLLOWED, table_name
 from plait.flows.registers import OUT_PORT, TUNNEL_PORT
 from plait.flows.trace import Answered, Delivered, Dropped, Punted, Sent, Step, Switch, Trace
 from plait.flows.tracker import Ends, Tracker, ends_of
-from plait.model.chains import Step as StepOfChain
 from plait.model.entities import Endpoint, LiveHost, Network, Transport, TransportChoice
 from plait.model.routers import Router
 from plait.model.view.records import Attachment, Tunnels, Uplinks
@@ -136,15 +135,11 @@ class Site:
     def port_at(self, ofport: int) -> str | None:
         return self._ports.get(ofport)
 
-    def way_through(self, port: str) -> str | None:
+    def return_port(self, port: str, packet: Packet) -> str | None:
         """Return the port by which a packet leaves a function that it enters at `port`, if any."""
-        steps = (
-            each
-            for each in self.view.members("steps of port", port).values()
-            if isinstance(each, StepOfChain)
+        return next(
+            filter(None, (each.return_port(self.view, port, packet) for each in features.DIAGNOSIS)), None
         )
-        members = (member for each in steps if (member := each.function.member_at(port)) is not None)
-        return next((other for each in members for other in each.ports if other != port), None)
 
     def uplink_at(self, ofport: int) -> str | None:
         """Return the physical network behind a port number of the switch."""
@@ -346,10 +341,7 @@ class _Walk:
                         self.losses.append(Loss(host, last, _FOR_ITS_HOST))
                     elif port is None:
                         self.losses.append(Loss(host, last, f"no port is plugged in at {ofport}"))
-                    elif (
-                        sent.fields.get("eth_src") in SIDE_MACS
-                        and (exit := site.way_through(port)) is not None
-                    ):
+                    elif (exit := site.return_port(port, sent)) is not None:
                         self._pass_function(site, exit, sent)
                     else:
                         self.arrivals.append(Arrival(host, port))

@@ -1,6 +1,6 @@
 """The problems of ports, services and published ports, and those that other programs report.
 
-`status.py` joins them with those of hosts, chains and the store into the one verdict of health.
+`status.py` joins them with those of hosts, features and the store into the one verdict of health.
 """
 
 from collections import Counter

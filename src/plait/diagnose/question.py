@@ -8,12 +8,13 @@ from collections.abc import Callable, Container, Iterable, Iterator
 
 import msgspec
 
+from plait import features
 from plait.diagnose.agent_knowledge import NOTHING, AgentKnowledge, ForeignEndpoint
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.targets import Target, resolve
 from plait.intent.lookup import names
 from plait.intent.lookup.outside import external_networks
-from plait.intent.lookup.reading import Reading, decoded, port_keys
+from plait.intent.lookup.reading import Reading, decoded
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import AddressPair, Endpoint, Health, Port, Subnet
 from plait.model.topology import span
@@ -21,7 +22,7 @@ from plait.model.view.autoconfiguration import is_autonomous
 from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys
 from plait.store.api import Item, Store
-from plait.store.view_loader import SOURCES, ExitsSource
+from plait.store.view_loader import ExitsSource, flow_sources
 
 
 def same_family(port: Port, address: str) -> str | None:
@@ -56,15 +57,18 @@ class QuestionRecords:
         return resolved
 
     async def at(self, ports: Iterable[Port]) -> None:
-        """The ports in question, their security groups, their routers, and the members of their chains."""
+        """The ports in question, their security groups, their routers, and the ports that packets pass."""
         new = [port for port in ports if port.id not in self._ports]
         self._ports |= {port.id: port for port in new}
         for port in new:
             await self.reading.endpoint(port)
-        known = self.stored.functions
-        await self.reading.surroundings(new, SOURCES)
-        if members := port_keys(each for id, each in self.stored.functions.items() if id not in known):
+        known = self._ports_passed()
+        await self.reading.surroundings(new, flow_sources())
+        if members := sorted(self._ports_passed() - known):
             await self.at(decoded(Port, await self.read(members)))
+
+    def _ports_passed(self) -> set[str]:
+        return {key for each in features.DIAGNOSIS for key in each.ports_passed(self.stored)}
 
     async def between(self, sender: Port, source: str, target: str) -> list[Port]:
         """Read the ports with these addresses or those of next hops on the path; return those at its end."""

@@ -14,7 +14,8 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from plait.diagnose.chain_status import ChainOverview, chain_overviews
+from plait import features
+from plait.diagnose.extension import ObjectOverview
 from plait.diagnose.mesh import PairOfHosts, pairs_of
 from plait.diagnose.problems import (
     PUBLISHED,
@@ -160,8 +161,12 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(found)
 
 
+_OF_FEATURES = list(features.STATUS)
+"""Imported now, because an upgrade replaces the files under a running agent."""
+
+
 class Overview(msgspec.Struct, frozen=True):
-    """All hosts and chains, and the numbers of floating IPs and published ports.
+    """All hosts, the objects of features, and the numbers of floating IPs and published ports.
 
     `problems` are those of the store; `others` those of services, published ports and other programs.
     """
@@ -170,7 +175,7 @@ class Overview(msgspec.Struct, frozen=True):
     problems: tuple[str, ...] = ()
     floating: int = 0
     published: int = 0
-    chains: tuple[ChainOverview, ...] = ()
+    of_features: tuple[ObjectOverview, ...] = ()
     others: tuple[Problem, ...] = ()
 
     @property
@@ -187,8 +192,8 @@ class Overview(msgspec.Struct, frozen=True):
             *self._paths(),
             *(each.problem for host in self.hosts for each in host.faulty),
             *(
-                Problem(kind="chain", name=each.chain.name, project=each.chain.project, text=text)
-                for each in self.chains
+                Problem(kind=each.kind, name=each.name, project=each.project, text=text)
+                for each in self.of_features
                 for text in each.problems
             ),
             *self.others,
@@ -234,7 +239,7 @@ async def overview(store: Store) -> Overview:
         problems=await store.problems(),
         floating=len(floating.items),
         published=len(published.items),
-        chains=await chain_overviews(store),
+        of_features=tuple([each for read in _OF_FEATURES for each in await read(store)]),
         others=(
             *sorted(of_objects, key=_order),
             *await admission_problems(store),

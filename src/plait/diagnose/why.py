@@ -8,9 +8,9 @@ from ipaddress import ip_address
 
 import msgspec
 
+from plait import features
 from plait.diagnose import remedy
 from plait.diagnose.agent_knowledge import NOTHING, AgentKnowledge
-from plait.diagnose.chains import Detour, detour
 from plait.diagnose.connection import ConnectionCheck, Passage
 from plait.diagnose.entrances import Entrance, entrance_of
 from plait.diagnose.from_outside import Asked, Entering, enter
@@ -414,9 +414,10 @@ def _answer(
             notes.append("one of several next hops, chosen by a hash: the answer is the same for all of them")
         reason = there.why_not or _elsewhere(there, receiver)
         answerers = [each.port for each in there.arrivals if attempt.target in stored.ips_of(each.port)]
-        chained = detour(stored, unready, (sender, answerers[0]), attempt) if answerers else Detour()
-        notes += () if reason else chained.notes
-        reason = reason or chained.reason
+        for feature in features.DIAGNOSIS if answerers else ():
+            detour = feature.detour(stored, unready, (sender, answerers[0]), attempt)
+            notes += () if reason else detour.notes
+            reason = reason or detour.reason
         if not reason and answerers:
             back = check.answer(answerers[0], attempt)
             reason = f"its answer does not come back: {back.why_not}" if not back.passes else ""

@@ -7,7 +7,7 @@ Rule 4: a feature's module is imported when its hook is first used, so a command
 Rule 5: tables, registers and app numbers are declared centrally (`flows/`, `apps/catalogue.py`).
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NewType, TypeVar, cast
@@ -16,13 +16,15 @@ if TYPE_CHECKING:
     from plait.agent.wiring.driver import Extension
     from plait.api.resource import ApiExtension
     from plait.apps import PortTap
-    from plait.diagnose.extension import Diagnosis
+    from plait.diagnose.extension import Diagnosis, ObjectOverview
+    from plait.features.chains.intent import Chains, Functions
     from plait.features.mirrors.intent import Mirrors
     from plait.manifest.kinds.objects import Object
     from plait.model.numbers import Space
     from plait.model.view.extension import ViewExtension
     from plait.store.api import Store
     from plait.store.kinds import RecordKind
+    from plait.store.view_loader import Source
 
 T = TypeVar("T")
 
@@ -70,6 +72,8 @@ RECORDS: "Hook[Sequence[RecordKind]]" = Hook("records:KINDS")
 """Kinds of records in the store."""
 VIEW: "Hook[ViewExtension]" = Hook("view:EXTENSION")
 """Kinds of records in a host's view, and all that a host has to follow because of them."""
+SOURCES: "Hook[type[Source]]" = Hook("view:SOURCE")
+"""A further prefix of the store that hosts follow."""
 PORT_TAPS: "Hook[PortTap]" = Hook("flows:TAP")
 """Actions within the core's flows of a port. A feature's own apps are in `apps/catalogue.py`."""
 PARTS: "Hook[Extension]" = Hook("agent:parts")
@@ -79,7 +83,9 @@ API: "Hook[ApiExtension]" = Hook("operations:API")
 MANIFEST: "Hook[Sequence[Placed[type[Object]]]]" = Hook("manifest:KINDS")
 """Kinds of objects in the files of `plait apply`."""
 DIAGNOSIS: "Hook[Diagnosis]" = Hook("diagnose:DIAGNOSIS")
-"""Contributions to events, `plait status`, `why` and `trace`."""
+"""Contributions to events, `plait why` and `plait trace`."""
+STATUS: "Hook[Callable[[Store], Awaitable[Sequence[ObjectOverview]]]]" = Hook("states:overviews")
+"""Objects whose state is a part of `plait status`."""
 
 
 class Command(NamedTuple):
@@ -103,9 +109,17 @@ class Feature(NamedTuple):
     commands: tuple[Command, ...] = ()
 
 
-_ENDPOINTS = "Networks and endpoints"
+_ENDPOINTS, _SECURITY = "Networks and endpoints", "Security groups"
 
 FEATURES = (
+    Feature(
+        "chains",
+        (RECORDS, VIEW, SOURCES, PARTS, API, MANIFEST, DIAGNOSIS, STATUS),
+        (
+            Command("chain", "Service chains: steer traffic through functions.", _SECURITY, before="connect"),
+            Command("function", "Firewalls and other functions of chains.", _SECURITY, before="connect"),
+        ),
+    ),
     Feature(
         "mirrors",
         (RECORDS, VIEW, PORT_TAPS, PARTS, API, MANIFEST, DIAGNOSIS),
@@ -125,6 +139,14 @@ class FeatureIntents:
     store: "Store"
     project: str
     _vnis: "Space"
+
+    @cached_property
+    def functions(self) -> "Functions":
+        return cast("type[Functions]", load("chains.intent:Functions"))(self.store, self.project)
+
+    @cached_property
+    def chains(self) -> "Chains":
+        return cast("type[Chains]", load("chains.intent:Chains"))(self.store, self.project)
 
     @cached_property
     def mirrors(self) -> "Mirrors":

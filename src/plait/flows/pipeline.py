@@ -67,6 +67,7 @@ Where endpoints are asked for, a packet may wait in ASK, and then meets its tabl
 Packets for the agent pass SHARE, which is empty unless a port floods (`apps/restraints.py`).
 """
 
+from collections.abc import Mapping
 from enum import IntEnum, unique
 from typing import Final
 
@@ -166,6 +167,22 @@ COUNTED_PRIORITY: Final = 1
 
 WITHHELD_PRIORITY: Final = 127
 """In RESOLVE: the priority of flows that drop requests for an address which another machine may have."""
+
+
+class ChainRefusal(IntEnum):
+    """The values of the register STEP that CHAIN drops."""
+
+    NOT_JOINED = 1
+    NOT_CHAINED = 2
+
+
+REFUSALS: Final[Mapping[int, Mapping[object, str]]] = {
+    Table.CHAIN: {
+        ChainRefusal.NOT_JOINED: "no router joins the receiver's network with those of its chain's functions",
+        ChainRefusal.NOT_CHAINED: "the port belongs to a function, and takes only the packets of its chain",
+    }
+}
+"""The tables that drop packets by their value of STEP, with the reason that each value stands for."""
 
 
 class Declaration(msgspec.Struct, frozen=True):

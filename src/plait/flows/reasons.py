@@ -1,6 +1,5 @@
 """The reasons why a packet ends at a table, as text for operators."""
 
-from plait.flows.chain import Refusal
 from plait.flows.flow import Flow
 from plait.flows.pipeline import (
     COUNTED_PRIORITY,
@@ -8,6 +7,7 @@ from plait.flows.pipeline import (
     DECLARATIONS,
     FIRST,
     GUARD_PRIORITY,
+    REFUSALS,
     WITHHELD_PRIORITY,
     Table,
     table_name,
@@ -25,10 +25,6 @@ _OF_TABLE: dict[int, str] = {
     Table.LOCAL: "a router answers echo requests, and no other ICMP",
     Table.TRANSPORT: "it came from another host, and never leaves for one",
     Table.ENCAPSULATE: "it is larger than the network's MTU",
-}
-_OF_CHAIN: dict[object, str] = {
-    Refusal.NOT_JOINED: "no router joins the receiver's network with those of its chain's functions",
-    Refusal.NOT_CHAINED: "the port belongs to a function, and takes only the packets of its chain",
 }
 _OWN_ADDRESS = "the sender asks for its own address: no other endpoint has it, so it gets no answer"
 _NOT_HERE_YET = "the route's destination network is not known here yet"
@@ -91,8 +87,8 @@ def of_drop(table: int, flow: Flow | None) -> str:
         return GUARDED
     if table == Table.PORT_SECURITY and "in_port" in decode_match(flow.match):
         return _NO_IPV6
-    if table == Table.CHAIN:
-        return _OF_CHAIN[decode_match(flow.match)[STEP.field]]
+    if table in REFUSALS:
+        return REFUSALS[table][decode_match(flow.match)[STEP.field]]
     if table == Table.RESOLVE and flow.priority == WITHHELD_PRIORITY:
         return _WITHHELD
     if asks_for_own_address(flow):

@@ -20,7 +20,7 @@ reg9           ROUTER       VNI of the router that routes it, or answers; 0: non
 reg10          SERVICE      before routing: number of the service's port that it is for; with bit 24 that of
                             the first of its ports, because it is not known yet for which it is
 reg10          NEXT_HOP     from routing on: IPv4 address that it goes to next
-reg10          STEP         in a service chain: which one, and where in it (`flows/chain.py`)
+reg10          STEP         in a service chain: which one, and where in it (`features/chains/`)
 reg11          FIRST_CHOICE and SECOND_CHOICE, 8 bits each: which member of a chain's function
 reg11          LINK         which of a route's next hops, of a service's slots, or of the parts of many copies
 reg11          LINK         the port of a fragment that has none to be seen (`apps/fragments.py`)

@@ -7,7 +7,6 @@ paging.py        one page of a list, read from an index
 
 networks/  networks, subnets, rate limits
 services/  load balancers
-chains/    service chains, and the functions that their packets pass
 policy/    security groups, rules, connected pairs
 routing/   routers, with all that decides where they send packets
 cluster/   hosts, and the rest that belongs to no project

@@ -14,8 +14,6 @@ from plait.model.numbers import Space
 from plait.store.api import Store
 
 if TYPE_CHECKING:
-    from plait.intent.chains.chains import Chains
-    from plait.intent.chains.functions import Functions
     from plait.intent.cluster.hosts import Hosts
     from plait.intent.external.floating import FloatingAddresses
     from plait.intent.external.publishing import PublishedPorts
@@ -197,18 +195,6 @@ class Intent(FeatureIntents):
         from plait.intent.services.backends import Backends
 
         return Backends(self.store, self.project)
-
-    @cached_property
-    def functions(self) -> "Functions":
-        from plait.intent.chains.functions import Functions
-
-        return Functions(self.store, self.project)
-
-    @cached_property
-    def chains(self) -> "Chains":
-        from plait.intent.chains.chains import Chains
-
-        return Chains(self.store, self.project)
 
     @cached_property
     def hosts(self) -> "Hosts":

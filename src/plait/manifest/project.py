@@ -7,8 +7,7 @@ import re
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
-from plait.manifest.kinds.catalogue import KINDS
-from plait.manifest.kinds.chains import FunctionObject
+from plait.manifest.kinds.catalogue import KINDS, RANK
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.networks import NetworkObject, SubnetObject
 from plait.manifest.kinds.objects import Key, Object, Objects
@@ -40,9 +39,7 @@ class Project:
 
     def is_tied(self, thing: Object) -> bool:
         """Whether an object is a running endpoint's port, or refers to one, also by a subport or function."""
-        ports = (
-            self.objects[key] for key in thing.needs if key.kind in (PortObject.kind, FunctionObject.kind)
-        )
+        ports = (self.objects[key] for key in thing.needs if KINDS[RANK[key.kind]].is_endpoint)
         return thing.key in self.attached or any(map(self.is_tied, ports))
 
     def exported(self) -> Iterator[Object]:

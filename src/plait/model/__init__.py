@@ -1,6 +1,6 @@
 """The data model. Pure.
 
-entities.py, routers.py, policy.py, services.py, chains.py, external.py, qos.py
+entities.py, routers.py, policy.py, services.py, external.py, qos.py
              the entities: frozen, and validated on creation (checks.py)
 codec.py     their versioned JSON
 topology.py, verdict.py

@@ -63,6 +63,34 @@ class Reason(StrEnum):
     DELIVERED = "delivered"
 
 
+REASON_TEXTS = {
+    Reason.OTHER_PROJECT: "the security groups of another project",
+    Reason.NOT_ADMITTED: "it has a VLAN tag, or its port is disabled or not ready",
+    Reason.PORT_SECURITY: "port security",
+    Reason.NO_IPV6_ADDRESS: "the port has no IPv6 address",
+    Reason.NO_CONNECTION: "it belongs to no connection",
+    Reason.UNKNOWN_ADDRESS: "no endpoint has the address",
+    Reason.UNKNOWN_DESTINATION: "unknown MAC, broadcast, or multicast without subscribers",
+    Reason.NO_ROUTE: "no route",
+    Reason.TTL_EXPIRED: "its TTL has run out",
+    Reason.TOO_BIG: "it is larger than the MTU",
+    Reason.NO_BACKEND: "the service has no backend",
+    Reason.CHAIN: "its service chain can't forward it",
+    Reason.PORT_CLOSED: "the router or service serves nothing at this port",
+    Reason.NO_WAY_OUT: "no egress to an external network",
+    Reason.NO_TUNNEL: "this host has no tunnel to the destination",
+    Reason.LOOP: "it would loop back to its sender",
+    Reason.OTHER: "another reason",
+    Reason.RECEIVED: "received",
+    Reason.TUNNELLED: "sent by tunnel",
+    Reason.SENT_DIRECTLY: "sent without a tunnel",
+    Reason.LEFT: "sent by the uplink",
+    Reason.ANSWERED: "answered by the switch",
+    Reason.DELIVERED: "delivered",
+}
+"""The reasons that need no details, as text for operators."""
+
+
 class Cause(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     """A reason with its details: the id of the security `group` and the name of the deciding `rule`."""
 

@@ -13,9 +13,6 @@ Ports are not below their network: an agent follows whole networks, but only the
     group/<g>/info, rule/<rule>                a security group; its rules
     addresses/<a>/info, entry/<prefix>         an address group; its prefixes
     service/<s>/info, backend/<p>, health/<p>  a service; its backends; their health, written by their hosts
-    function/<f>/info                          a function with its members
-    chain/<c>/info, step/<f>, health/<f>/<p>   a chain; its functions (copies); their members' health
-    net/<n>/chain/<c>/<f>                      chains that have a function in a network
     floating/<f>, publication/<p>              floating IPs; published ports
     external/<physical>/<n>                    external networks, by physical network
     exit/<host>/<n>                            a host's SNAT addresses on external networks
@@ -343,51 +340,6 @@ def used_prefix(port: str) -> str:
 def used(port: str, kind: str, id: str) -> str:
     """The name of the object of that kind; written with it."""
     return f"{USED}{port}/{kind}/{id}"
-
-
-FUNCTIONS = ROOT + "function/"
-CHAINS = ROOT + "chain/"
-
-
-def function(function: str) -> str:
-    return f"{FUNCTIONS}{function}/info"
-
-
-def chain_prefix(chain: str) -> str:
-    """A chain with its functions; hosts with its security groups or its functions' networks follow it."""
-    return f"{CHAINS}{chain}/"
-
-
-def chain(chain: str) -> str:
-    return f"{CHAINS}{chain}/info"
-
-
-def step(chain: str, function: str) -> str:
-    """A copy of the function; written with it."""
-    return f"{CHAINS}{chain}/step/{function}"
-
-
-def member_health_prefix(chain: str) -> str:
-    return f"{CHAINS}{chain}/health/"
-
-
-def member_health(chain: str, function: str, port: str) -> str:
-    """Written by the host of the member whose ingress port that is."""
-    return f"{CHAINS}{chain}/health/{function}/{port}"
-
-
-def chains_on_network_prefix(network: str) -> str:
-    return f"{NETWORKS}{network}/chain/"
-
-
-def chain_on_network(network: str, chain: str, function: str) -> str:
-    """The function's id; written with it, for agents that follow the network."""
-    return f"{NETWORKS}{network}/chain/{chain}/{function}"
-
-
-def chain_positions(project: str) -> str:
-    """The positions that a project's chains have taken; the number follows."""
-    return f"{ROOT}alloc/chain/{project}/"
 
 
 FLOATING = ROOT + "floating/"

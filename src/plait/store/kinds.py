@@ -5,14 +5,13 @@ deleting removes them, and the audit compares them with the store's. So all four
 Rule 2: an object without a declaration has no records, so it can't be stored past the API's checks.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass
 from enum import Flag, auto
 from functools import cache, cached_property, lru_cache
 from typing import TYPE_CHECKING, Any
 
 from plait import features
-from plait.model.chains import Chain, Function, MemberHealth, Step
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
@@ -24,7 +23,7 @@ from plait.model.pool import AgentlessHost, Controller
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys, relations
-from plait.store.api import Revision, Write
+from plait.store.api import Revision, Store, Write
 from plait.store.identity import HeldHost
 
 if TYPE_CHECKING:
@@ -71,6 +70,10 @@ class RecordKind:
     """See `relations.py`."""
     release: Callable[[Any, str, Revision], Sequence[Write]] | None = None
     """Returns the writes that take a deleted port or network (its id) out of an object that uses it."""
+    refuse_delete: Callable[[Store, Entity], Awaitable[None]] | None = None
+    """Raises InUse if an object of this kind needs a security group that is to be deleted."""
+    faults: Callable[[Sequence[Entity], Container[str]], Iterable[str]] = lambda objects, keys: ()
+    """Yields further findings for the audit, from all objects and all keys of the store."""
     names: str = ""
     """The kind's word in the claims of names, if the objects have names in their project."""
     has_name: Callable[[Any], bool] = lambda _: True
@@ -155,13 +158,6 @@ _CORE = (
                view_id="{service}/{port}", view_set="backends"),
     RecordKind(keys.backend_health("{service}", "{port}"), INTENT | BUNDLED, BackendHealth,
                needs=relations.backend_health_needs, view_id="{service}/{port}", view_set="healths"),
-    RecordKind(keys.function("{id}"), INTENT | BUNDLED, Function, names="function",
-               derived=relations.of_function, needs=relations.function_needs),
-    RecordKind(keys.chain("{id}"), INTENT | BUNDLED, Chain, names="chain",
-               derived=relations.of_chain, needs=relations.chain_needs, view_id="{id}"),
-    RecordKind(keys.member_health("{chain}", "{function}", "{port}"), INTENT | BUNDLED, MemberHealth,
-               needs=relations.member_health_needs,
-               view_id="{chain}/{function}/{port}", view_set="member healths"),
     RecordKind(keys.floating("{id}"), INTENT | BUNDLED, FloatingAddress,
                names=relations.FLOATING, command="floating",
                derived=relations.of_floating, needs=relations.floating_needs),
@@ -184,13 +180,10 @@ _CORE = (
     RecordKind(keys.bound("{host}", "{id}"), COPY | BUNDLED, Port, view_id="{id}"),
     RecordKind(keys.router_on_network("{network}", "{router}", "{subnet}"), COPY | BUNDLED, RouterInterface),
     RecordKind(keys.service_on_network("{network}", "{service}"), COPY | BUNDLED),
-    RecordKind(keys.chain_on_network("{network}", "{chain}", "{function}"), COPY | BUNDLED),
     RecordKind(keys.floating_of_network("{network}", "{id}"), COPY | BUNDLED, FloatingAddress,
                view_id="{id}", view_set="floating of network"),
     RecordKind(keys.publication_on_network("{network}", "{id}"), COPY | BUNDLED, Publication,
                view_id="{id}", view_set="publications"),
-    RecordKind(keys.step("{chain}", "{function}"), COPY | BUNDLED, Step,
-               view_id="{chain}/{function}", view_set="steps"),
     RecordKind(keys.external("{physical}", "{network}"), COPY | BUNDLED),
     RecordKind(keys.gateway_host("{host}", "{router}"), COPY | BUNDLED),
 

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 
 import msgspec
 
-from plait.model.chains import Chain, Function, MemberHealth, Step
 from plait.model.dns_names import names_of_port, names_of_service
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, FixedAddress, Network, Port, Subnet
@@ -130,8 +129,6 @@ def peering_needs(peering: Peering) -> Iterator[str]:
 def group_needs(group: Group) -> Iterator[str]:
     if group.is_personal:
         yield keys.member(group.id, group.id.removeprefix(PERSONAL))
-    else:
-        yield from map(keys.chain, group.chains)
 
 
 def of_rule(rule: Rule) -> Derived:
@@ -153,7 +150,7 @@ def entry_needs(entry: AddressEntry) -> Iterator[str]:
     yield keys.address_group(entry.group)
 
 
-# -- services and chains
+# -- services
 
 
 def of_service(service: Service) -> Derived:
@@ -178,38 +175,6 @@ def backend_needs(backend: Backend) -> Iterator[str]:
 
 def backend_health_needs(health: BackendHealth) -> Iterator[str]:
     yield keys.backend(health.service, health.port)
-
-
-def of_function(function: Function) -> Derived:
-    """Its uses of ports; in a chain also its copy there, and the chain's place in its networks."""
-    for member in function.members:
-        yield from ((keys.used(port, Function.kind, function.id), function.id) for port in member.ports)
-    if (chain := function.chain) is not None:
-        yield keys.step(chain, function.id), Step(chain=chain, function=function)
-        for network in function.networks:
-            yield keys.chain_on_network(network, chain, function.id), function.id
-
-
-def function_needs(function: Function) -> Iterator[str]:
-    for member in function.members:
-        yield from map(keys.port, function.networks, member.ports)
-    if function.chain is not None:
-        yield keys.chain(function.chain)
-
-
-def of_chain(chain: Chain) -> Derived:
-    """Its position."""
-    yield f"{keys.chain_positions(chain.project)}{chain.position}", chain.id
-
-
-def chain_needs(chain: Chain) -> Iterator[str]:
-    yield from map(keys.group, sorted(chain.groups))
-    yield from (keys.step(chain.id, function) for function in chain.functions)
-
-
-def member_health_needs(health: MemberHealth) -> Iterator[str]:
-    yield keys.step(health.chain, health.function)
-    yield keys.used(health.port, Function.kind, health.function)
 
 
 # -- external networks

@@ -5,7 +5,6 @@
     service              service/<s>/            services in these networks, and those published at this host
     group                group/<g>/              security groups of own ports
     address group        addresses/<a>/entry/    those that the rules of these groups name
-    chain                chain/<c>/              chains of these groups, or with a function in own networks
     SNAT addresses       exit/<host>/            this host's, if it has uplinks
     gateways of host     gateway-host/<host>/    the routers that use this host for egress
 
@@ -22,10 +21,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from typing import ClassVar, TypeVar
 
+from plait import features
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Entity, Port
-from plait.model.policy import Group, Rule
+from plait.model.policy import Rule
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.needs import Needs, Place, needs
 from plait.model.view.records import Change, Key, KeyKind, Uplinks
@@ -273,23 +273,6 @@ class AddressesSource(Source):
         return (record.address_group,) if isinstance(record, Rule) and record.address_group else ()
 
 
-class ChainSource(Source):
-    """A chain with its functions, and the health of their members."""
-
-    kind = "chain"
-    prefix_of = keys.chain_prefix
-
-    @staticmethod
-    def wanted(loader: "ViewLoader", needed: Needs) -> Iterable[str]:
-        own = loader.view.sets("ports of network")
-        steps = (step for network in own for step in loader.on_network(network, "chain/", "steps of network"))
-        return {*loader.view.sets("groups of chain"), *(step.partition("/")[0] for step in steps)}
-
-    @staticmethod
-    def named_by(record: object) -> Iterable[str]:
-        return record.chains if isinstance(record, Group) else ()
-
-
 class UplinkSource(Source):
     """A source that a host needs once it has uplinks."""
 
@@ -320,27 +303,30 @@ class GatewaysSource(UplinkSource):
         return [each.id for each in self._view.all(Router) if self.id in gateway_hosts(each)]
 
 
-SOURCES: tuple[type[Source], ...] = (
+_CORE: tuple[type[Source], ...] = (
     NetworkSource,
     RouterSource,
     ServiceSource,
     GroupSource,
     AddressesSource,
-    ChainSource,
     ExitsSource,
     GatewaysSource,
 )
-"""The kinds of sources from which flows follow. An agent has some more (`agent/feeds/sources.py`)."""
+
+
+def flow_sources() -> tuple[type[Source], ...]:
+    """Return the kinds of sources from which flows follow. An agent has more (`agent/feeds/sources.py`)."""
+    return *_CORE, *features.SOURCES
 
 
 class ViewLoader:
-    """The `sources` of one view, by name; they are of these `kinds`."""
+    """The `sources` of one view, by name; they are of these `kinds`, by default `flow_sources`."""
 
     def __init__(
-        self, view: View, kinds: Sequence[type[Source]] = SOURCES, decoder: RecordDecoder | None = None
+        self, view: View, kinds: Sequence[type[Source]] = (), decoder: RecordDecoder | None = None
     ) -> None:
         self.view = view
-        self.kinds = kinds
+        self.kinds = kinds or flow_sources()
         self.decoder = decoder or RecordDecoder()
         self.sources: dict[str, Source] = {}
 

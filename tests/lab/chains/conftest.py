@@ -15,17 +15,17 @@ from typing import Any
 import pytest
 from tests.lab.routing.conftest import Routed, gateways, wait_reaches
 
-from plait.flows.chain import PROBE_ADDRESSES
+from plait.features.chains.members import PROBE_ADDRESSES
+from plait.features.chains.model import Chain, Function, PortRange
+from plait.features.chains.states import MemberState, read_states
 from plait.flows.pipeline import Table
 from plait.intent import PortSpec
-from plait.intent.chains.member_state import MemberState, read_states
 from plait.intent.policy.barriers import wait_for_members
 from plait.lab import netns
 from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.chains import Chain, Function, PortRange
 from plait.model.policy import Action, Protocol
 
 STREAM_PORT = 5001

@@ -9,11 +9,11 @@ from tests.lab.chains.conftest import STREAM_PORT, Appliance, Place, is_served
 from tests.support.flowwatch import FlowWatch
 from tests.support.traffic.datagrams import ask
 
+from plait.features.chains.model import Mode, OnFailure
 from plait.lab.answering import TCP_PORT, UDP_PORT, connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.model.chains import Mode, OnFailure
 
 PROBE_MS = 200
 NOBODY = "tcp:127.0.0.1:6653"

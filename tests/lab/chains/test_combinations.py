@@ -9,12 +9,12 @@ from tests.lab.conftest import MakeContainer
 from tests.lab.nested import Container
 from tests.support.traffic.datagrams import ask
 
+from plait.features.chains.model import Mode
 from plait.intent import PortSpec
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab import netns
 from plait.lab.answering import TCP_PORT, UDP_PORT
 from plait.lab.waiting import wait_until
-from plait.model.chains import Mode
 from plait.model.policy import Protocol
 from plait.model.services import ServicePort
 

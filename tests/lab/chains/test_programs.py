@@ -10,10 +10,10 @@ from tests.lab.chains.conftest import Place, is_served
 from tests.support.flowwatch import FlowWatch
 from tests.support.traffic.datagrams import ask
 
+from plait.features.chains.model import OnFailure
 from plait.lab.answering import UDP_PORT
 from plait.lab.processes import Process, spawn
 from plait.lab.waiting import wait_until
-from plait.model.chains import OnFailure
 
 SURICATA, FAUCET = (os.environ.get(f"{name}_ROOT", "") for name in ("SURICATA", "FAUCET"))
 pytestmark = pytest.mark.skipif(not (SURICATA and FAUCET), reason="needs Suricata and Faucet: make chains")

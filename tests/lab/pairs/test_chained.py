@@ -11,10 +11,10 @@ from tests.lab.routing.conftest import wait_reaches
 from tests.support.traffic.datagrams import ask
 from tests.support.traffic.wire import Wire
 
+from plait.features.chains.model import Mode, OnFailure
 from plait.lab.answering import UDP_PORT, client_socket
 from plait.lab.endpoint import Endpoint
 from plait.lab.waiting import wait_until
-from plait.model.chains import Mode, OnFailure
 from plait.model.policy import Action
 
 pytestmark = pytest.mark.slow

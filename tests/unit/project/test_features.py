@@ -13,19 +13,32 @@ SOURCE = Path(plait.__file__).parent
 MAX_FILES = 8
 
 WORDS = {
+    "chains": (
+        r"chain|MemberHealth|steps of (port|network)",
+        r"chain\.from_iterable|\bchain\(|itertools import .*|ChainMap|(cert|pre)_chain|CHAIN(ED|ING)_[GU]"
+        r"|chain \w+ +(\{\{|drops)",
+    ),
     "mirrors": (r"mirror", r"(?:and|meets), mirrored,"),
 }
 """For each feature: its words in any case, also within names and comments; and their unrelated uses."""
+OTHER_MEANINGS = {
+    "chains": (
+        *("net/firewall/", "net/host_uplink/", "net/nftables.py", "cluster/firewall.py", "lab/provider.py"),
+        "input_file.py",
+    ),
+}
+"""The places where the word always means something else: chains of nftables, and of certificates."""
 
 
 def files_naming(feature: str) -> list[str]:
     word, unrelated = WORDS[feature]
-    outside = (file for file in SOURCE.rglob("*.py") if SOURCE / "features" / feature not in file.parents)
-    return sorted(
-        str(file.relative_to(SOURCE))
-        for file in outside
-        if re.search(word, re.sub(unrelated, "", file.read_text()), re.IGNORECASE)
-    )
+    skipped = (f"features/{feature}/", *OTHER_MEANINGS.get(feature, ()))
+    texts = {str(file.relative_to(SOURCE)): file.read_text() for file in sorted(SOURCE.rglob("*.py"))}
+    return [
+        name
+        for name, text in texts.items()
+        if not name.startswith(skipped) and re.search(word, re.sub(unrelated, "", text), re.IGNORECASE)
+    ]
 
 
 @pytest.mark.parametrize("feature", WORDS)
@@ -42,7 +55,9 @@ def test_the_list_has_every_folder_with_exactly_the_hooks_that_it_implements() -
     def implements(folder: Path, hook: Hook[object]) -> bool:
         module, _, name = hook.path.partition(":")
         file = folder / f"{module}.py"
-        return file.exists() and bool(re.search(rf"^(def |class )?{name}\b", file.read_text(), re.MULTILINE))
+        return file.exists() and bool(
+            re.search(rf"^(async def |def )?{name}\b", file.read_text(), re.MULTILINE)
+        )
 
     folders = (file.parent for file in SOURCE.glob("features/*/__init__.py"))
     found = {folder.name: {hook.path for hook in hooks if implements(folder, hook)} for folder in folders}

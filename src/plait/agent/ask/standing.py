@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from plait.model.asking import About, Asking, Question
-from plait.model.chains import Step
 from plait.model.entities import Network, Port, ReachMode
 from plait.model.external import Publication
 from plait.model.routers import Router
@@ -16,7 +15,7 @@ from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import View
 from plait.reach.api import Place
 
-DECIDING: set[KeyKind] = {"asking", "port", "holders", "publication", "service", "routes", "step"}
+DECIDING: set[KeyKind] = {"asking", "port", "holders", "publication", "service", "routes"}
 """The kinds of keys whose change may change `standing`."""
 DECIDING.update(kind.key for kind in view_kinds().values() if kind.key and kind.ports)
 
@@ -40,7 +39,7 @@ def asked_networks(view: View) -> frozenset[str]:
 
 
 def standing(view: View) -> Standing:
-    """Return own ports, targets of features and published ports, members of chains, next hops, and rivals."""
+    """Return own ports, targets of features and of published ports, next hops, and rivals."""
     asked = {each.network for each in view.all(Asking) if view.get(Network, each.network) is not None}
     if not asked:
         return Standing()
@@ -57,9 +56,6 @@ def _ports(view: View) -> Iterator[Place]:
     for type, kind in view_kinds().items():
         if kind.ports is not None:
             yield from (place for each in view.all(type) for place in kind.ports(each))
-    for function in (step.function for step in view.all(Step)):
-        for member in function.members:
-            yield from zip(function.networks, member.ports, strict=False)
     for each in view.all(Publication):
         if each.port is not None and each.port_network is not None and each.host in (None, view.host):
             yield each.port_network, each.port

@@ -22,7 +22,7 @@ from plait.model.view.needs import Needs
 from plait.model.view.records import Attachment, Change, Uplinks
 from plait.store import keys
 from plait.store.api import Store
-from plait.store.view_loader import SOURCES, GroupSource, Items, RecordDecoder, Source, ViewLoader
+from plait.store.view_loader import GroupSource, Items, RecordDecoder, Source, ViewLoader, flow_sources
 
 log = structlog.get_logger("plait.intent")
 
@@ -123,4 +123,4 @@ class MetadataSource(Source):
         return loader.view.sets("has metadata")
 
 
-AGENT_SOURCES = (*SOURCES, PortsSource, ExternalSource, MetadataSource)
+AGENT_SOURCES = (*flow_sources(), PortsSource, ExternalSource, MetadataSource)

@@ -1,7 +1,7 @@
 """Health checks of this host's backends: targets.py --> checks.py --probing.py--> verdicts.py --> store.
 
-members.py probes the members of functions in service chains. echoes.py probes the switches of other hosts:
-for hosts.py, which finds lost ones, and unattended.py, which keeps those without an agent.
+echoes.py probes the switches of other hosts: for hosts.py, which finds lost ones, and unattended.py, which
+keeps those without an agent.
 
 paths.py, gateways.py, gossip.py and published.py only report to the verdict of health.
 """

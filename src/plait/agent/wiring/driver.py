@@ -23,7 +23,6 @@ from plait.agent.feeds.store_acceptance import StoreAcceptance
 from plait.agent.frontend import Site
 from plait.agent.health.gateways import GatewayProbes
 from plait.agent.health.gossip import UnheardHosts
-from plait.agent.health.members import MemberProbes
 from plait.agent.health.paths import PathProbes
 from plait.agent.machine import Machine
 from plait.agent.observe.observations import Observations
@@ -37,7 +36,6 @@ from plait.agent.report.host_record import HostRecord
 from plait.agent.report.ports import Reporting
 from plait.agent.report.presence import NAME, Presence, Tenure
 from plait.agent.switch.access import SwitchAccess
-from plait.agent.switch.applications import Applications
 from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SOURCE as PORTS
 from plait.agent.switch.database import SwitchDatabase
@@ -52,7 +50,6 @@ from plait.agent.wiring.hosts import FollowedHosts
 from plait.agent.wiring.planes import ReachPlanes, open_planes
 from plait.agent.wiring.recall import LastView, RecalledView
 from plait.intent.errors import some
-from plait.model.chains import CHAINS
 from plait.model.entities import CONFIRMS, DISABLES, LiveHost, Port
 from plait.model.mesh import Encryption
 from plait.model.observation import OBSERVES
@@ -68,7 +65,7 @@ from plait.store.open import open_store
 
 log = structlog.get_logger("plait.agent")
 
-_ABILITIES = DISABLES, CONFIRMS, OBSERVES, CHAINS, ROUTES_MULTICAST, ANSWERS_PROBES, RETURNS_ECHOES
+_ABILITIES = DISABLES, CONFIRMS, OBSERVES, ROUTES_MULTICAST, ANSWERS_PROBES, RETURNS_ECHOES
 
 Extension = Callable[["Driver"], Iterable[Part]]
 """Returns further parts for a driver whose own parts exist: those of features and frontends."""
@@ -230,7 +227,7 @@ class Driver:
         )
         self._programming = FlowProgramming(engine, parts, self.switch, access, portion=config.bundle_flows)
         conntrack = Conntrack(engine, access, parts)
-        parts.add(self._database, Applications(engine), self._programming)
+        parts.add(self._database, self._programming)
         parts.add(Mappings(engine, conntrack), RemovedBackends(engine, conntrack))
 
     def _wire_reports(self) -> None:
@@ -242,7 +239,6 @@ class Driver:
         self.parts.add(
             BarrierReport(engine, self.switch, self.machine.rundir, on_confirmed=self.presence.confirm),
             Deaths(engine, store),
-            MemberProbes(engine, store, self.switch),
             Exits(engine, store, physicals={each.physical for each in config.bridge_mappings}),
             self.reporting,
             self._record_of_host,

@@ -4,14 +4,10 @@ from plait import features
 from plait.diagnose.live import summaries
 from plait.diagnose.live.records import Lens, identity, port_key
 from plait.diagnose.status import HostOverview
-from plait.intent.chains.member_state import condition_of, states_of
 from plait.intent.cluster.host_states import HostState
 from plait.intent.lookup import names
-from plait.intent.lookup.reading import port_keys
-from plait.intent.lookup.uses import function_healths
 from plait.intent.policy.labels import other_side_text, ports_text
-from plait.intent.ports.port_status import not_ready, state_of
-from plait.model.chains import Chain, Function, MemberHealth
+from plait.intent.ports.port_status import state_of
 from plait.model.entities import (
     Entity,
     Health,
@@ -65,10 +61,6 @@ def describe(lens: Lens, key: str) -> summaries.Summary | None:
             return _service(lens, record)
         case Backend() if service := lens.get(Service, keys.service(record.service)):
             return _backend(lens, record, service)
-        case Function():
-            return _function(lens, record)
-        case Chain():
-            return _chain(lens, record)
         case FloatingAddress():
             return _floating(lens, record)
         case Publication():
@@ -217,7 +209,7 @@ def _service(lens: Lens, service: Service) -> summaries.ServiceSummary:
 def _backend(lens: Lens, backend: Backend, service: Service) -> summaries.BackendSummary:
     key = keys.port(backend.network, backend.port)
     port = lens.get(Port, key)
-    reason = _not_ready(lens, port) if port else ""
+    reason = lens.not_ready(port) if port else ""
     health = lens.get(BackendHealth, keys.backend_health(service.id, backend.port))
     if not reason and service.health and health and not health.is_alive:
         reason = health.reason or "its health check fails"
@@ -229,35 +221,6 @@ def _backend(lens: Lens, backend: Backend, service: Service) -> summaries.Backen
         weight=backend.weight,
         state="draining" if backend.is_draining else "dead" if reason else "alive",
         reason=reason or None,
-    )
-
-
-def _not_ready(lens: Lens, port: Port) -> str:
-    host = port.host or ""
-    live, status = lens.get(LiveHost, keys.host(host)), lens.get(PortStatus, keys.status(host, port.id))
-    return not_ready(port, {host: live} if live and not lens.lost_by(host) else {}, status)
-
-
-def _function(lens: Lens, function: Function) -> summaries.FunctionSummary:
-    ports = {port.id: port for key in port_keys([function]) if (port := lens.get(Port, key))}
-    healths = [health for key in function_healths(function) if (health := lens.get(MemberHealth, key))]
-    states = states_of(function, healths, ports, {id: _not_ready(lens, port) for id, port in ports.items()})
-    return summaries.FunctionSummary(
-        **identity(function),
-        state=condition_of(function, states),
-        alive=tuple(":".join(each.names) for each in states if not each.reason),
-        dead=tuple(":".join(each.names) for each in states if each.reason),
-        reason=next((each.reason for each in states if each.reason), None),
-    )
-
-
-def _chain(lens: Lens, chain: Chain) -> summaries.ChainSummary:
-    return summaries.ChainSummary(
-        **identity(chain),
-        sources=tuple(lens.name(keys.group(id), chain.project) for id in chain.sources),
-        targets=tuple(lens.name(keys.group(id), chain.project) for id in chain.targets),
-        ports=tuple(map(str, chain.ports)),
-        through=tuple(lens.name(keys.function(id), chain.project) for id in chain.functions),
     )
 
 

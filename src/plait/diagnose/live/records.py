@@ -7,8 +7,9 @@ from typing import TypedDict, TypeVar
 import msgspec
 
 from plait.intent.lookup import names
+from plait.intent.ports.port_status import not_ready
 from plait.model.codec import decode
-from plait.model.entities import Entity, LiveHost, Port, ProjectObject
+from plait.model.entities import Entity, LiveHost, Port, PortStatus, ProjectObject
 from plait.model.losses import Losses
 from plait.model.metadata import Metadata
 from plait.store import keys
@@ -78,3 +79,9 @@ class Lens:
         """See `Losses.lost_by`; the verdict counts as a part of the host's record."""
         self.read.add(keys.host(host))
         return self._losses.lost_by(host)
+
+    def not_ready(self, port: Port) -> str:
+        """Return why a port gets no packets; "" if it does."""
+        host = port.host or ""
+        live, status = self.get(LiveHost, keys.host(host)), self.get(PortStatus, keys.status(host, port.id))
+        return not_ready(port, {host: live} if live and not self.lost_by(host) else {}, status)

@@ -7,7 +7,6 @@ from typing import Literal
 
 import msgspec
 
-from plait.intent.chains.member_state import FunctionCondition
 from plait.model.qos import Qos
 
 HostCondition = Literal["ok", "degraded", "held", "dead"]
@@ -158,24 +157,6 @@ class BackendSummary(Summary, frozen=True, kw_only=True, tag="backend"):
     reason: str | None
 
 
-class FunctionSummary(Summary, frozen=True, kw_only=True, tag="function"):
-    """A function of a chain, with its members as INGRESS:EGRESS, and why the first dead one is dead."""
-
-    state: FunctionCondition
-    alive: tuple[str, ...]
-    dead: tuple[str, ...]
-    reason: str | None
-
-
-class ChainSummary(Summary, frozen=True, kw_only=True, tag="chain"):
-    """A service chain between security groups."""
-
-    sources: tuple[str, ...]
-    targets: tuple[str, ...]
-    ports: tuple[str, ...]
-    through: tuple[str, ...]
-
-
 class FloatingSummary(Summary, frozen=True, kw_only=True, tag="floating"):
     """A floating IP, and the port to which it is assigned."""
 
@@ -209,8 +190,6 @@ CORE_SUMMARIES: tuple[type[Summary], ...] = (
     MetadataSummary,
     ServiceSummary,
     BackendSummary,
-    FunctionSummary,
-    ChainSummary,
     FloatingSummary,
     PublishedSummary,
 )

@@ -14,7 +14,7 @@ _SHOWN = 20
 
 
 async def status(facts: Facts) -> Results:
-    """Services, published ports, chains and all else that `plait status` judges."""
+    """Services, published ports and all else that `plait status` judges."""
     for finding in findings(facts, fresh=(), is_explained=False):
         yield finding
 

@@ -49,12 +49,6 @@ def _is_limited(view: View, port: Port) -> bool:
     return any(isinstance(each, FloatingAddress) and each.port == port.id for each in floating)
 
 
-def _is_in_chain(view: View, port: Port) -> bool:
-    endpoint = view.endpoint(port.id)
-    is_steered = endpoint is not None and Lens(view).chains_of(endpoint.groups)
-    return bool(is_steered or view.members("steps of port", port.id))
-
-
 class FastPathLinks(Part):
     """The links of this host's ports: none until there are programs.
 
@@ -63,10 +57,7 @@ class FastPathLinks(Part):
     parts. `on_device` gets a port (id) and the index of its own device, or None when the link is removed.
     """
 
-    switch_only = (
-        SwitchOnly(_is_limited, ("limited",)),
-        SwitchOnly(_is_in_chain, ("chain", "step")),
-    )
+    switch_only = (SwitchOnly(_is_limited, ("limited",)),)
 
     def __init__(
         self,

@@ -7,7 +7,7 @@
 Rule 1: no port waits for its guard, and one that can't have it works without; `state` has the reason.
 Rule 2: with a rate of 0 no guard is loaded, and an earlier agent's is removed.
 Rule 3: the frames of subports count against their parent, whose device they share.
-Rule 4: a function of a chain has no limit, because it forwards the frames of others.
+Rule 4: a port that forwards the frames of others for a feature has no limit.
 """
 
 import asyncio
@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 import structlog
 from msgspec.structs import replace
 
+from plait import features
 from plait.agent.engine import Engine
 from plait.agent.part import Addition, Part, Turn
 from plait.agent.switch.packet_sockets import SwitchSockets
@@ -38,7 +39,8 @@ from plait.tasks import wait_at_most
 log = structlog.get_logger("plait.shares")
 
 _ANY_SOURCE, _LINK_LOCAL = "::/0", "fe80::/64"
-_OF_PORTS = "station", "port", "subports", "steps of port"
+_FORWARDING = [kind for each in features.VIEW for kind in each.forwarding_sets]
+_OF_PORTS = "station", "port", "subports", *_FORWARDING
 
 
 class FrameLimits:
@@ -91,7 +93,7 @@ class FrameLimits:
         if self.shares is None or port is None or view.endpoint(id) is None:
             return
         senders = id, *view.members("subports", id)
-        if any(view.members("steps of port", each) for each in senders):
+        if any(view.members(kind, each) for kind in _FORWARDING for each in senders):
             self.shares.release(device)
             return
         endpoints = (endpoint for endpoint in map(view.endpoint, senders) if endpoint is not None)

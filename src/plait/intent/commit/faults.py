@@ -8,17 +8,15 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from plait.model.chains import Chain
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import AddressPair, Entity, Port
 from plait.model.external import FloatingAddress, Publication
 from plait.model.metadata import Metadata
-from plait.model.policy import Group
 from plait.model.services import Backend
 from plait.store import keys
 from plait.store.api import Item
-from plait.store.kinds import CLAIM, COPY, has_trait, kind_of, object_at, records_of, type_at
+from plait.store.kinds import CLAIM, COPY, all_kinds, has_trait, kind_of, object_at, records_of, type_at
 
 
 def find_faults(stored: Mapping[str, Item]) -> Iterator[str]:
@@ -47,6 +45,8 @@ def find_faults(stored: Mapping[str, Item]) -> Iterator[str]:
         if key not in expected and has_trait(key, CLAIM | COPY):
             yield f"{key} belongs to nothing that exists"
     yield from _orphans(stored, things)
+    for each in all_kinds():
+        yield from each.faults(things, stored)
 
 
 def _rewritten(key: str, value: bytes) -> bytes:
@@ -80,16 +80,12 @@ def _orphans(stored: Mapping[str, Item], things: list[Entity]) -> Iterator[str]:
             yield f"{key} refers to a port that does not exist"
         elif ports[id].host != host:
             yield f"{key} refers to a port that is on host {ports[id].host}"
-    chained = {(each.id, chain) for each in things if isinstance(each, Group) for chain in each.chains}
     for thing in things:
         if isinstance(thing, Metadata) and (thing.port not in ports or not ports[thing.port].has_metadata):
             yield f"{keys.metadata(thing.port)} is of a port that does not exist or has no metadata"
         if isinstance(thing, Backend) and thing.port in ports and thing.ips != ports[thing.port].ips:
             has = ", ".join(ports[thing.port].ips)
             yield f"backend {thing.id} has the addresses {', '.join(thing.ips)}, but its port has {has}"
-        for group in thing.groups if isinstance(thing, Chain) else ():
-            if (group, _id(thing)) not in chained:
-                yield f"group {group} does not name its chain {_id(thing)}"
         for address in _inside(thing):
             port = ports.get(str(getattr(thing, "port", None)))
             if port is not None and address not in (*port.ips, *port.shared_ips):

@@ -9,7 +9,6 @@ from typing import TypeVar
 
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored, host_needs
-from plait.model.chains import Function
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import (
@@ -33,7 +32,6 @@ from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Item, Store
 from plait.store.kinds import kind_of
 from plait.store.view_loader import (
-    SOURCES,
     AddressesSource,
     GroupSource,
     NetworkSource,
@@ -41,6 +39,7 @@ from plait.store.view_loader import (
     ServiceSource,
     Source,
     ViewLoader,
+    flow_sources,
 )
 
 E = TypeVar("E", bound=Entity)
@@ -189,12 +188,6 @@ class Reading:
             return (await self._store.snapshot(prefix)).items
 
 
-def port_keys(functions: Iterable[Function]) -> list[str]:
-    """Return the keys of the ports of all members."""
-    pairs = ((each.networks, member.ports) for each in functions for member in each.members)
-    return [key for networks, ports in pairs for key in map(keys.port, networks, ports)]
-
-
 def below(items: Mapping[str, Item], prefix: str) -> Mapping[str, Item]:
     return {key: item for key, item in items.items() if key.startswith(prefix)}
 
@@ -213,5 +206,5 @@ async def read_of_host(store: Store, host: str) -> Stored:
     reading = Reading(store, host)
     own = decoded(Port, (await store.snapshot(keys.bound_prefix(host))).items)
     await reading.hosts()
-    await reading.endpoints(await reading.surroundings(own, SOURCES))
+    await reading.endpoints(await reading.surroundings(own, flow_sources()))
     return reading.stored

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import count
 from typing import Any, Final, TypeVar
 
+from plait import features
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
-from plait.model.chains import Chain, Function, MemberHealth, Step
 from plait.model.entities import Endpoint, Entity, LiveHost, Network, Port, Subnet, Titled, Transport
 from plait.model.external import Exit, FloatingAddress, Publication
 from plait.model.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
@@ -71,7 +71,7 @@ class Stored:
 
     def __init__(self) -> None:
         self._folders: defaultdict[str, dict[str, bytes]] = defaultdict(dict)
-        self._objects: defaultdict[type[Entity], dict[str, Any]] = defaultdict(dict)
+        self._objects: defaultdict[type, dict[str, Any]] = defaultdict(dict)
         self.hosts = self.of(LiveHost)
         self.networks = self.of(Network)
         self.subnets = self.of(Subnet)
@@ -90,18 +90,12 @@ class Stored:
         self.backends = self.of(Backend).values()
         self.healths = self.of(BackendHealth).values()
         self.exits = self.of(Exit).values()
-        self.chains = self.of(Chain)
-        self.member_healths = self.of(MemberHealth).values()
         self.neighbours: tuple[Neighbour, ...] = ()
         """SNAT addresses with placeholders for their MACs, which hosts resolve themselves."""
         self.learned: tuple[RemotePrefix, ...] = ()
         """Prefixes that routers learned by BGP."""
         self.peers: Mapping[str, PeerStates] = {}
         """The hosts that each host found alive by BFD. Hosts that were not asked are missing."""
-
-    @property
-    def functions(self) -> dict[str, Function]:
-        return {step.function.id: step.function for step in self.of(Step).values()}
 
     def of(self, kind: type[E]) -> dict[str, E]:
         return self._objects[kind]
@@ -149,8 +143,6 @@ class Stored:
                 return self.rules[id].name if id in self.rules else id
             case "service" | "backends":
                 return self.services[id].name if id in self.services else id
-            case "chain":
-                return self.chains[id].name if id in self.chains else id
             case "floating":
                 return self.floating[id].address if id in self.floating else id
             case "publication":
@@ -162,7 +154,8 @@ class Stored:
                 return self.name_of("service", subject) if about == "service" else subject
             case "exit":
                 return self.name_of("network", id.partition("/")[0])
-        return self.ports[id].name if id in self.ports else id
+        of_features = (type for each in features.VIEW for type, of in each.kinds.items() if of.key == kind)
+        return str(getattr(self._objects[next(of_features, Port)].get(id), "name", id))
 
     def title_of(self, kind: str, id: str) -> str:
         """Return the title of a group, network or port as text behind its name; "" if it has none."""

@@ -13,10 +13,8 @@ from typing import TypeVar
 
 import msgspec
 
-from plait.intent.commit.transactions import gone, updated
 from plait.intent.errors import InUse, counted, some
 from plait.intent.lookup import names
-from plait.model.chains import Function
 from plait.model.codec import decode, encode
 from plait.model.entities import Entity, Port
 from plait.model.external import FloatingAddress, Publication
@@ -61,8 +59,6 @@ class Use(msgspec.Struct, frozen=True):
             case Backend() as backend:
                 health = keys.backend_health(backend.service, backend.port)
                 return [Delete(key) for key in (*records_of(backend), health)]
-            case Function() as function:
-                return function_changed(function, function.without(self.of), self.revision)[1]
         release = kind_of(type(self.thing)).release
         assert release is not None
         return release(self.thing, self.of, self.revision)
@@ -104,21 +100,6 @@ class Uses:
 def released(floating: FloatingAddress) -> FloatingAddress:
     """Return the floating IP without its port."""
     return msgspec.structs.replace(floating, port=None, port_network=None, inside=None)
-
-
-def function_changed(
-    before: Function, after: Function, revision: Revision
-) -> tuple[list[Compare], list[Write]]:
-    """Turn a function into another; the health of members that are not probed any more is removed."""
-    compares, writes = updated(before, after, revision)
-    return compares, [*writes, *gone(function_healths(before) - function_healths(after))]
-
-
-def function_healths(function: Function) -> set[str]:
-    """Return the keys of the health of the members that are probed."""
-    if function.chain is None or function.probe_ms is None:
-        return set()
-    return {keys.member_health(function.chain, function.id, each.ingress) for each in function.members}
 
 
 async def uses_of(store: Store, id: str) -> Uses:
@@ -199,7 +180,6 @@ _USERS: Mapping[str, type[Entity]] = {
     FLOATING: FloatingAddress,
     PUBLICATION: Publication,
     Service.kind: Backend,
-    Function.kind: Function,
 }
 
 

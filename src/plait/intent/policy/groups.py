@@ -15,13 +15,12 @@ from plait.intent.errors import InUse, some
 from plait.intent.lookup import listing, names
 from plait.intent.policy.rules import Rules
 from plait.intent.update import update
-from plait.model.chains import Chain
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.policy import PERSONAL, Action, Direction, Group, Logged, Rule
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Reader, Snapshot, Store
-from plait.store.kinds import records_of
+from plait.store.kinds import all_kinds, records_of
 
 MEMBERS_RULE = "members"
 """The rule of a group that lets its members reach each other."""
@@ -157,12 +156,9 @@ class Groups:
 
     async def _refuse_used(self, group: Group, members: Snapshot, references: Snapshot) -> None:
         _refuse_members(group, members)
-        if group.chains:
-            chain = await names.resolve(self.store, Chain, self.project, group.chains[0])
-            raise InUse(
-                f"group {group.name!r} is an end of chain {chain[0].name!r}",
-                f"run 'plait chain delete {chain[0].name}' first",
-            )
+        for kind in all_kinds():
+            if kind.refuse_delete is not None:
+                await kind.refuse_delete(self.store, group)
         others: dict[str, str] = {}
         for key, item in references.items.items():
             of_group, _ = key.removeprefix(keys.reference_prefix(group.id)).split("/", 1)

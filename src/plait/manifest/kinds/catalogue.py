@@ -1,7 +1,6 @@
 """All kinds of objects, the features' too, in their order."""
 
 from plait import features
-from plait.manifest.kinds.chains import ChainObject, FunctionObject
 from plait.manifest.kinds.networks import NetworkObject, SubnetObject
 from plait.manifest.kinds.objects import Object
 from plait.manifest.kinds.outside import FloatingObject, PublishedObject
@@ -32,8 +31,6 @@ _CORE: tuple[type[Object], ...] = (
     ConnectionObject,
     ServiceObject,
     BackendObject,
-    FunctionObject,
-    ChainObject,
     FloatingObject,
     PublishedObject,
 )

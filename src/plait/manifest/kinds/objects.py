@@ -47,6 +47,10 @@ class Object:
     """Whether fields that are left out have their defaults, because they only have a meaning together."""
     exposes: ClassVar[bool] = False
     """Whether the object passes an endpoint's traffic to others, so it is created last and deleted first."""
+    is_endpoint: ClassVar[bool] = False
+    """Whether the object is a port or consists of ports, so that its users depend on running endpoints."""
+    can_be_lifted: ClassVar[bool] = False
+    """Whether a feature's object may be deleted for a moment, so that another one gets its claims."""
 
     owner: str = ""
     id: str = field(default="", compare=False)
@@ -86,6 +90,11 @@ class Object:
     @property
     def opens(self) -> str | None:
         """The traffic that a feature's object lets pass, as a sentence without a subject."""
+        return None
+
+    @property
+    def closes(self) -> str | None:
+        """The traffic that a feature's object restricts by its existence, likewise."""
         return None
 
     def without(self, deleted: Key, *, returns: bool) -> Self | None:

@@ -77,6 +77,7 @@ class PortObject(PortFields, AddressedObject):
     """A place where an endpoint is plugged in."""
 
     kind, section = "port", "ports"
+    is_endpoint = True
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:

@@ -7,7 +7,6 @@ closing fact that it removes. The facts are of one object, so another one may st
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from plait.manifest.kinds.chains import ChainObject, FunctionObject
 from plait.manifest.kinds.networks import NetworkObject
 from plait.manifest.kinds.objects import Key, Object, World
 from plait.manifest.kinds.outside import FloatingObject, PublishedObject
@@ -15,10 +14,9 @@ from plait.manifest.kinds.policy import ConnectionObject, GroupObject, PrefixObj
 from plait.manifest.kinds.ports import PortObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, PeerObject, RouteObject
 from plait.manifest.kinds.services import BackendObject
-from plait.model.chains import OnFailure
 from plait.model.policy import Action
 
-_BARRIERS = (RuleObject, PrefixObject, ConnectionObject, ChainObject)
+_BARRIERS = (RuleObject, PrefixObject, ConnectionObject)
 """The kinds that close by their existence. Closing facts of other kinds only restrict their own packets."""
 
 
@@ -43,7 +41,9 @@ class Effects:
             new += (_Fact(True, f"gets {each}") for each in _new_addresses(before, after))
         elif isinstance(before, PortObject):
             old = []
-        if (before is None or after is None) and not isinstance(before or after, _BARRIERS):
+        thing = before or after
+        is_barrier = thing is not None and (isinstance(thing, _BARRIERS) or thing.closes is not None)
+        if (before is None or after is None) and not is_barrier:
             old, new = ([each for each in facts if each.opens] for facts in (old, new))
         changed = [each for each in new if each not in old]
         changed += (_Fact(not each.opens, f"no longer {each.text}") for each in old if each not in new)
@@ -94,6 +94,8 @@ class _State:
         if not getattr(thing, "enabled", True) and not thing.exposes:
             yield _Fact(False, "drops all packets")
         yield from self._filters(thing)
+        if thing.closes is not None:
+            yield _Fact(False, thing.closes)
         if (way := self._way(thing)) is not None:
             yield _Fact(True, way)
 
@@ -124,11 +126,6 @@ class _State:
                 yield _Fact(False, "filters packets")
             case NetworkObject(internal=True):
                 yield _Fact(False, "keeps all packets inside")
-            case ChainObject():
-                packets = f"{', '.join(thing.ports) or 'all packets'} from {', '.join(thing.from_)}"
-                yield _Fact(
-                    False, f"steers {packets} to {', '.join(thing.to)} through {', '.join(thing.through)}"
-                )
 
     def _way(self, thing: Object) -> str | None:
         match thing:
@@ -149,6 +146,4 @@ class _State:
                 return f"forwards {thing.number} from outside to {target}"
             case BackendObject() if thing.owner in self._published and not thing.drain:
                 return "receives connections from outside"
-            case FunctionObject(on_failure=OnFailure.BYPASS):
-                return "lets packets bypass it while no member is alive"
         return thing.opens

@@ -11,7 +11,6 @@ from dataclasses import replace
 
 from plait.intent import Clash, Full, Intent, IntentError, InUse, Taken
 from plait.manifest.kinds.catalogue import RANK
-from plait.manifest.kinds.chains import ChainObject
 from plait.manifest.kinds.networks import SubnetObject
 from plait.manifest.kinds.objects import Key, Object, Objects
 from plait.manifest.kinds.outside import FloatingObject, PublishedObject
@@ -104,7 +103,7 @@ class Rehearsal:
         """Take the refused steps again, as long as one of them succeeds."""
         while self._refused:
             commits = len(self.copy.commits)
-            # Each round turns the order, so a chain of steps that wait for each other takes two at most.
+            # Each round turns the order, so steps that wait for each other in a row take two at most.
             for key in list(reversed(self._refused)):
                 await self._take(self._final(key))
             if len(self.copy.commits) == commits:
@@ -219,8 +218,10 @@ class Rehearsal:
 
     def _can_make_room(self, key: Key) -> bool:
         is_contested = isinstance(self._refused[key], Taken | Clash | Full)
-        kinds = (*_LIFTABLE, GatewayObject, ServiceObject, PortObject, SubnetObject, ChainObject)
-        return is_contested and key in self._desired.objects and isinstance(self._present.get(key), kinds)
+        kinds = (*_LIFTABLE, GatewayObject, ServiceObject, PortObject, SubnetObject)
+        thing = self._present.get(key)
+        is_liftable = thing is not None and (isinstance(thing, kinds) or thing.can_be_lifted)
+        return is_contested and key in self._desired.objects and is_liftable
 
     async def _make_room(self, key: Key) -> None:
         """Free the claims of an object. A port keeps its id, by which its endpoint may be plugged in."""

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from plait.model.collectors import Collector
+from plait.model.numbers import Space
 from plait.model.view.records import Key, KeyKind, ViewRecord
 
 if TYPE_CHECKING:
@@ -28,6 +29,16 @@ class ViewKind(NamedTuple):
     """Yields network and id of the ports that a record sends packets to. They are needed in advance."""
 
 
+class Numbering(NamedTuple):
+    """A space of numbers that a host assigns (`numbering.py`)."""
+
+    touching: set[KeyKind]
+    """The kinds of keys whose change may change the owners."""
+    space: str
+    numbers: Space
+    owners: Callable[["View"], Iterable[str]]
+
+
 class ViewExtension:
     """A feature's part of a host's view. All methods are pure, and contribute nothing by default."""
 
@@ -35,6 +46,9 @@ class ViewExtension:
     """The sets that own flows."""
     port_sets: tuple[KeyKind, ...] = ()
     """The sets, by port id, whose ports may change the result of `networks`."""
+    forwarding_sets: tuple[KeyKind, ...] = ()
+    """The sets, by port id, of the ports that forward the frames of others."""
+    numberings: tuple[Numbering, ...] = ()
 
     def __init__(self, kinds: Mapping[type[ViewRecord], ViewKind]) -> None:
         self.kinds = kinds
@@ -45,4 +59,8 @@ class ViewExtension:
 
     def collectors(self, view: "View") -> Iterable[Collector]:
         """Return the collectors that this host needs tunnels to."""
+        return ()
+
+    def meters(self, view: "View") -> Iterable[str]:
+        """Return the owners of its meters. Their records have to be in a set of the kind "limited"."""
         return ()

@@ -5,7 +5,6 @@ from functools import cache
 
 from plait import features
 from plait.model.asking import Asking, Question
-from plait.model.chains import Chain, MemberHealth, Step
 from plait.model.direct import DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Subnet
 from plait.model.external import FIRST_SHARED_PORT, Exit, FloatingAddress, Publication
@@ -151,25 +150,8 @@ def _of_health(health: BackendHealth) -> Iterator[Key]:
 
 
 def _of_group(group: Group) -> Iterator[Key]:
-    yield from (Key("groups of chain", chain) for chain in group.chains)
     if group.log is not None:
         yield Key("logging", group.id)
-
-
-def _of_chain(chain: Chain) -> Iterator[Key]:
-    return (Key("chains of group", group) for group in chain.groups)
-
-
-def _of_step(step: Step) -> Iterator[Key]:
-    yield Key("steps", step.chain)
-    yield from (Key("steps of network", network) for network in step.function.networks)
-    yield from (Key("steps of port", port) for member in step.function.members for port in member.ports)
-    if step.function.probe_ms is not None:
-        yield Key("limited", "probes")
-
-
-def _of_member_health(health: MemberHealth) -> Iterator[Key]:
-    yield Key("member healths", health.chain)
 
 
 _CORE: Mapping[type[ViewRecord], ViewKind] = {
@@ -186,7 +168,6 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     RemotePrefix: ViewKind("remote prefix", "remote-prefix", owns_flows=True),
     Publication: ViewKind("publication", "publication", _of_publication, owns_flows=True),
     FloatingAddress: ViewKind("floating", "floating", _of_floating, owns_flows=True),
-    Chain: ViewKind("chain", "chain", _of_chain, owns_flows=True),
     Question: ViewKind("question", "question", owns_flows=True),
     DirectConnection: ViewKind("direct connection", "direct-connection", owns_flows=True, is_own=True),
     # Parts of endpoints.
@@ -204,8 +185,6 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     Backend: ViewKind("backend", "backend", _of_backend),
     BackendHealth: ViewKind("backend health", "backend-health", _of_health),
     Metadata: ViewKind("metadata", "metadata"),
-    Step: ViewKind("step", "step", _of_step),
-    MemberHealth: ViewKind("member health", "member-health", _of_member_health),
     # The agent's own state.
     Number: ViewKind("number", "number", _of_number, is_own=True),
     DirectHere: ViewKind("direct here", "direct", is_own=True),

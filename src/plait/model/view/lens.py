@@ -1,11 +1,10 @@
 """A view as apps see it: every read is recorded, so that the app runs again when the value changes."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from functools import lru_cache
 from typing import NamedTuple, TypeVar, cast
 
 from plait.model.asking import About, Asking, Question
-from plait.model.chains import Chain, Function, Member, MemberHealth, Step
 from plait.model.collectors import Collector
 from plait.model.direct import DirectConnection
 from plait.model.entities import LiveHost, Network, Port, Subnet, Transport
@@ -39,7 +38,6 @@ from plait.model.view.records import (
     Withheld,
 )
 from plait.model.view.view import (
-    CHAIN,
     CONJUNCTION,
     DIRECT,
     LOG,
@@ -76,7 +74,7 @@ class Lens:
         self._last_endpoint: str | None = None
         self.reads: set[Key] = set()
 
-    # -- any record or set, for features
+    # -- any record, set or number, for features
 
     def get(self, record: type[R], id: str) -> R | None:
         """A record whose kind has a key."""
@@ -89,6 +87,12 @@ class Lens:
         """The members of a set, by id."""
         self.reads.add(Key(kind, id))
         return self._view.members(kind, id)
+
+    def number(self, space: str, owner: str) -> int | None:
+        """The number of an owner (see `Number`); None until it has one."""
+        self.reads.add(Key("number", f"{space}/{owner}"))
+        number = self._view.get(Number, f"{space}/{owner}")
+        return number.number if number else None
 
     # -- endpoints and networks
 
@@ -202,7 +206,7 @@ class Lens:
 
     def group_number(self, network: str, address: str) -> int | None:
         """The OpenFlow group id of a multicast group; None until it has one."""
-        return self._number(MULTICAST, f"{network}/{address}")
+        return self.number(MULTICAST, f"{network}/{address}")
 
     def takes_part(self, network: str) -> bool:
         """Whether a port of the network is plugged in here, so that its packets can begin here."""
@@ -308,7 +312,7 @@ class Lens:
 
     def policy_number(self, policy: str) -> int | None:
         """The number of a policy (`ResolvedEndpoint.policy`); None until it has one."""
-        return self._number(POLICY, policy)
+        return self.number(POLICY, policy)
 
     def is_policy(self, policy: str) -> bool:
         """Whether some port of this host has the policy."""
@@ -344,7 +348,7 @@ class Lens:
 
     def conjunction(self, remote: str, rank: int) -> int | None:
         """The conjunction id of a set at a rank; None until it has one."""
-        return self._number(CONJUNCTION, f"{remote}@{rank}")
+        return self.number(CONJUNCTION, f"{remote}@{rank}")
 
     def address_groups_with(self, prefix: str) -> tuple[str, ...]:
         """The ids of the address groups that have this prefix, sorted."""
@@ -384,7 +388,7 @@ class Lens:
 
     def service_number(self, service: str, protocol: str, number: int) -> int | None:
         """The number of a service's port on this host; None until it has one."""
-        return self._number(SERVICE, f"{service}/{protocol}/{number}")
+        return self.number(SERVICE, f"{service}/{protocol}/{number}")
 
     def joined(self, network: str) -> tuple[str, ...]:
         """The network itself, and those that its packets reach by routers; sorted."""
@@ -396,45 +400,6 @@ class Lens:
         """The switch's port to the host's own services."""
         self.reads.add(Key("host services", ""))
         return self._view.get(HostServices, "")
-
-    # -- chains
-
-    def chain(self, id: str) -> Chain | None:
-        """A chain of a local port's security group, or one that has a function in a local port's network."""
-        self.reads.add(Key("chain", id))
-        return self._view.get(Chain, id)
-
-    def chain_number(self, id: str) -> int | None:
-        """The number of a chain on this host; None until it has one."""
-        return self._number(CHAIN, id)
-
-    def chains_of(self, groups: Iterable[str]) -> tuple[Chain, ...]:
-        """The chains that have one of these security groups at an end, sorted by id."""
-        sets = [Key("chains of group", group) for group in groups]
-        self.reads.update(sets)
-        found = {id: each for key in sets for id, each in self._view.members(*key).items()}
-        return tuple(each for _, each in sorted(found.items()) if isinstance(each, Chain))
-
-    def function(self, chain: str, id: str) -> Function | None:
-        """A function of a chain."""
-        self.reads.add(Key("step", f"{chain}/{id}"))
-        step = self._view.get(Step, f"{chain}/{id}")
-        return None if step is None else step.function
-
-    def member_health(self, function: Function, member: Member) -> MemberHealth | None:
-        """The health of a member, if its host has reported it."""
-        id = f"{function.chain}/{function.id}/{member.ingress}"
-        self.reads.add(Key("member health", id))
-        return self._view.get(MemberHealth, id)
-
-    def networks_of_functions(self, chain: str) -> set[str]:
-        """The networks of the ports of all functions of a chain."""
-        return {network for function in self._functions(chain) for network in function.networks}
-
-    def has_members_here(self, chain: str) -> bool:
-        """Whether a port of one of the chain's functions is bound to this host."""
-        members = (member for function in self._functions(chain) for member in function.members)
-        return any(self.port(port) is not None for member in members for port in member.ports)
 
     # -- external networks
 
@@ -521,7 +486,7 @@ class Lens:
 
     def shared_zone(self, owner: str) -> int | None:
         """The zone of an owner (see `Number`); None until it has one."""
-        return self._number(SHARED_ZONE, owner)
+        return self.number(SHARED_ZONE, owner)
 
     def observed(self) -> list[Observed]:
         """The observations, by number. No read is recorded: see `apps.observing.concerned`."""
@@ -529,11 +494,11 @@ class Lens:
 
     def meter_number(self, owner: str) -> int | None:
         """The meter of an owner (`metering.py`); None until it has one."""
-        return self._number(METER, owner)
+        return self.number(METER, owner)
 
     def log_number(self, project: str) -> int | None:
         """The number of a project that logs; None until it has one."""
-        return self._number(LOG, project)
+        return self.number(LOG, project)
 
     def log_numbers(self) -> list[int]:
         """The numbers of all projects that log, sorted."""
@@ -569,19 +534,9 @@ class Lens:
 
     # -- building blocks of the methods above
 
-    def _functions(self, chain: str) -> Iterator[Function]:
-        self.reads.add(Key("steps", chain))
-        steps = self._view.members("steps", chain).values()
-        return (each.function for each in steps if isinstance(each, Step))
-
     def _tunnels(self) -> Tunnels:
         self.reads.add(Key("tunnels", ""))
         return self._view.get(Tunnels, "") or Tunnels()
-
-    def _number(self, space: str, owner: str) -> int | None:
-        self.reads.add(Key("number", f"{space}/{owner}"))
-        number = self._view.get(Number, f"{space}/{owner}")
-        return number.number if number else None
 
     def _rules(self, key: Key) -> tuple[Rule, ...]:
         members = self._view.members(*key)

@@ -3,13 +3,12 @@
 a local port with rate limits                                 --> "port/<port>/<direction>"
 a local port without them, in a network that has them         --> "port/<port>/<direction>"
 a floating IP with rate limits whose endpoint is local        --> "floating/<id>/<direction>"
-a function whose members are probed                           --> "probes/<function>"
 """
 
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from plait.model.chains import Step
+from plait import features
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.qos import Qos, Way
@@ -31,14 +30,10 @@ def of_floating(floating: str, way: Way) -> str:
     return f"floating/{floating}/{way}"
 
 
-def of_probes(function: str) -> str:
-    """The owner of the meter for a function's probes."""
-    return f"probes/{function}"
-
-
 def meters_wanted(view: View) -> Iterator[str]:
     """The owners that need a number."""
-    yield from (of_probes(each.function.id) for each in view.all(Step) if each.function.probe_ms is not None)
+    for each in features.VIEW:
+        yield from each.meters(view)
     for port in view.members(*PORTS).values():
         if isinstance(port, Port) and port.qos is not None:
             yield from (of_port(port.id, way) for way in _limited(port.qos))

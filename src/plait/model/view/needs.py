@@ -5,7 +5,6 @@
                               near routers --gateways--> external networks
     topology --> joined networks --> services
     uplinks --> external networks --published ports--> their target networks and services
-    chains --> the networks of their functions
     own routers (this is their gateway host) --> the networks that they are on
     features --> the networks that they send packets to
 
@@ -69,8 +68,7 @@ def needs(
     wanted = published.union(*(services(network) for network in routed.joined))
     backends = _backends(view, published)
     leaving = {interface.network for id in gateways for interface in view.topology.interfaces(id)}
-    joined = routed.joined.union(targets, backends, leaving, view.sets("steps of network"))
-    joined = joined.union(*(each.networks(view) for each in features.VIEW))
+    joined = routed.joined.union(targets, backends, leaving, *(each.networks(view) for each in features.VIEW))
     return Needs(routers, joined, joined | routed.networks | outside, wanted)
 
 

@@ -4,9 +4,9 @@ Compiling allocates nothing, so each change of a view is followed by `renumber`,
 The same view and the same numbers before give the same numbers after.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
-from plait.model.chains import Chain
+from plait import features
 from plait.model.entities import Network
 from plait.model.external import Exit
 from plait.model.numbers import Space, assign
@@ -14,10 +14,10 @@ from plait.model.policy import Group
 from plait.model.routers import Router
 from plait.model.services import Service
 from plait.model.view.direct import numbers_of
+from plait.model.view.extension import Numbering
 from plait.model.view.metering import LIMITED, may_differ, meters_wanted
 from plait.model.view.records import Change, DirectHere, Key, KeyKind, Number, Uplinks
 from plait.model.view.view import (
-    CHAIN,
     CONJUNCTION,
     DIRECT,
     LOG,
@@ -34,7 +34,6 @@ MULTICAST_GROUPS = Space(1, 0x7FFFFFFE)
 POLICIES = Space(1, 0xFFFF)
 CONJUNCTIONS = Space(1, 0xFFFFFFFE)
 SERVICES = Space(1, 0xFFFFFF)
-CHAINS = Space(1, 0xFFFFFF)
 LOGS = Space(1, 0x3FFF)
 SHARED_ZONES = Space(0x8000, 0xFFFF)
 """See `flows/zones.py`."""
@@ -62,7 +61,7 @@ def renumber(view: View, dirty: Iterable[Key], *, is_complete: bool = True) -> l
         elsewhere = {owner for owner in numbers if owner.split("/", 1)[0] not in networks}
         wanted = {*elsewhere, *groups_wanted(view, networks), *(() if is_complete else numbers)}
         changes += _reassign(MULTICAST, MULTICAST_GROUPS, numbers, wanted)
-    for touching, space, room, all_wanted in _SPACES:
+    for touching, space, room, all_wanted in _numberings():
         if kinds & touching:
             numbers = _of_space(view, space)
             wanted = {*all_wanted(view), *(() if is_complete else numbers)}
@@ -80,10 +79,8 @@ def give_back(view: View) -> list[Change]:
     """Return the changes that release the unused numbers of a view that has become complete."""
     networks = {owner.split("/", 1)[0] for owner in _of_space(view, MULTICAST)}
     subscribers = {Key("subscribers", network) for network in networks}
-    spaces = (Key("policy", ""), Key("ranks", ""), Key("service", ""), Key("exit", ""), Key(LIMITED, ""))
-    return renumber(
-        view, {*spaces, Key("chain", ""), Key("logging", ""), Key("direct here", ""), *subscribers}
-    )
+    spaces = {Key(kind, "") for each in _numberings() for kind in each.touching}
+    return renumber(view, {*spaces, Key(LIMITED, ""), Key("direct here", ""), *subscribers})
 
 
 def groups_wanted(view: View, networks: Iterable[str]) -> Iterator[str]:
@@ -110,10 +107,6 @@ def _services_wanted(view: View) -> Iterator[str]:
             yield f"{service.id}/{port.protocol}/{port.number}"
 
 
-def _chains_wanted(view: View) -> Iterator[str]:
-    return (chain.id for chain in view.all(Chain))
-
-
 def _logs_wanted(view: View) -> Iterator[str]:
     """Return the projects with security groups or rules that log."""
     return (group.project for id in view.sets("logging") if (group := view.get(Group, id)) is not None)
@@ -129,15 +122,19 @@ def _shared_zones_wanted(view: View) -> Iterator[str]:
             yield f"router/{router.id}"
 
 
-_SPACES: tuple[tuple[set[KeyKind], str, Space, Callable[[View], Iterable[str]]], ...] = (
-    ({"policy"}, POLICY, POLICIES, _policies_wanted),
-    ({"ranks"}, CONJUNCTION, CONJUNCTIONS, _conjunctions_wanted),
-    ({"service"}, SERVICE, SERVICES, _services_wanted),
-    ({"chain"}, CHAIN, CHAINS, _chains_wanted),
-    ({"logging", "group"}, LOG, LOGS, _logs_wanted),
-    ({"exit", "router"}, SHARED_ZONE, SHARED_ZONES, _shared_zones_wanted),
+_SPACES = (
+    Numbering({"policy"}, POLICY, POLICIES, _policies_wanted),
+    Numbering({"ranks"}, CONJUNCTION, CONJUNCTIONS, _conjunctions_wanted),
+    Numbering({"service"}, SERVICE, SERVICES, _services_wanted),
+    Numbering({"logging", "group"}, LOG, LOGS, _logs_wanted),
+    Numbering({"exit", "router"}, SHARED_ZONE, SHARED_ZONES, _shared_zones_wanted),
 )
-"""For each space: the kinds of keys that affect it, its numbers, and the function that finds its owners."""
+
+
+def _numberings() -> Iterator[Numbering]:
+    yield from _SPACES
+    for each in features.VIEW:
+        yield from each.numberings
 
 
 _TOUCHING_DIRECT: set[KeyKind] = {"direct here", "uplinks", "network", "ports of network"}

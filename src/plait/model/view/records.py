@@ -21,7 +21,6 @@ _CoreKey = Literal[
     "attachment",
     "backend",
     "backend health",
-    "chain",
     "direct connection",
     "direct here",
     "collector ports",
@@ -31,7 +30,6 @@ _CoreKey = Literal[
     "host",
     "host services",
     "interface",
-    "member health",
     "metadata",
     "neighbour",
     "network",
@@ -49,7 +47,6 @@ _CoreKey = Literal[
     "rule",
     "service",
     "station",  # A `ResolvedEndpoint`.
-    "step",
     "subnet",
     "switch",
     "tunnels",
@@ -59,14 +56,12 @@ _CoreKey = Literal[
     "asked networks",
     "backends",
     "backends of port",
-    "chains of group",
     "direct macs",
     "endpoints",
     "entries",
     "filtered",
     "floating of network",
     "gateways to",
-    "groups of chain",
     "has metadata",
     "healths",
     "holders",
@@ -75,7 +70,6 @@ _CoreKey = Literal[
     "lead in",
     "limited",
     "logging",
-    "member healths",
     "numbers",
     "ofport",
     "peerings",
@@ -96,9 +90,6 @@ _CoreKey = Literal[
     "services",
     "services of version",
     "slot",
-    "steps",
-    "steps of network",
-    "steps of port",
     "subnets",
     "subports",
     "subscribers",
@@ -306,7 +297,7 @@ class RemotePrefix(msgspec.Struct, frozen=True, gc=False):
 
 
 class Number(msgspec.Struct, frozen=True, gc=False):
-    """A number that this host assigned to a local object. The spaces of numbers are:
+    """A number that this host assigned to a local object. The core's spaces of numbers are:
 
     multicast     OpenFlow group id of "network/address"
     policy        of the security groups that a port is in: their ids, sorted, joined by commas
@@ -315,7 +306,6 @@ class Number(msgspec.Struct, frozen=True, gc=False):
     shared zone   conntrack zone, by the owner of its connections: "exit/network",
                   "published/network" (those of services), "router/id"
     service       of a port of a service: "service/protocol/number"
-    chain         of a service chain, by its id
     mapping       (no number) a NAT mapping that exists, or is not flushed yet: see `apps/mappings.py`
     meter         OpenFlow meter id, by the owner and direction of the rate limit: "port/id/ingress", …
     log           of a project whose security groups or rules log

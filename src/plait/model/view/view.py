@@ -56,8 +56,7 @@ _RECENT_ENDPOINTS = 1000
 
 MULTICAST, POLICY, CONJUNCTION, ZONE = "multicast", "policy", "conjunction", "zone"
 SHARED_ZONE, SERVICE, METER, MAPPING = "shared zone", "service", "meter", "mapping"
-CHAIN, LOG = "chain", "log"
-DIRECT = "direct"
+LOG, DIRECT = "log", "direct"
 """The spaces of numbers; see `Number`."""
 
 

@@ -8,7 +8,8 @@ ends; connect again and repeat the requests.
 import asyncio
 import contextlib
 import secrets
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence, Set
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from functools import partial
 
 from msgspec import UNSET, UnsetType
 
@@ -17,7 +18,6 @@ from plait.model.tunnels import Tunnel
 from plait.net import netlink
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import DIAL_TIMEOUT_S, TlsFiles
-from plait.net.vswitch.applications import Application, plan_applications
 from plait.net.vswitch.collectors import collector_ports, plan_collectors
 from plait.net.vswitch.host_ports import host_uplink_ports, plan_host_uplink, plan_services, services_ofport
 from plait.net.vswitch.index import MONITORED, Difference, SwitchIndex, ovn_zones
@@ -68,7 +68,7 @@ class Vswitch:
         self._report = Report(self._index, "")
         self._uplinks: tuple[UplinkPort, ...] = ()
         self._vlans: tuple[UplinkPort, ...] | None = None
-        self._applications: Set[Application] | None = None
+        self._plans: dict[str, Callable[[SwitchIndex, str], Sequence[Operation]]] = {}
         self._host_uplink: str | UnsetType | None = UNSET
         self._writing = asyncio.Lock()
         self._is_woken = asyncio.Event()
@@ -275,11 +275,13 @@ class Vswitch:
             self._untended.update(each.name for each in host_uplink_ports(self._index, self._report.bridge))
             self._is_woken.set()
 
-    def keep_applications(self, applications: Set[Application]) -> None:
-        """From now on these are to have their bridges, and no others. Until the first call all stay."""
-        if self._applications != applications:
-            self._applications = applications
-            self._is_woken.set()
+    def keep(self, name: str, plan: Callable[[SwitchIndex, str], Sequence[Operation]]) -> None:
+        """From now on carry out a plan, instead of the earlier one of that name, whenever the switch changes.
+
+        The plan gets the switch's state and our bridge's name, and returns the next transaction.
+        """
+        self._plans[name] = plan
+        self._is_woken.set()
 
     def lead_to_services(self, device: str) -> None:
         """From now on this device is to be the port of the host's own services."""
@@ -359,7 +361,8 @@ class Vswitch:
         await self._write(lambda: self._plan_uplinks().operations)
         await self._write(self._plan_services)
         await self._write(self._plan_host_uplink)
-        await self._write(self._plan_applications)
+        for name in list(self._plans):
+            await self._write(partial(self._planned, name))
         if bridge.datapath_type != USERSPACE:
             return  # the kernel removes a deleted device's port by itself, and ovs-vswitchd makes the new one
         ours = [self._index.interfaces[name] for name in sorted(names) if name in self._index.interfaces]
@@ -368,16 +371,15 @@ class Vswitch:
         if exchanged:
             await self._plug_anew(exchanged)
 
+    def _planned(self, name: str) -> Sequence[Operation]:
+        return self._plans[name](self._index, self._report.bridge)
+
     def _plan_uplinks(self) -> UplinkPlan:
         return plan_uplinks(self._index, self._report.bridge, self._uplinks, self._vlans)
 
     def _plan_host_uplink(self) -> Sequence[Operation]:
         wanted = self._host_uplink
         return () if wanted is UNSET else plan_host_uplink(self._index, self._report.bridge, wanted)
-
-    def _plan_applications(self) -> Sequence[Operation]:
-        wanted = self._applications
-        return () if wanted is None else plan_applications(self._index, self._report.bridge, wanted)
 
     def _plan_services(self) -> Sequence[Operation]:
         return plan_services(self._index, self._report.bridge, self._report.services)

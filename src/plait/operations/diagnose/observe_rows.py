@@ -5,38 +5,12 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Literal, TypedDict
 
-from plait.model.observation import Cause, End, Hop, Reason, Sample
+from plait.model.observation import REASON_TEXTS, Cause, End, Hop, Reason, Sample
 from plait.model.policy import PERSONAL, Direction
 
 if TYPE_CHECKING:
     from plait.diagnose.observe.live import LiveTrace
     from plait.diagnose.observe.naming import Names
-
-_TEXTS = {
-    Reason.OTHER_PROJECT: "the security groups of another project",
-    Reason.NOT_ADMITTED: "it has a VLAN tag, or its port is disabled or not ready",
-    Reason.PORT_SECURITY: "port security",
-    Reason.NO_IPV6_ADDRESS: "the port has no IPv6 address",
-    Reason.NO_CONNECTION: "it belongs to no connection",
-    Reason.UNKNOWN_ADDRESS: "no endpoint has the address",
-    Reason.UNKNOWN_DESTINATION: "unknown MAC, broadcast, or multicast without subscribers",
-    Reason.NO_ROUTE: "no route",
-    Reason.TTL_EXPIRED: "its TTL has run out",
-    Reason.TOO_BIG: "it is larger than the MTU",
-    Reason.NO_BACKEND: "the service has no backend",
-    Reason.CHAIN: "its service chain can't forward it",
-    Reason.PORT_CLOSED: "the router or service serves nothing at this port",
-    Reason.NO_WAY_OUT: "no egress to an external network",
-    Reason.NO_TUNNEL: "this host has no tunnel to the destination",
-    Reason.LOOP: "it would loop back to its sender",
-    Reason.OTHER: "another reason",
-    Reason.RECEIVED: "received",
-    Reason.TUNNELLED: "sent by tunnel",
-    Reason.SENT_DIRECTLY: "sent without a tunnel",
-    Reason.LEFT: "sent by the uplink",
-    Reason.ANSWERED: "answered by the switch",
-    Reason.DELIVERED: "delivered",
-}
 
 
 class EndRow(TypedDict):
@@ -205,7 +179,7 @@ def _text(cause: Cause, group: str | None) -> str:
             return f"the {end} is in no security group"
         case Reason.RATE_LIMIT:
             return f"the rate limit of the {end}"
-    return _TEXTS[cause.reason]
+    return REASON_TEXTS[cause.reason]
 
 
 def _time(seconds: float) -> str:

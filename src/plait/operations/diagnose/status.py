@@ -8,7 +8,6 @@ from typing import NoReturn, TypedDict
 
 import click
 
-from plait.diagnose.chain_status import ChainOverview
 from plait.diagnose.mesh import PairOfHosts
 from plait.diagnose.problems import ProblemRow, line_of, row_of
 from plait.diagnose.status import NO_HOST, HostOverview, Overview, overview, overviews, settled_overview
@@ -189,7 +188,7 @@ def _answer(context: Context, seen: Overview) -> StatusAnswer:
         "floating": seen.floating,
         "published": seen.published,
         "pairs": [_pair_row(pair) for pair in seen.pairs],
-        "chains": [_chain_row(each) for each in seen.chains],
+        "chains": _chain_rows(seen),
     }
 
 
@@ -274,15 +273,18 @@ def _pair_row(pair: PairOfHosts) -> PairRow:
     }
 
 
-def _chain_row(seen: ChainOverview) -> ChainStatus:
-    name, project = seen.chain.name, seen.chain.project
-    return {"name": name, "project": project, "state": seen.condition, "problems": list(seen.problems)}
+def _chain_rows(seen: Overview) -> list[ChainStatus]:
+    return [
+        {"name": each.name, "project": each.project, "state": each.condition, "problems": list(each.problems)}
+        for each in seen.of_features
+        if each.kind == "chain"
+    ]
 
 
 def _chains(seen: Overview) -> str:
     """Like ", 1 of 2 chains passing"; nothing without chains."""
-    passing = sum(each.condition == "passing" for each in seen.chains)
-    return f", {passing} of {counted(len(seen.chains), 'chain')} passing" if seen.chains else ""
+    states = [each["state"] for each in _chain_rows(seen)]
+    return f", {states.count('passing')} of {counted(len(states), 'chain')} passing" if states else ""
 
 
 def _unknown(seen: Overview) -> str:

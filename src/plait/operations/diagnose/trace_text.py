@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address
 from typing import TYPE_CHECKING, Any
 
+from plait import features
 from plait.intent.errors import some
 from plait.model.entities import TransportChoice
 from plait.operations.diagnose.observe_rows import live_row
@@ -133,9 +134,8 @@ def _between(verdict: "Verdict", path: "Path", remarks: "tuple[Remark, ...]") ->
 
 def _function(verdict: "Verdict", port: str) -> str:
     stored = verdict.stored
-    function = next(each for each in stored.functions.values() if each.member_at(port))
-    chain = stored.name_of("chain", function.chain or "")
-    return f"{function.name} of chain {chain!r}, out of port {stored.name_of('station', port)!r}"
+    function = next(filter(None, (each.name_behind(stored, port) for each in features.DIAGNOSIS)))
+    return f"{function}, out of port {stored.name_of('station', port)!r}"
 
 
 def _routed(remark: "Remark") -> str:

@@ -1,16 +1,17 @@
-"""Functions, and the chains that steer packets through them."""
+"""Functions and chains in the files of `plait apply`."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Self
 
-from plait.fields.chains import ChainFields, FunctionFields
+from plait.features import Placed
+from plait.features.chains import model
+from plait.features.chains.fields import ChainFields, FunctionFields
+from plait.features.chains.model import Chain, Function, OnFailure
 from plait.fields.table import settings_of, values_of
 from plait.intent import Intent
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.objects import Key, NamedObject, World
-from plait.model import chains
-from plait.model.chains import Chain, Function
 from plait.model.entities import Port
 from plait.model.policy import Group
 
@@ -20,6 +21,7 @@ class FunctionObject(FunctionFields, NamedObject):
     """A firewall or another function that a chain steers packets through."""
 
     kind, section = "function", "functions"
+    is_endpoint = True
 
     def _references(self) -> Iterator[tuple[Key, str]]:
         return ((Key("port", port), "members") for pair in self._pairs() for port in pair)
@@ -35,6 +37,11 @@ class FunctionObject(FunctionFields, NamedObject):
     def canonical(self, world: World) -> Self:
         return replace(self, members=tuple(sorted(self.members)))
 
+    @property
+    def opens(self) -> str | None:
+        is_lenient = self.on_failure is OnFailure.BYPASS
+        return "lets packets bypass it while no member is alive" if is_lenient else None
+
     def without(self, deleted: Key, *, returns: bool) -> Self:
         kept = (pair for pair in self._pairs() if deleted.name not in pair)
         return replace(self, members=tuple(map(":".join, kept)))
@@ -49,7 +56,7 @@ class FunctionObject(FunctionFields, NamedObject):
         await intent.functions.delete(self.name)
 
     def _pairs(self) -> list[tuple[str, str]]:
-        return [chains.member_ports(each) for each in self.members]
+        return [model.member_ports(each) for each in self.members]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -57,6 +64,7 @@ class ChainObject(ChainFields, NamedObject):
     """The packets between groups that pass functions."""
 
     kind, section = "chain", "chains"
+    can_be_lifted = True
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
@@ -68,6 +76,11 @@ class ChainObject(ChainFields, NamedObject):
                 through=tuple(entities.name(Function, id) for id in each.functions),
                 **values_of(cls, each),
             )
+
+    @property
+    def closes(self) -> str:
+        packets = f"{', '.join(self.ports) or 'all packets'} from {', '.join(self.from_)}"
+        return f"steers {packets} to {', '.join(self.to)} through {', '.join(self.through)}"
 
     def claims(self) -> list[tuple[str, str]]:
         return [] if self.position is None else [("", f"position {self.position}")]
@@ -83,3 +96,6 @@ class ChainObject(ChainFields, NamedObject):
 
     async def delete(self, intent: Intent) -> None:
         await intent.chains.delete(self.name)
+
+
+KINDS = [Placed(FunctionObject, before="floating address"), Placed(ChainObject, before="floating address")]

@@ -1,15 +1,16 @@
-"""The state of functions' members: whether their ports are up, and the results of their probes."""
+"""The states of members, functions and chains: whether their ports are up, and the results of probes."""
 
 from collections.abc import Iterable, Mapping
-from typing import Literal
+from typing import Literal, get_args
 
 import msgspec
 
+from plait.diagnose.extension import ObjectOverview
+from plait.features.chains.model import Chain, Function, Member, MemberHealth, OnFailure
+from plait.features.chains.records import CHAIN, FUNCTION, function_healths, port_keys
 from plait.intent.lookup import names
-from plait.intent.lookup.reading import decoded, port_keys
-from plait.intent.lookup.uses import function_healths
+from plait.intent.lookup.reading import decoded
 from plait.intent.ports.port_status import not_ready, read_statuses
-from plait.model.chains import Function, Member, MemberHealth, OnFailure
 from plait.model.entities import LiveHost, Port
 from plait.model.losses import not_lost
 from plait.store import keys
@@ -17,6 +18,7 @@ from plait.store.api import Store
 
 FunctionCondition = Literal["passing", "bypassed", "dropping"]
 """The fate of packets that come to a function, from best to worst."""
+CONDITIONS: tuple[FunctionCondition, ...] = get_args(FunctionCondition)
 
 
 class MemberState(msgspec.Struct, frozen=True):
@@ -66,3 +68,36 @@ def states_of(
         reason = next((each for each in reasons if each), "")
         states.append(MemberState(member, (ingress.name, egress.name), ingress.host, reason))
     return sorted(states, key=lambda each: each.names)
+
+
+async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
+    """Return all chains, by project and name, each with the worst condition of its functions."""
+    all_functions = decoded(Function, (await store.snapshot(FUNCTION.prefix)).items)
+    functions = {each.id: each for each in all_functions if each.chain is not None}
+    if not functions:
+        return ()
+    members = await read_states(store, functions.values())
+    ids = {each.chain for each in functions.values() if each.chain is not None}
+    chains = decoded(Chain, await names.read_all(store, [CHAIN.key(id) for id in ids]))
+    return tuple(
+        _overview(chain, [(functions[id], members[id]) for id in chain.functions if id in functions])
+        for chain in sorted(chains, key=lambda each: (each.project, each.name))
+    )
+
+
+def _overview(chain: Chain, steps: list[tuple[Function, list[MemberState]]]) -> ObjectOverview:
+    conditions = [condition_of(*step) for step in steps]
+    problems = (
+        f"function {function.name!r} has no living member, so it "
+        f"{'is bypassed' if condition == 'bypassed' else 'drops all packets'} "
+        f"('plait function show {function.name} --project {function.project}' shows why)"
+        for (function, _), condition in zip(steps, conditions, strict=True)
+        if condition != "passing"
+    )
+    return ObjectOverview(
+        Chain.kind,
+        chain.name,
+        chain.project,
+        max(conditions, key=CONDITIONS.index, default="passing"),
+        tuple(problems),
+    )

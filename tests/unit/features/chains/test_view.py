@@ -6,8 +6,9 @@ import pytest
 from tests.unit.agent.scene import until
 from tests.unit.agent.stored_intent import Host
 
+from plait.features.chains.model import Chain, Step
+from plait.features.chains.records import chain_prefix
 from plait.intent import Intent, PortSpec
-from plait.model.chains import Chain, Step
 from plait.model.codec import encode
 from plait.model.entities import Host as KnownHost
 from plait.model.policy import Group
@@ -37,7 +38,7 @@ async def test_a_host_follows_a_chain_only_while_it_concerns_its_ports(own: str)
         await host.settled()
         assert not unchained, "a group enters the view with its chains"
         is_concerned = own != "elsewhere"
-        assert (keys.chain_prefix(chain.id) in host.watched()) == is_concerned
+        assert (chain_prefix(chain.id) in host.watched()) == is_concerned
         assert (keys.network_prefix(networks["side"].id) in host.watched()) == is_concerned
         assert Host(disk=host.disk).ids(Step) == host.ids(Step)
         await intent.chains.delete("c")

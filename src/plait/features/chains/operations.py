@@ -1,8 +1,12 @@
-"""`plait chain` and `plait function`: service chains, and the functions that they steer traffic through."""
+"""`plait chain` and `plait function`, and their REST resources."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 import click
 
-from plait.fields.chains import (
+from plait.api.resource import ApiExtension, P, collection
+from plait.features.chains.fields import (
     STATES,
     ChainFields,
     ChainRow,
@@ -11,13 +15,16 @@ from plait.fields.chains import (
     chain_rows,
     function_rows,
 )
+from plait.features.chains.model import Chain, Function
 from plait.fields.services import ALIVE
 from plait.intent import Intent
-from plait.model.chains import Chain, Function
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations
 from plait.operations.results import Columns, Details, Result, Row, Table, without
+
+if TYPE_CHECKING:
+    from plait.api.access.edits import Edit
 
 
 def _in_short(row: FunctionRow) -> Row:
@@ -128,3 +135,16 @@ async def delete_chains(context: Context, refs: tuple[str, ...]) -> Result[list[
     intent = context.intent
     gone = [await intent.chains.delete(each.id) for each in await CHAINS.find(intent, refs)]
     return CHAINS.deleted(await chain_rows(intent, gone))
+
+
+def _privileges(edit: "Edit") -> Iterator[str]:
+    is_application = isinstance(edit.thing, Function) and edit.thing.controller is not None
+    if is_application and edit.sets("controller", "members"):
+        yield "connect a host's switch to a controller"
+
+
+API = ApiExtension(
+    [*collection(P + "/functions/{function}", function), *collection(P + "/chains/{chain}", chain)],
+    "export",
+    _privileges,
+)

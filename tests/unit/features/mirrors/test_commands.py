@@ -3,6 +3,7 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.unit.cli.made_once import made_once
 
 from plait.features.mirrors.model import MAX_NETWORKS, MAX_SOURCES
 from plait.model.checks import Invalid
@@ -11,8 +12,6 @@ from plait.model.collectors import collector, collector_of
 from plait.model.entities import LiveHost
 from plait.store import keys
 from plait.store.api import Put
-
-from .made_once import made_once
 
 
 @pytest.fixture(autouse=True)

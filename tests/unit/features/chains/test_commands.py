@@ -5,17 +5,17 @@ import shlex
 from pathlib import Path
 
 import pytest
+from tests.unit.cli.living import port_of, say_up
+from tests.unit.cli.made_once import made_once
 
-from plait.model import chains
-from plait.model.chains import CHAINS, MemberHealth
+from plait.features.chains import model as chains
+from plait.features.chains.model import CHAINS, MemberHealth
+from plait.features.chains.records import CHAIN, HEALTH
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
 from plait.store import keys
 from plait.store.api import Put
-
-from .living import port_of, say_up
-from .made_once import made_once
 
 PORTS = {"a": "h1", "b": "h1", "fw-in": "h2", "fw-out": "h2", "x": "h1", "y": "h1"}
 SETUP = """
@@ -63,7 +63,7 @@ def say_dead(plait) -> None:
     health = MemberHealth(
         chain=ids[0], function=ids[1], port=ids[2], is_alive=False, reason="probes are lost"
     )
-    plait.put(Put(keys.member_health(*ids), encode(health)))
+    plait.put(Put(HEALTH.key(*ids), encode(health)))
 
 
 def test_status_counts_chains_and_names_a_function_without_a_living_member(world) -> None:
@@ -112,7 +112,7 @@ def test_why_and_trace_follow_the_chain_and_its_health(world) -> None:
 def test_the_health_of_a_member_goes_with_its_cause(world, line: str) -> None:
     say_dead(world)
     (world.replaces if "--member x:y" in line else world.ok)(*line.split())
-    assert not [key for key in world.stored() if key.startswith(keys.CHAINS) and "/health/" in key]
+    assert not [key for key in world.stored() if key.startswith(CHAIN.prefix) and "/health/" in key]
     assert world.audit() == []
 
 

@@ -1,15 +1,29 @@
-"""Plans the bridges of outside applications. Pure.
+"""The agent's parts, and the bridges of outside applications: one for each member that has a controller.
 
     our bridge: the member's ingress port == port 1, the application's bridge, port 2 == its egress port
 
 The application's controller has only that bridge. Open vSwitch clears all registers at a patch port, so a
 packet returns with its headers alone. Our ends name their ports by iface-id, as a hypervisor's devices do.
+
+Rule 1: until the view is complete no bridge is removed.
 """
 
+import asyncio
 from collections.abc import Iterator, Set
+from functools import partial
 from typing import Any, NamedTuple
 
-from plait.model.chains import Member
+from plait.agent.engine import Engine
+from plait.agent.part import Part, SwitchOnly
+from plait.agent.wiring.driver import Driver
+from plait.features.chains.model import CHAINS, STEPS_OF_PORT, Member, Step
+from plait.features.chains.probes import MemberProbes
+from plait.features.chains.view import CHAIN_KEY, STEP_KEY, chains_of, members_may_differ
+from plait.model.entities import Port
+from plait.model.view.lens import Lens
+from plait.model.view.records import Key
+from plait.model.view.view import View
+from plait.net.vswitch import Vswitch
 from plait.net.vswitch.index import SwitchIndex
 from plait.net.vswitch.plan import OWNED_IDS, PORT_NUMBERS, moved_ports, new_ports
 from plait.wire.ovsdb.operations import Operation, insert, mutate
@@ -23,6 +37,27 @@ _ENDS = (("i", "1"), ("e", "2"))
 """The last letters of the names of both patch pairs: on our bridge, and on the application's."""
 
 
+def _is_in_chain(view: View, port: Port) -> bool:
+    endpoint = view.endpoint(port.id)
+    is_steered = endpoint is not None and chains_of(Lens(view), endpoint.groups)
+    return bool(is_steered or view.members(STEPS_OF_PORT, port.id))
+
+
+class Steering(Part):
+    """Keeps the ends and the members of chains off the fast path."""
+
+    abilities = (CHAINS,)
+    switch_only = (SwitchOnly(_is_in_chain, (CHAIN_KEY, STEP_KEY)),)
+
+
+def parts(driver: Driver) -> Iterator[Part]:
+    yield from (
+        Steering(),
+        Applications(driver.engine),
+        MemberProbes(driver.engine, driver.store, driver.switch),
+    )
+
+
 class Application(NamedTuple):
     """A member whose bridge is programmed by `controller`."""
 
@@ -34,7 +69,7 @@ class Application(NamedTuple):
         return " ".join((*self.member.ports, self.controller))
 
 
-def plan_applications(index: SwitchIndex, bridge: str, wanted: Set[Application]) -> list[Operation]:
+def _plan(index: SwitchIndex, bridge: str, wanted: Set[Application]) -> list[Operation]:
     """Return the next transaction: first remove bridges that are not as wanted, then make a missing one."""
     marks = {each.member.bridge: each.mark for each in wanted}
     for name, (_, row) in index.bridges.items():
@@ -97,3 +132,36 @@ def _creation(index: SwitchIndex, bridge: str, application: Application) -> list
 
 def _patch(name: str, peer: str, number: int) -> dict[str, Any]:
     return {"name": name, "type": "patch", "options": {"peer": peer}, "ofport_request": number}
+
+
+class Applications(Part):
+    """The reconciler of the applications' bridges."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._wake = asyncio.Event()
+        engine.on_dirty(self._on_dirty, endpoints=False)
+
+    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+        """Keep exactly the needed bridges, as long as the database is connected."""
+        await self._engine.gate.opened()
+        kept = None
+        while True:
+            self._wake.clear()
+            if (needed := frozenset(self._needed())) != kept:
+                vswitch.keep("applications", partial(_plan, wanted=needed))
+                kept = needed
+            await self._wake.wait()
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        if members_may_differ(self._engine.view, dirty):
+            self._wake.set()
+
+    def _needed(self) -> Iterator[Application]:
+        view = self._engine.view
+        for function in (step.function for step in view.all(Step)):
+            for member in function.members:
+                ports = [view.get(Port, id) for id in member.ports]
+                are_free = all(each and each.device is None and each.parent is None for each in ports)
+                if function.controller is not None and are_free:
+                    yield Application(member, function.controller)

@@ -23,12 +23,13 @@ from plait.agent.part import Part
 from plait.agent.punts.punted import Onward, Punted, Service
 from plait.agent.report.own_records import OwnRecords
 from plait.agent.switch.link import SwitchLink
-from plait.flows.chain import PROBE_ADDRESSES, PROBE_PORT, Direction, macs_into
+from plait.features.chains.members import PROBE_ADDRESSES, PROBE_PORT, Direction, macs_into
+from plait.features.chains.model import Function, Member, MemberHealth, Step
+from plait.features.chains.records import HEALTH, STEP, function_healths
+from plait.features.chains.view import STEP_KEY, members_may_differ
 from plait.flows.punt import Punt
 from plait.intent.lookup.reading import below, decoded
-from plait.intent.lookup.uses import function_healths
 from plait.model import codec
-from plait.model.chains import Function, Member, MemberHealth, Step
 from plait.model.entities import Port
 from plait.model.services import Check, HealthCheck
 from plait.model.view.records import Key
@@ -116,8 +117,7 @@ class MemberProbes(Part):
         return self._send(probed, Direction.ANSWER)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
-        members = self._engine.view.members
-        if any(kind == "step" or (kind == "port" and members("steps of port", id)) for kind, id in dirty):
+        if members_may_differ(self._engine.view, dirty):
             self._wake.set()
 
     def _wanted(self) -> Iterator[_Probed]:
@@ -148,7 +148,7 @@ class MemberProbes(Part):
         """Return a value that changes when the probes' path changes; None while the switch has no path."""
         endpoints = [self._engine.view.endpoint(port) for port in of.member.ports]
         ofports = [each.ofport for each in endpoints if each is not None and each.ofport is not None]
-        if len(ofports) < len(endpoints) or not self._engine.is_in_force(Key("step", of.step)):
+        if len(ofports) < len(endpoints) or not self._engine.is_in_force(Key(STEP_KEY, of.step)):
             return None
         return None if (switch := self._switch.connection) is None else (switch, *ofports)
 
@@ -188,8 +188,8 @@ class _Verdicts(OwnRecords[MemberHealth]):
 
     def _depends_on(self, id: str) -> tuple[str, str, str]:
         chain, function, port = id.split("/")
-        own = keys.member_health(chain, function, port)
-        return own, keys.step(chain, function), keys.bound(self._view.host, port)
+        own = HEALTH.key(chain, function, port)
+        return own, STEP.key(chain, function), keys.bound(self._view.host, port)
 
     def _due(self, id: str, record: MemberHealth | None, found: Mapping[str, Item]) -> Write | None:
         own, step, bound = self._depends_on(id)

@@ -1,9 +1,8 @@
-"""Service chains: a packet leaves its path at L2, on the sender's host, and passes one function after
-another.
+"""A packet leaves its path at L2, on the sender's host, and passes one function after another.
 
     L2              sender in a group of one end, receiver in one of the other, and the port --> CHAIN
     CHAIN           a member of the next function, by a hash of both addresses --> RESTORE, or TRANSPORT
-    PORT_SECURITY   back from a member (`functions.py`) --> CHAIN; from the last one --> CHAIN_END
+    PORT_SECURITY   back from a member (`members.py`) --> CHAIN; from the last one --> CHAIN_END
     CHAIN_END       the receiver, by its address --> L2
 
 Rule 1: no host remembers a connection. The hash is symmetric, and all hosts know the same members, so
@@ -20,17 +19,25 @@ fast path, which would learn a path past an application's bridge.
 from collections.abc import Iterator
 from itertools import product
 
-from plait.apps import functions
+from plait.apps.ask import asked_network, asking
 from plait.apps.filtering import ADMITTED_ETH_TYPES
 from plait.apps.fragments import FRAGMENT
+from plait.features.chains import members
+from plait.features.chains.members import CHAINED_MAC, Direction, step_mark
+from plait.features.chains.model import MAX_POSITION, Chain, Function, Member, OnFailure
+from plait.features.chains.view import (
+    chains_of,
+    function_of,
+    has_members_here,
+    networks_of_functions,
+    number_of,
+)
 from plait.flows.address_numbers import mac_number, prefix_match
-from plait.flows.chain import CHAINED_MAC, Direction, Refusal, step_mark
 from plait.flows.flow import Flow, Meter, flow
-from plait.flows.pipeline import Table
+from plait.flows.pipeline import ChainRefusal, Table
 from plait.flows.policy_match import Fields
 from plait.flows.registers import FIRST_CHOICE, NETWORK, POLICY, SECOND_CHOICE, STEP
 from plait.flows.vtep import tunnel_to
-from plait.model.chains import MAX_POSITION, Chain, Function, Member, OnFailure
 from plait.model.slots import port_prefixes
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
@@ -44,7 +51,7 @@ _TO_CHAIN = goto(Table.CHAIN)
 
 def chain(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """The flows of a chain that begins on this host, or has a member here."""
-    chain, number = lens.chain(id), lens.chain_number(id)
+    chain, number = lens.get(Chain, id), number_of(lens, id)
     if chain is None or number is None:
         return
     for direction in Direction:
@@ -56,21 +63,36 @@ def chain(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """An endpoint as a receiver: packets to it enter its chains, and return to it after the last function."""
     endpoint = lens.endpoint(id)
-    chains = lens.chains_of(endpoint.groups) if endpoint is not None and endpoint.groups else ()
+    chains = chains_of(lens, endpoint.groups) if endpoint is not None and endpoint.groups else ()
     network = lens.network(endpoint.network) if endpoint is not None and chains else None
     if endpoint is None or network is None:
         return
     for chain, direction in product(chains, Direction):
-        number = lens.chain_number(chain.id)
+        number = number_of(lens, chain.id)
         if number is None or set(endpoint.groups).isdisjoint(_ends(chain, direction)[1]):
             continue
-        is_joined = lens.networks_of_functions(chain.id) <= set(lens.joined(endpoint.network))
+        is_joined = networks_of_functions(lens, chain.id) <= set(lens.joined(endpoint.network))
         clause = apply(conjunction(_conjunction(number, direction, is_joined=is_joined), 1, 2))
         for mac in {endpoint.mac, *(mac for _, mac in endpoint.macs)}:
             to_mac = match(**NETWORK.is_(network.vni), eth_dst=mac_number(mac))
             yield flow(Table.L2, _priority(chain, direction), to_mac, clause)
-        if is_joined and lens.has_members_here(chain.id):
+        if is_joined and has_members_here(lens, chain.id):
             yield from _to_receiver(endpoint, network.vni, step_mark(number, direction))
+
+
+def lookups(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the on-demand lookups of receivers, on hosts that have a member of the chain."""
+    number = number_of(lens, id) if lens.get(Chain, id) is not None else None
+    if number is None or not lens.asks_at_all() or not has_members_here(lens, id):
+        return
+    joined = {each for near in networks_of_functions(lens, id) for each in lens.joined(near)}
+    for network in filter(None, (asked_network(lens, each) for each in sorted(joined))):
+        for direction, subnet in product(Direction, lens.subnets(network.id)):
+            returned: Fields = {
+                **STEP.is_(step_mark(number, direction)),
+                **prefix_match(subnet.prefix, "dst"),
+            }
+            yield asking(Table.CHAIN_END, returned, network)
 
 
 def _to_receiver(endpoint: ResolvedEndpoint, vni: int, mark: int) -> Iterator[Flow]:
@@ -89,7 +111,7 @@ class _Course:
         self._number = number
         self._direction = direction
         in_order = chain.functions if direction is Direction.REQUEST else chain.functions[::-1]
-        self._functions = [lens.function(chain.id, id) for id in in_order]
+        self._functions = [function_of(lens, chain.id, id) for id in in_order]
 
     def from_senders(self) -> Iterator[Flow]:
         """Yield the flows for packets of this host's endpoints."""
@@ -101,7 +123,7 @@ class _Course:
         joined, apart = (
             _conjunction(self._number, self._direction, is_joined=each) for each in (True, False)
         )
-        yield from functions.refused(priority, match(conj_id=apart), Refusal.NOT_JOINED)
+        yield from members.refused(priority, match(conj_id=apart), ChainRefusal.NOT_JOINED)
         clauses = conjunction(apart, 2, 2)
         # A chain whose functions are all bypassed takes no packets.
         if (first := self._next(0)) is not None:
@@ -115,7 +137,7 @@ class _Course:
     def from_members(self) -> Iterator[Flow | Meter]:
         """Yield the flows for packets that pass members on this host."""
         for step, function in enumerate(self._functions):
-            if function is None or not (here := functions.members_here(self._lens, function)):
+            if function is None or not (here := members.members_here(self._lens, function)):
                 continue
             if (following := self._next(step + 1)) is None:
                 actions, table = STEP.set(step_mark(self._number, self._direction)), Table.CHAIN_END
@@ -123,7 +145,7 @@ class _Course:
                 (actions, choices), table = self._into(following), Table.CHAIN
                 yield from choices
             for member in here:
-                yield from functions.passage(self._lens, function, member, self._direction, (actions, table))
+                yield from members.passage(self._lens, function, member, self._direction, (actions, table))
 
     def _next(self, first: int) -> int | None:
         """Return the first step from `first` on that is not bypassed."""
@@ -135,9 +157,7 @@ class _Course:
     def _living(self, function: Function) -> list[tuple[Member, bytes]]:
         """Return the members that take packets, each with the instructions that send packets there."""
         ways = ((each, self._way_to(function, each)) for each in function.members)
-        living = [
-            (each, way) for each, way in ways if way and functions.is_living(self._lens, function, each)
-        ]
+        living = [(each, way) for each, way in ways if way and members.is_living(self._lens, function, each)]
         return self._lens.attended(living, lambda each: each[0].ports[0])
 
     def _into(self, step: int) -> tuple[bytes, list[Flow]]:
@@ -167,7 +187,7 @@ class _Course:
         if entrance is None or network is None:
             return b""
         if entrance.ofport is not None:
-            return functions.way_in(function, entrance, network.vni, self._direction)
+            return members.way_in(function, entrance, network.vni, self._direction)
         host = self._lens.host(entrance.host or "")
         if host is None:
             return b""

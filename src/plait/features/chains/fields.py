@@ -2,24 +2,25 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TypedDict, get_args
+from typing import TypedDict
 
+from plait.features.chains import model
+from plait.features.chains.model import Chain, Function, Mode, OnFailure
+from plait.features.chains.records import CHAIN, FUNCTION
+from plait.features.chains.states import CONDITIONS, MemberState, condition_of, read_states
 from plait.fields import table
 from plait.fields.services import ALIVE, DEAD
 from plait.fields.table import REQUIRED, Flag, Notation, option, row_of
 from plait.intent import Intent
-from plait.intent.chains.member_state import FunctionCondition, MemberState, condition_of, read_states
 from plait.intent.lookup import listing
 from plait.intent.policy.labels import labels
-from plait.model import chains, spelling
-from plait.model.chains import Chain, Function, Mode, OnFailure
-from plait.store import keys
+from plait.model import spelling
 
-STATES: tuple[str, ...] = get_args(FunctionCondition)
+STATES: tuple[str, ...] = CONDITIONS
 
 
 def _ports(text: str) -> str:
-    return str(chains.port_range(spelling.unambiguous_ports(text)))
+    return str(model.port_range(spelling.unambiguous_ports(text)))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,7 +28,7 @@ class FunctionFields:
     members: tuple[str, ...] = option(
         (),
         "INGRESS:EGRESS, the ports by which requests enter and leave.",
-        Notation(chains.member_ports, ":".join),
+        Notation(model.member_ports, ":".join),
         Flag(
             "--member INGRESS:EGRESS",
             "The two ports through which requests enter and leave a member; repeatable. The members "
@@ -65,7 +66,7 @@ class FunctionFields:
     controller: str | None = option(
         None,
         "OpenFlow controller of the members' bridges.",
-        Notation(chains.controller, str),
+        Notation(model.controller, str),
         Flag(
             "--controller ADDRESS",
             "Make each member a bridge that this OpenFlow controller programs, like tcp:192.0.2.7:6653.",
@@ -105,7 +106,7 @@ class ChainFields:
             "Steer only requests to these ports and their replies, like 443 or 53/udp; repeatable.",
             clear=("--no-port", "Steer all IP packets between the groups."),
         ),
-        notation=Notation(chains.port_range, str),
+        notation=Notation(model.port_range, str),
     )
     through: tuple[str, ...] = option(
         REQUIRED,
@@ -178,7 +179,7 @@ ChainRow.__doc__ = "A service chain. `state` is the worst of its functions' stat
 async def function_rows(intent: Intent, functions: Sequence[Function]) -> list[FunctionRow]:
     """Return functions with the states of their members."""
     states = await read_states(intent.store, functions)
-    wanted = sorted({keys.chain(each.chain) for each in functions if each.chain is not None})
+    wanted = sorted({CHAIN.key(each.chain) for each in functions if each.chain is not None})
     names = {each.id: each.name for each in await listing.records(intent.store, Chain, wanted)}
     return [
         row_of(FunctionRow, FunctionFields, each)
@@ -194,7 +195,7 @@ async def function_rows(intent: Intent, functions: Sequence[Function]) -> list[F
 
 async def chain_rows(intent: Intent, found: Sequence[Chain]) -> list[ChainRow]:
     """Return chains with the names of their groups and functions."""
-    wanted = sorted({keys.function(id) for each in found for id in each.functions})
+    wanted = sorted({FUNCTION.key(id) for each in found for id in each.functions})
     passed = await function_rows(intent, await listing.records(intent.store, Function, wanted))
     names = await labels(intent.store, (id for each in found for id in (*each.sources, *each.targets)))
     names |= {each["id"]: each["name"] for each in passed}

@@ -1,4 +1,4 @@
-"""Service chains: packets between two sets of security groups pass through functions, such as firewalls.
+"""The types of service chains.
 
 Chain          which packets, and the functions that they pass, in order
 Function       one kind of work on packets, done by any of its members
@@ -9,11 +9,13 @@ MemberHealth   the result of a member's probes, as its host reports it
 
 import hashlib
 import re
+from collections.abc import Iterator
 from enum import StrEnum
 from typing import ClassVar
 
 import msgspec
 
+from plait.features import FeatureKey
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Entity, ProjectObject
@@ -22,6 +24,10 @@ from plait.model.services import MIN_INTERVAL_MS
 
 CHAINS = "chains"
 """The ability of an agent to steer packets through chains."""
+
+STEPS, STEPS_OF_NETWORK = FeatureKey("steps"), FeatureKey("steps of network")
+STEPS_OF_PORT, HEALTHS = FeatureKey("steps of port"), FeatureKey("member healths")
+"""A view's sets: the steps by chain, by network and by member's port; the members' health by chain."""
 
 MAX_MEMBERS = 16
 MAX_STEPS = 8
@@ -99,6 +105,11 @@ class Function(ProjectObject, frozen=True, kw_only=True, gc=False):
             raise Invalid(f"a probe every {self.probe_ms} ms is out of range: choose 100 ms to 1 h")
         if self.controller is not None:
             controller(self.controller)
+
+    @property
+    def places(self) -> Iterator[tuple[str, str]]:
+        """Network and id of the ports of all members."""
+        return (place for each in self.members for place in zip(self.networks, each.ports, strict=False))
 
     def member_at(self, port: str) -> Member | None:
         """Return the member that has a port."""

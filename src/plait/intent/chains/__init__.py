@@ -1,1 +1,0 @@
-"""Service chains, and the functions that their packets pass."""
