@@ -72,6 +72,7 @@ class Ports:
         """
         for host in {spec.host for spec in specs if spec.host is not None and not spec.enabled}:
             await refuse_older_agents(self.store, DISABLES, "disable ports", host=host)
+        self._forget_titles(specs)
         remembered = {*self._views, *self._groups}
         if max(len(self._views), len(self._groups)) > _MAX_REMEMBERED:
             self._views.clear()
@@ -84,6 +85,19 @@ class Ports:
             self._views.clear()  # the cached records may be the cause
             self._groups.clear()
             return await self._create_many(specs, on_progress)
+
+    def _forget_titles(self, specs: Sequence[PortSpec]) -> None:
+        """Forget objects that were found by a title: no compare notices that another has taken it."""
+        for ref in {each for spec in specs for each in (spec.network, *spec.groups)}:
+            if (view := self._views.get(ref)) and ref not in (view.network.name, view.network.id):
+                del self._views[ref]
+            if (known := self._groups.get(ref)) and ref not in (known.group.name, known.id):
+                del self._groups[ref]
+
+    def remembered_names(self, network: str) -> dict[str, str]:
+        """Return the name by id of the network on which ports were just created; {} if it is forgotten."""
+        view = self._views.get(network)
+        return {} if view is None else {view.network.id: view.network.name}
 
     async def _create_many(
         self, specs: Sequence[PortSpec], on_progress: Callable[[int], None] | None
