@@ -5,7 +5,8 @@
 Claim: REST costs at most 1.5 times as much as `Intent`.
 
 Both create ports one by one, in turns, each in its own SQLite store. The time of REST is that of the whole
-server: HTTP on its unix socket, the audit log, the answer, and the watch that feeds the web UI.
+server: HTTP on its unix socket, the audit log and the answer. A request that does nothing shows the part of
+HTTP. The last rounds have a client of the topology, for which the server follows all changes.
 """
 
 import argparse
@@ -13,6 +14,8 @@ import asyncio
 import json
 import socket
 import time
+from collections import defaultdict
+from collections.abc import Callable
 from http.client import HTTPConnection
 from pathlib import Path
 from statistics import median
@@ -29,14 +32,18 @@ from plait.store.open import open_store
 
 RATIO = 1.5
 PREFIX = "10.0.0.0/16"
+NOTHING = "nothing"
 
 
-def post(connection: HTTPConnection, collection: str, **fields: Any) -> None:
-    path = f"/api/v1/projects/default/{collection}"
-    connection.request("POST", path, json.dumps(fields), {"Content-Type": "application/json"})
+def post(connection: HTTPConnection, path: str, **fields: Any) -> None:
+    request(connection, "POST", f"projects/default/{path}", json.dumps(fields))
+
+
+def request(connection: HTTPConnection, method: str, path: str, body: str = "") -> None:
+    connection.request(method, f"/api/v1/{path}", body, {"Content-Type": "application/json"})
     response = connection.getresponse()
-    body = response.read()
-    assert response.status == 201, body
+    answer = response.read()
+    assert response.status in (200, 201), answer
 
 
 def connected(server: ApiServer) -> HTTPConnection:
@@ -46,10 +53,26 @@ def connected(server: ApiServer) -> HTTPConnection:
     return connection
 
 
-async def measure(server: ApiServer, ports: int, rounds: int) -> tuple[list[float], list[float]]:
-    """Return the milliseconds for a port in each round: by `Intent`, and by REST."""
+def server_ms(server: ApiServer, names: list[str], send: Callable[[HTTPConnection, str], None]) -> float:
+    """Return the server's milliseconds for one request, of which there is one for each name."""
+    connection, began = connected(server), cpu_s(server.process.pid)
+    for name in names:
+        send(connection, name)
+    return (cpu_s(server.process.pid) - began) * 1000 / len(names)
+
+
+def create_port(connection: HTTPConnection, name: str) -> None:
+    post(connection, "ports", name=name, network="web")
+
+
+def do_nothing(connection: HTTPConnection, name: str) -> None:
+    request(connection, "GET", "session")
+
+
+async def measure(server: ApiServer, ports: int, rounds: int) -> dict[str, list[float]]:
+    """Return the milliseconds for a port in each round, by what has created it."""
     store = open_store(f"sqlite://{server.folder}/intent.db")
-    intent, by_intent, by_rest = Intent(store), [], []
+    intent, took = Intent(store), defaultdict[str, list[float]](list)
     await intent.networks.create("web", subnets=[PREFIX])
     post(connected(server), "networks", name="web", subnets=[PREFIX])
     for turn in range(rounds):
@@ -57,13 +80,15 @@ async def measure(server: ApiServer, ports: int, rounds: int) -> tuple[list[floa
         began = time.process_time()
         for name in names:
             await intent.ports.create(PortSpec(name=name, network="web"))
-        by_intent.append((time.process_time() - began) * 1000 / ports)
-        connection, began = connected(server), cpu_s(server.process.pid)
-        for name in names:
-            post(connection, "ports", name=name, network="web")
-        by_rest.append((cpu_s(server.process.pid) - began) * 1000 / ports)
+        took["Intent"].append((time.process_time() - began) * 1000 / ports)
+        took["REST"].append(server_ms(server, names, create_port))
+        took[NOTHING].append(server_ms(server, names, do_nothing))
     await store.close()
-    return by_intent, by_rest
+    request(connected(server), "GET", "topology")
+    for turn in range(rounds):
+        names = [f"q-{turn}-{number}" for number in range(ports)]
+        took["REST, with the web UI open"].append(server_ms(server, names, create_port))
+    return took
 
 
 def main() -> None:
@@ -75,10 +100,11 @@ def main() -> None:
     options = parser.parse_args()
     record, at = Record("api"), f"{options.ports} ports a round, SQLite"
     with TemporaryDirectory() as folder, api_server(f"sqlite://{folder}/api.db", Path(folder)) as server:
-        by_intent, by_rest = asyncio.run(measure(server, options.ports, options.rounds))
-    record.add("CPU for a new port", by_intent, who="Intent", at=at, unit="ms")
-    record.add("CPU for a new port", by_rest, who="REST", at=at, unit="ms")
-    ratio = median(by_rest) / median(by_intent)
+        took = asyncio.run(measure(server, options.ports, options.rounds))
+    record.add("CPU for a request that does nothing", took.pop(NOTHING), who="REST", at=at, unit="ms")
+    for who, values in took.items():
+        record.add("CPU for a new port", values, who=who, at=at, unit="ms")
+    ratio = median(took["REST"]) / median(took["Intent"])
     record.add("CPU for a new port: REST / Intent", [ratio], who="Plait", at=at, unit="", goal=at_most(RATIO))
 
 

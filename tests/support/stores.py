@@ -51,6 +51,10 @@ class FaultyStore:
         self._ask("snapshot", *prefixes)
         return await self._store.snapshots(prefixes)
 
+    async def first(self, prefix: str, count: int) -> Snapshot:
+        self._ask("first", prefix)
+        return await self._store.first(prefix, count)
+
     async def get(self, keys: Sequence[str]) -> Snapshot:
         self._ask("get", *keys)
         return await self._store.get(keys)

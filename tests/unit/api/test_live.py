@@ -7,7 +7,7 @@ import pytest
 from starlette.requests import Request
 from tests.support.stores import FaultyStore
 
-from plait.api.live import Live
+from plait.api.live import Live, handlers
 from plait.api.live.history import History
 from plait.intent import Intent
 from plait.model.checks import Invalid
@@ -123,6 +123,37 @@ async def test_requests_fail_while_the_store_has_never_answered():
     with pytest.raises(StoreUnavailable, match="on purpose"):
         await served.topology()
     served.running.cancel()
+
+
+async def test_the_store_is_not_followed_before_the_first_client(served):
+    await served.create("a")
+    assert served.store.asked.total() == 0
+    assert [row["name"] for row in (await served.topology())["rows"]] == ["a"]
+
+
+async def test_the_watch_ends_without_clients_and_begins_again_for_the_next(served, monkeypatch):
+    stalled, before = await served.follower(), await served.topology()
+    later = handlers.monotonic() + handlers.IDLE_S + 1
+    monkeypatch.setattr(handlers, "monotonic", lambda: later)
+    ended = asyncio.create_task(served.live._news.wait())
+    await served.create("a")
+    await ended
+    delivered = served.store.delivered.total()
+    await served.create("b")
+    assert await anext(stalled, None) is None
+    stream = await served.stream(after=before["revision"])
+    assert served.store.delivered.total() == delivered
+    assert await receive(stream) == ("reset", {"revision": before["revision"] + 2})
+    assert {row["name"] for row in (await served.topology())["rows"]} == {"a", "b"}
+
+
+async def test_a_client_that_reads_its_stream_keeps_the_watch(served, monkeypatch):
+    stream = await served.follower()
+    for name in "abc":
+        later = handlers.monotonic() + handlers.IDLE_S * 0.6
+        monkeypatch.setattr(handlers, "monotonic", lambda later=later: later)
+        await served.create(name)
+        assert await receive(stream) == ("changes", [name])
 
 
 async def test_streams_end_with_the_watch(served):

@@ -47,7 +47,8 @@ class AuditLog:
     def open(self) -> int:
         """Return a descriptor that appends to the log. Raises Unavailable."""
         try:
-            self.path.parent.mkdir(parents=True, exist_ok=True)
+            if not self.path.parent.is_dir():
+                self.path.parent.mkdir(parents=True, exist_ok=True)
             return os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
         except OSError as error:
             raise Unavailable(

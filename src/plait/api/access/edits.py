@@ -9,7 +9,7 @@ from plait.api.access.tokens import Token
 from plait.model.codec import decode
 from plait.model.entities import Entity
 from plait.store import keys
-from plait.store.api import Put, Reader, Write
+from plait.store.api import ABSENT, Compare, KeyAt, Put, Reader, Write
 from plait.store.kinds import object_at
 
 
@@ -35,15 +35,15 @@ class Edit(msgspec.Struct, frozen=True):
         return any(getattr(self.after, field, None) and self.changes(field) for field in fields)
 
 
-async def edits_of(store: Reader, writes: Sequence[Write]) -> list[Edit]:
-    """Return the objects that `writes` would change, by one read.
+async def edits_of(store: Reader, compares: Sequence[Compare], writes: Sequence[Write]) -> list[Edit]:
+    """Return the objects that a commit would change. Only objects that may exist already are read.
 
     Claims and copies follow their objects. A record that is written again as it was is only a lock.
     """
     kinds = {each.key: kind for each in writes if (kind := _kind(each.key)) is not None}
-    if not kinds:
-        return []
-    stored = (await store.get(list(kinds))).items
+    new = {each.key for each in compares if isinstance(each, KeyAt) and each.revision == ABSENT}
+    others = [key for key in kinds if key not in new]
+    stored = (await store.get(others)).items if others else {}
     edits = (
         Edit(
             decode(kinds[each.key], stored[each.key].value) if each.key in stored else None,

@@ -1,12 +1,14 @@
 """The watch of the store, and the resources `topology`, `events` and `problems` that follow it.
 
 A client reads the topology and follows the events after its revision. Neither request reaches the store.
+The watch begins with the first client and ends some time after the last, so other requests don't pay for it.
 """
 
 import asyncio
 import re
 from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
+from time import monotonic
 
 import msgspec
 from starlette.requests import Request
@@ -25,6 +27,8 @@ from plait.store.follow import Available, Changes, Followed, Full, Unavailable, 
 MAX_EVENTS = 10_000
 HEARTBEAT_S = 15.0
 """Proxies close silent connections, and a client can't distinguish one from an unreachable server."""
+IDLE_S = 600.0
+"""The watch goes on for this long without a client, so that one can resume its stream."""
 
 _HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 
@@ -35,23 +39,20 @@ class Live:
     def __init__(self, store: Store, *, max_events: int = MAX_EVENTS) -> None:
         self._store = store
         self._max_events = max_events
-        self._model = Model(0, {})
-        self._history = History(0, max_events)
-        self._is_loaded = False
         self._has_ended = False
         self._outage: str | None = None
         self._news = asyncio.Event()
+        self._wanted = asyncio.Event()
+        self._wanted_at = 0.0
         self._verdict = SharedVerdict(store)
+        self._unload()
 
     async def run(self) -> None:
-        """Follow the store until this task is cancelled; then all streams end."""
+        """Follow the store for clients until this task is cancelled; then all streams end."""
         try:
-            async with aclosing(follow(self._store, keys.ROOT)) as updates:
-                async for update in updates:
-                    before = (self._is_loaded, self._outage, self._history.end)
-                    self._take(update)
-                    if before != (self._is_loaded, self._outage, self._history.end):
-                        self._wake_clients()
+            while not self._has_ended:
+                await self._wanted.wait()
+                await self._follow()
         finally:
             self._has_ended = True
             self._outage = "the server is stopping: try again"
@@ -87,8 +88,33 @@ class Live:
             raise Invalid(f"revision {after[:40]!r} is not a number: use one from the topology or an event")
         await self._loaded(project)
         position = self._history.end if after is None else self._history.position_after(int(after))
-        stream = self._stream(position, project)
+        stream = self._stream(self._history, position, project)
         return StreamingResponse(stream, media_type="text/event-stream", headers=_HEADERS)
+
+    async def _follow(self) -> None:
+        """Follow the store until no client is left, or the store is closed."""
+        async with aclosing(follow(self._store, keys.ROOT)) as updates:
+            async for update in updates:
+                if monotonic() - self._wanted_at > IDLE_S:
+                    self._wanted.clear()
+                    self._unload()
+                    self._wake_clients()
+                    return
+                before = (self._is_loaded, self._outage, self._history.end)
+                self._take(update)
+                if before != (self._is_loaded, self._outage, self._history.end):
+                    self._wake_clients()
+        self._has_ended = True
+
+    def _want(self) -> None:
+        self._wanted_at = monotonic()
+        self._wanted.set()
+
+    def _unload(self) -> None:
+        self._model = Model(0, {})
+        self._history = History(0, self._max_events)
+        self._is_loaded = False
+        self._outage = None
 
     def _take(self, update: Followed) -> None:
         match update:
@@ -108,10 +134,12 @@ class Live:
         self._news = asyncio.Event()
 
     async def _loaded(self, project: str | None) -> None:
+        self._want()
         while not self._is_loaded:
             if self._outage is not None:
                 raise StoreUnavailable(self._store_state(project).reason)
             await self._news.wait()
+            self._want()
 
     def _store_state(self, project: str | None) -> StoreState:
         """The reason of an outage has the store's address, which a project may not see."""
@@ -120,10 +148,14 @@ class Live:
         plain = "the store does not answer: contact the cluster's operator"
         return StoreState(False, self._outage if project is None else plain)
 
-    async def _stream(self, position: int | None, project: str | None) -> AsyncIterator[bytes]:
-        history, clock = self._history, asyncio.get_running_loop().time
+    async def _stream(
+        self, history: History, position: int | None, project: str | None
+    ) -> AsyncIterator[bytes]:
+        clock = asyncio.get_running_loop().time
         reported, heartbeat_at = None, 0.0
-        while not self._has_ended:
+        # A client that reads nothing for `IDLE_S` outlasts its history. It connects again, and is reset.
+        while history is self._history and not self._has_ended:
+            self._want()
             if position != history.end:
                 if position is None or (step := history.at(position)) is None:
                     position = history.end

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from functools import cached_property
+from functools import cache, cached_property
 from types import UnionType
 from typing import Any, get_args, get_origin
 
@@ -154,6 +154,7 @@ def _is_list(kind: Any) -> bool:
     return all(map(_is_list, get_args(kind))) if isinstance(kind, UnionType) else get_origin(kind) is list
 
 
+@cache
 def _answered(kind: Any) -> set[str]:
     """Return the fields of an answer, or of its items."""
     return set(getattr(kind, "__annotations__", ())).union(*map(_answered, get_args(kind)))

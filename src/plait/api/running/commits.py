@@ -21,7 +21,7 @@ class Audited(Loan):
         self._entry = entry
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
-        edits = await edits_of(self._store, writes)
+        edits = await edits_of(self._store, compares, writes)
         try:
             outcome = await self._store.commit(compares, writes)
         except BaseException:
@@ -44,7 +44,7 @@ class Restricted(Loan):
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
         if self._external is None:
             self._external = await external_networks(self._store)
-        for edit in await edits_of(self._store, writes):
+        for edit in await edits_of(self._store, compares, writes):
             check_edit(self._project, edit, external=self._external, vnis=self._vnis)
         return await self._store.commit(compares, writes)
 

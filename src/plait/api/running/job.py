@@ -8,9 +8,11 @@ Every result, remark and error leaves through this file, which conceals other pr
 
 from collections.abc import Callable
 from contextlib import ExitStack
+from dataclasses import replace
 from typing import Any
 
 from plait.api.access.audit import AuditLog, Entry
+from plait.api.access.tokens import Caller
 from plait.api.problems import Forbidden
 from plait.api.protocol import Exit, Output
 from plait.api.rights import check_call
@@ -19,6 +21,7 @@ from plait.api.running.concealment import Concealing
 from plait.api.running.etags import versioned
 from plait.api.running.orders import Ending, Order, failed
 from plait.diagnose.bundle.recording import Recording
+from plait.intent.ports.ports import Ports
 from plait.model.numbers import Space
 from plait.operations.operation import Context
 from plait.operations.results import Remark, Result
@@ -26,10 +29,19 @@ from plait.store.api import Store
 
 
 class Job(Context):
-    """The context of one order. `server`: the settings of `plait api` itself. `emit` takes the output."""
+    """The context of one order. `server`: the settings of `plait api` itself. `emit` takes the output.
+
+    `ports` returns the part of `Intent` that remembers a project's networks from one request to the next.
+    """
 
     def __init__(
-        self, order: Order, server: Context, store: Store, audit: AuditLog, emit: Callable[[Output], None]
+        self,
+        order: Order,
+        server: Context,
+        store: Store,
+        audit: AuditLog,
+        emit: Callable[[Output], None],
+        ports: Callable[[str, Caller], Ports] | None = None,
     ) -> None:
         super().__init__()
         self.page = order.page
@@ -38,6 +50,7 @@ class Job(Context):
         self._store = store
         self._audit = audit
         self._emit = emit
+        self._ports = ports
         self._concealing: Concealing | None = None
 
     @property
@@ -70,6 +83,9 @@ class Job(Context):
 
     def open_store(self) -> Store:
         return self._store
+
+    def refuse_missing_store(self) -> None:
+        """The server's watch has created the store, and each read fails if it was removed since."""
 
     def rehearsal(self, store: Store) -> Store:
         project = self._order.caller.project
@@ -108,6 +124,8 @@ class Job(Context):
             if order.subject is not None:
                 self._store = revisions = await self.checked(versioned(self.intent, order.subject))
                 del self.intent
+            if self._ports is not None:
+                self.intent.ports = replace(self._ports(self.project, order.caller), store=self._store)
             result = await self.checked(resource.operation.work(self, **order.values))
             self.send(result)
         return Ending(Exit(result.code), revision=None if revisions is None else revisions.revision)

@@ -9,6 +9,7 @@ import threading
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
+from functools import lru_cache
 
 from plait.api.access.audit import AuditLog
 from plait.api.access.tokens import Caller
@@ -17,6 +18,7 @@ from plait.api.protocol import HEARTBEAT_S, Exit, Output
 from plait.api.running.job import Job
 from plait.api.running.loan import ThreadLoan
 from plait.api.running.orders import Ending, Order
+from plait.intent.ports.ports import Ports
 from plait.operations.operation import Context, is_endless
 from plait.store.api import Store
 
@@ -27,6 +29,7 @@ MAX_BACKLOG_BYTES = 32 << 20
 """Output of a stream that its caller has not taken yet."""
 INTERRUPTED = 130
 _FIRST_HEARTBEAT_S = 0.5
+_REMEMBERED_CALLERS = 64
 
 Frame = Output | Ending | None
 Frames = AsyncGenerator[Frame, None]
@@ -42,6 +45,8 @@ class Runner:
         self._audit = audit
         self._running: dict[asyncio.Event, str] = {}
         """The caller of each running operation, by an event that is set at its end."""
+        # Callers share no records, because each has its own view of the store. Threads share none either.
+        self._ports = lru_cache(_REMEMBERED_CALLERS)(lambda project, caller: Ports(store, project))
 
     async def run(self, order: Order) -> Frames:
         """Run an operation; closing the generator cancels it. Raises TooMany."""
@@ -59,7 +64,9 @@ class Runner:
             return
         outputs: list[Output] = []
         try:
-            ending = await Job(order, self._server, self._store, self._audit, outputs.append).run()
+            ending = await Job(
+                order, self._server, self._store, self._audit, outputs.append, self._ports
+            ).run()
         finally:
             end()
         for output in outputs:

@@ -98,10 +98,11 @@ async def create(
     ]
     intent, began = context.intent, time.monotonic()
     ports = await intent.ports.create_many(specs, on_progress=context.counter("ports created", len(specs)))
+    networks = intent.ports.remembered_names(alike.network)
     if wait:
         up = context.counter("ports up", len(specs))
         await intent.ports.wait_all_up(ports, timeout_s=timeout_s, on_progress=up)
-    rows = await _rows(intent, ports)
+    rows = await (port_rows(intent.store, ports, networks) if networks else _rows(intent, ports))
     if count is None:
         return named(rows[0])
     state = f", {sum(row['state'] == PortState.UP for row in rows)} up" if wait else ""
