@@ -8,9 +8,9 @@ from tests.trace.random_worlds.oracle import Oracle
 from tests.trace.random_worlds.tries import Flows, random_tries
 from tests.trace.random_worlds.worlds import random_world
 
-from plait.agent.observe.packets import Endpoints
-from plait.agent.observe.watch import Watch
 from plait.diagnose.path import Site
+from plait.features.observe.packets import Endpoints
+from plait.features.observe.watch import Watch
 from plait.flows.connection import FIRST
 from plait.flows.pipeline import Table
 from plait.model.observation import Filter, Observation, Selector

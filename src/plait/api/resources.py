@@ -18,7 +18,6 @@ from plait.operations.diagnose.audit import audit
 from plait.operations.diagnose.connectivity import connectivity_test
 from plait.operations.diagnose.events import events
 from plait.operations.diagnose.flows import flows
-from plait.operations.diagnose.observe import observe
 from plait.operations.diagnose.status import status
 from plait.operations.diagnose.trace import trace
 from plait.operations.diagnose.who import who
@@ -112,7 +111,6 @@ _CORE = (
     Resource("GET", P + "/why", why, explains_way=True),
     Resource("GET", P + "/trace", trace, without=("live",), explains_way=True),
     Resource("POST", P + "/trace", trace, ("--live",), explains_way=True),
-    Resource("GET", P + "/observations", observe),
     Resource("GET", P + "/events", events),
     *collection("/hosts/{host}", host),
     Resource("GET", P + "/host-uplink", host_uplink["show"]),

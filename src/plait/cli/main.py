@@ -91,16 +91,11 @@ _CORE_COMMANDS = {
     "store": ("plait.cli.cluster.store_moving:store", "Back up, restore or move the store."),
     "status": ("plait.operations.diagnose.status:status", "Show the health of the store, hosts and ports."),
     "doctor": ("plait.cli.diagnose.doctor:doctor", "Check this host and the cluster, and name remedies."),
-    "metrics": ("plait.cli.diagnose.metrics:metrics", "Metrics of this host, for Prometheus."),
     "events": ("plait.operations.diagnose.events:events", "Changes of objects and states, as they happen."),
     "flows": ("plait.operations.diagnose.flows:flows", "The flows of a host, with the owner of each."),
     "trace": ("plait.operations.diagnose.trace:trace", "Where a packet would go, and why."),
     "why": ("plait.operations.diagnose.why:why", "Would a connection pass, and which rule decides?"),
     "who": ("plait.operations.diagnose.who:who", "Who may reach a port, and by which rule?"),
-    "observe": (
-        "plait.operations.diagnose.observe:observe",
-        "Connections and drops on all hosts, as they happen.",
-    ),
     "connectivity-test": (
         "plait.operations.diagnose.connectivity:connectivity_test",
         "Test all pairs of hosts with real packets.",
@@ -125,8 +120,8 @@ _CORE_COMMANDS = {
 _CORE_HEADINGS = {
     "Set up": ("cluster", "docker", "podman", "cni", "lab", "completion"),
     "Check and troubleshoot": (
-        *("status", "doctor", "why", "who", "trace", "observe", "events", "connectivity-test", "flows"),
-        *("metrics", "audit", "bundle"),
+        *("status", "doctor", "why", "who", "trace", "events", "connectivity-test", "flows"),
+        *("audit", "bundle"),
     ),
     "Projects as files": ("apply", "diff", "validate", "export", "schema", "project"),
     "Networks and endpoints": ("network", "subnet", "port", "router", "metadata", "qos"),

@@ -4,7 +4,6 @@ question.py      the ports, routers and security groups that a question is about
 connection.py    would a connection come about? Judged by policy and routes, without a packet
                  (from_outside.py, to_outside.py, service.py: the parts of its path)
 path.py          a packet's path through the flows of each host that it passes
-observe/         real packets, as all hosts report them: `plait observe`, `plait trace --live`
 why.py, trace.py, status.py
                  the answers, as commands show them
 problems.py      the problems of ports, services and published ports, for the verdict in status.py

@@ -110,6 +110,7 @@ class Feature(NamedTuple):
 
 
 _ENDPOINTS, _SECURITY = "Networks and endpoints", "Security groups"
+_CHECKS = "Check and troubleshoot"
 
 FEATURES = (
     Feature(
@@ -129,7 +130,24 @@ FEATURES = (
     Feature("dns", (PARTS,)),
     Feature("fastpath", (PARTS,)),
     Feature("port_limits", (PARTS,)),
-    Feature("metrics", (PARTS,)),
+    Feature(
+        "observe",
+        (PARTS, API),
+        (
+            Command(
+                "observe",
+                "Connections and drops on all hosts, as they happen.",
+                _CHECKS,
+                "connectivity-test",
+                "events",
+            ),
+        ),
+    ),
+    Feature(
+        "metrics",
+        (PARTS,),
+        (Command("metrics", "Metrics of this host, for Prometheus.", _CHECKS, "events", "audit"),),
+    ),
 )
 
 

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from plait.diagnose.observe import inquiry
-from plait.diagnose.observe.selectors import selector
+from plait.features.observe import inquiry
+from plait.features.observe.names import selector
 from plait.intent import NotFound
 from plait.model.checks import Invalid
 from plait.model.codec import encode

@@ -25,7 +25,6 @@ from plait.agent.health.gateways import GatewayProbes
 from plait.agent.health.gossip import UnheardHosts
 from plait.agent.health.paths import PathProbes
 from plait.agent.machine import Machine
-from plait.agent.observe.observations import Observations
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts, Task
 from plait.agent.punts.wiring import PacketServices
@@ -52,7 +51,6 @@ from plait.agent.wiring.recall import LastView, RecalledView
 from plait.intent.errors import some
 from plait.model.entities import CONFIRMS, DISABLES, LiveHost, Port
 from plait.model.mesh import Encryption
-from plait.model.observation import OBSERVES
 from plait.model.routers import ROUTES_MULTICAST
 from plait.model.tunnels import ANSWERS_PROBES, RETURNS_ECHOES
 from plait.model.view.records import Key
@@ -65,7 +63,7 @@ from plait.store.open import open_store
 
 log = structlog.get_logger("plait.agent")
 
-_ABILITIES = DISABLES, CONFIRMS, OBSERVES, ROUTES_MULTICAST, ANSWERS_PROBES, RETURNS_ECHOES
+_ABILITIES = DISABLES, CONFIRMS, ROUTES_MULTICAST, ANSWERS_PROBES, RETURNS_ECHOES
 
 Extension = Callable[["Driver"], Iterable[Part]]
 """Returns further parts for a driver whose own parts exist: those of features and frontends."""
@@ -261,9 +259,7 @@ class Driver:
             self.parts.add(UnheardHosts(self.engine, gossip, leased=self._hosts.leased, port=port))
 
     def _wire_questions(self) -> None:
-        """The requests of observers (through the store), of commands (by socket) and of frontends."""
-        observations = Observations(self.engine, self.store, self.switch)
-        self.parts.punts.on_sample = observations.receive
+        """The requests of commands (by socket) and of frontends."""
         inspection = Inspection(
             self.engine,
             self.switch,
@@ -273,7 +269,7 @@ class Driver:
             bridge=self.config.bridge,
             machine=self.machine,
         )
-        self.parts.add(observations, inspection)
+        self.parts.add(inspection)
         self.site = Site(
             self.config,
             self.store,

@@ -5,10 +5,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from plait.features.observe.rows import live_row
 from plait.model import spelling
 from plait.model.policy import Protocol
 from plait.model.spelling import KnownProtocol
-from plait.operations.diagnose.observe_rows import live_row
 from plait.operations.diagnose.trace_rows import TraceAnswer, verdict_json
 from plait.operations.diagnose.trace_text import live_verdict_lines, table_lines, verdict_lines
 from plait.operations.operation import Context, agent_socket, names_of, operation
@@ -65,9 +65,9 @@ async def trace(
     whether the switch agrees. Exit code 0: it would be delivered, and its reply would come back. 4: one of
     them would not.
     """
-    from plait.diagnose.observe.live import trace_live
     from plait.diagnose.trace import trace as ask
     from plait.diagnose.trace_from_outside import trace_in
+    from plait.features.observe.live import trace_live
     from plait.operations.diagnose.agent_knowledge import knowledge_of_agent
     from plait.operations.diagnose.switch_trace import switch_agrees
 

@@ -3,7 +3,7 @@
 from functools import partial
 from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
 
-from plait.operations.diagnose.observe_rows import LiveRow
+from plait.features.observe.rows import LiveRow
 
 if TYPE_CHECKING:
     from plait.diagnose.explanation import Remark

@@ -8,19 +8,19 @@ from ipaddress import IPv4Address
 from typing import TYPE_CHECKING, Any
 
 from plait import features
+from plait.features.observe.rows import live_row
+from plait.features.observe.text import live_lines, live_reason
 from plait.intent.errors import some
 from plait.model.entities import TransportChoice
-from plait.operations.diagnose.observe_rows import live_row
-from plait.operations.diagnose.observe_text import live_lines, live_reason
 from plait.operations.diagnose.trace_rows import answered, step_row
 from plait.operations.results import Headline
 
 if TYPE_CHECKING:
     from plait.diagnose.explanation import Remark
-    from plait.diagnose.observe.live import LiveTrace
     from plait.diagnose.passages import Passage
     from plait.diagnose.path import Path
     from plait.diagnose.trace import Verdict
+    from plait.features.observe.live import LiveTrace
 
 ACTIONS_WIDTH = 120
 SHOWN_WHOLE = 3

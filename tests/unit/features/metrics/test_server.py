@@ -10,8 +10,8 @@ import pytest
 from plait.agent.options.config import load
 from plait.agent.options.option import ConfigError
 from plait.features.metrics import catalogue
+from plait.features.metrics.agent import MetricsServer
 from plait.features.metrics.exposition import Sample
-from plait.features.metrics.server import MetricsServer
 from plait.store.api import StoreUnavailable
 
 TOKEN = "0123456789abcdef"

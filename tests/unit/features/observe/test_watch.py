@@ -1,9 +1,9 @@
 """An agent's reports stay small under any traffic."""
 
-from plait.agent.observe.packets import Endpoints, Tapped
-from plait.agent.observe.watch import Watch
 from plait.apps.observing import Lane
 from plait.apps.taps import Tap, number_of
+from plait.features.observe.packets import Endpoints, Tapped
+from plait.features.observe.watch import Watch
 from plait.model.entities import Network
 from plait.model.observation import Cause, Observation, Reason, Stage
 from plait.model.view.records import Change

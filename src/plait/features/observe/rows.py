@@ -9,8 +9,8 @@ from plait.model.observation import REASON_TEXTS, Cause, End, Hop, Reason, Sampl
 from plait.model.policy import PERSONAL, Direction
 
 if TYPE_CHECKING:
-    from plait.diagnose.observe.live import LiveTrace
-    from plait.diagnose.observe.naming import Names
+    from plait.features.observe.live import LiveTrace
+    from plait.features.observe.names import Names
 
 
 class EndRow(TypedDict):

@@ -10,12 +10,12 @@ from time import monotonic
 
 import msgspec
 
-from plait.diagnose.observe.inquiry import inquire
-from plait.diagnose.observe.naming import Names
 from plait.diagnose.passages import MAC_OUTSIDE
 from plait.diagnose.path import address_of
 from plait.diagnose.probe import Probe
 from plait.diagnose.trace import Verdict as Computed
+from plait.features.observe.inquiry import inquire
+from plait.features.observe.names import Names
 from plait.intent.errors import IntentError
 from plait.model.observation import Hop, LiveProbe, Reason, Sample, Stage, Verdict
 from plait.store.api import Store

@@ -10,25 +10,26 @@ Rule 3: the first report is written when the switch counts, so no drop after tha
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import aclosing, suppress
 
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.observe.packets import Endpoints, Tapped
-from plait.agent.observe.probes import frame_of
-from plait.agent.observe.watch import Watch
 from plait.agent.part import Part
 from plait.agent.switch.link import SwitchLink
+from plait.agent.wiring.driver import Driver
 from plait.apps.observing import counter
+from plait.features.observe.packets import Endpoints, Tapped, frame_of
+from plait.features.observe.watch import Watch
 from plait.flows.pipeline import Table
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Port
-from plait.model.observation import LEASE_S, MIN_INTERVAL_S, Observation, Stage
+from plait.model.observation import LEASE_S, MIN_INTERVAL_S, OBSERVES, Observation, Stage
 from plait.model.view.records import Attachment, Change, Key, Observed
 from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
+from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError
 from plait.store.follow import Changes, Full, Unavailable, follow
@@ -42,8 +43,16 @@ TICK_S = 0.05
 _NO_SWITCH = "its switch is not connected"
 
 
+def parts(driver: Driver) -> Iterator[Part]:
+    """Yield the part that answers observers, and give it the switch's samples."""
+    yield (observations := Observations(driver.engine, driver.store, driver.switch))
+    driver.parts.punts.on_sample = observations.receive
+
+
 class Observations(Part):
     """Follows the observations, and writes this host's reports."""
+
+    abilities = (OBSERVES,)
 
     def __init__(self, engine: Engine, store: Store, switch: SwitchLink) -> None:
         self._engine = engine
@@ -61,14 +70,14 @@ class Observations(Part):
         await self._engine.gate.opened()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._follow())
-            while True:
-                await self._is_asked.wait()
+            retry = Retry(first_s=LEASE_S / 5, last_s=LEASE_S / 5)
+            while await self._is_asked.wait():
                 try:
                     await self._report_all()
                 except StoreError as error:
                     if not isinstance(error, LeaseLost):
                         log.warning("observers get no report, trying again", reason=str(error))
-                    await asyncio.sleep(LEASE_S / 5)
+                    await retry.pause()
 
     def receive(self, packet: PacketIn) -> None:
         """Take a sample from the switch. Raises MalformedMessage."""

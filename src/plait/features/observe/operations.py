@@ -8,15 +8,10 @@ from typing import Any
 
 import click
 
-from plait.diagnose.observe.inquiry import Inquiry, inquire
-from plait.diagnose.observe.naming import Names
-from plait.diagnose.observe.selectors import selector
-from plait.intent.errors import counted, some
-from plait.model import spelling
-from plait.model.observation import Filter, Stage, Verdict
-from plait.model.policy import Protocol
-from plait.model.spelling import KnownProtocol
-from plait.operations.diagnose.observe_rows import (
+from plait.api.resource import ApiExtension, P, Resource
+from plait.features.observe.inquiry import Inquiry, inquire
+from plait.features.observe.names import Names, selector
+from plait.features.observe.rows import (
     DropsRow,
     FlowRow,
     HostsRow,
@@ -25,7 +20,12 @@ from plait.operations.diagnose.observe_rows import (
     flow_row,
     hosts_row,
 )
-from plait.operations.diagnose.observe_text import drops_line, flow_line, silent_lines
+from plait.features.observe.text import drops_line, flow_line, silent_lines
+from plait.intent.errors import counted, some
+from plait.model import spelling
+from plait.model.observation import Filter, Stage, Verdict
+from plait.model.policy import Protocol
+from plait.model.spelling import KnownProtocol
 from plait.operations.operation import Context, names_of, operation
 from plait.operations.parameters import PORTS, SECONDS, ProtocolName, Written
 from plait.operations.results import Block, Columns, Result, Table
@@ -254,3 +254,6 @@ class _Document:
 
     def end(self, hosts: HostsRow, drops: DropsRow) -> Result[Any]:
         return Result(ObserveAnswer(hosts=hosts, flows=self._flows, drops=drops))
+
+
+API = ApiExtension([Resource("GET", P + "/observations", observe)], "events")

@@ -1,25 +1,43 @@
 """One observation on this host: its causes, its samples and its next report. Time is an argument."""
 
 import secrets
-from collections import Counter
-from collections.abc import Iterator
+from collections import Counter, OrderedDict
+from collections.abc import Iterator, Mapping
+from ipaddress import ip_address, ip_network
 
 from msgspec.structs import replace
 
-from plait.agent.observe.connections import Connections
-from plait.agent.observe.counters import Counters
-from plait.agent.observe.packets import Endpoints, Tapped
-from plait.agent.observe.probes import hop_of
-from plait.apps.observing import MAX_COUNTED, Lane
+from plait.apps.observing import MAX_COUNTED, Lane, counter
 from plait.apps.taps import DROPS, cause_of, number_of
+from plait.features.observe.packets import Endpoints, Tapped, hop_of
 from plait.model.entities import Network, Port
-from plait.model.observation import Cause, Observation, Reason, Report, Sample, Stage, Verdict
-from plait.model.policy import Action, Direction, Group, Rule
+from plait.model.external import FloatingAddress
+from plait.model.observation import (
+    Cause,
+    End,
+    Filter,
+    Observation,
+    Reason,
+    Report,
+    Sample,
+    Selector,
+    Stage,
+    Verdict,
+)
+from plait.model.policy import Action, Direction, Group, Protocol, Rule
 from plait.model.verdict import default_of
 from plait.model.view.records import Observed
-from plait.model.view.view import View
+from plait.model.view.view import METER, View
+from plait.wire.internet import ECHO_REQUEST, ECHO_REQUEST_V6, TCP_ACK, TCP_RST, TCP_SYN
+from plait.wire.openflow.multipart import MeterStats
 
 _GENERAL = (*map(Cause, Reason), *(Cause(Reason.NO_GROUP, each) for each in Direction))
+
+REMEMBERED = 4096
+IDLE_S = 30.0
+"""A connection without a sample for so long is shown again. The fast path asks the switch every 10 s."""
+_FIRST_CLIENT_PORT = 32768
+_REQUESTS = {"icmp": ECHO_REQUEST, "icmpv6": ECHO_REQUEST_V6}
 
 
 class Watch:
@@ -117,3 +135,102 @@ class Watch:
             drops=tuple(self.counters.drops.items()),
         )
         return None if self.reported is not None and report == replace(self.reported, samples=()) else report
+
+
+class Connections:
+    """The last `REMEMBERED` connections and their causes, so that each is shown once, and no answer is.
+
+    Ports without stateful security groups pass no connection tracker, and an observation adds none, because a
+    tracker would change what passes. So answers are recognised here: by their flags, by an earlier packet in
+    the other direction, or else by their ports.
+    """
+
+    def __init__(self) -> None:
+        self._seen: OrderedDict[tuple[str, End, End], tuple[float, set[Cause]]] = OrderedDict()
+
+    def is_new(self, sample: Sample, now: float, *, is_tracked: bool) -> bool:
+        """Note an allowed packet. Return whether it is the first that its cause allows of its connection.
+
+        `is_tracked`: a connection tracker has found that it is no answer.
+        """
+        key = sample.protocol, sample.source, sample.destination
+        if key not in self._seen and not is_tracked and self._is_answer(sample):
+            return False
+        last, causes = self._seen.pop(key, (now, set()))
+        if now - last > IDLE_S:
+            causes = set()
+        self._seen[key] = now, causes | {sample.cause}
+        if len(self._seen) > REMEMBERED:
+            self._seen.popitem(last=False)
+        return sample.cause not in causes
+
+    def _is_answer(self, sample: Sample) -> bool:
+        if sample.protocol in _REQUESTS:
+            return sample.icmp_type != _REQUESTS[sample.protocol]
+        if sample.tcp_flags & (TCP_SYN | TCP_RST):
+            return bool(sample.tcp_flags & (TCP_ACK | TCP_RST))
+        if (sample.protocol, sample.destination, sample.source) in self._seen:
+            return True
+        return (sample.source.number or 0) < _FIRST_CLIENT_PORT <= (sample.destination.number or 0)
+
+
+class Counters:
+    """`drops`: exact numbers of packets by cause, since the first reading of the switch's meters."""
+
+    def __init__(self) -> None:
+        self.drops = Counter[Cause]()
+        self.has_gap = False
+        self._last: Mapping[int, MeterStats] | None = None
+
+    def interrupt(self) -> None:
+        """Count from the next reading on: the switch may have been restarted."""
+        self.has_gap |= self._last is not None
+        self._last = None
+
+    def read(self, view: View, observed: Observed | None, meters: Mapping[int, MeterStats]) -> None:
+        """Add the drops since the last reading. `meters`: all of the switch, by id."""
+        last, self._last = self._last, meters
+        if last is None or observed is None or not observed.counted:
+            return
+        of = observed.observation
+        own = ((counter(of, index).id, cause) for index, cause in enumerate(observed.counted))
+        for id, cause in (*own, *_limits(view, of)):
+            before, now = (_packets(each.get(id), cause) for each in (last, meters))
+            # A meter begins at 0 again when its rate changes.
+            if more := now - before if now >= before else now:
+                self.drops[cause] += more
+
+
+def _packets(meter: MeterStats | None, cause: Cause) -> int:
+    if meter is None:
+        return 0
+    return meter.n_dropped_packets if cause.reason is Reason.RATE_LIMIT else meter.n_packets
+
+
+def _limits(view: View, of: Observation) -> Iterator[tuple[int, Cause]]:
+    """Yield the meters of rate limits all of whose packets the observation selects.
+
+    No flow sees a packet that a meter drops, so these can't be filtered by their other endpoint.
+    """
+    for number in view.numbers(METER):
+        kind, id, way = number.owner.split("/")
+        floating = view.get(FloatingAddress, id) if kind == "floating" else None
+        port = view.get(Port, id if floating is None else floating.port or "")
+        if port is not None and port.project == of.project and _covers(of.filter, port, Direction(way)):
+            yield number.number, Cause(Reason.RATE_LIMIT, Direction(way))
+
+
+def _covers(filter: Filter, port: Port, direction: Direction) -> bool:
+    near, far = filter.source, filter.destination
+    if direction is Direction.INGRESS:
+        near, far = far, near
+    if far or filter.ports or filter.protocol != Protocol.ANY:
+        return False
+    return _selects(near, port) and _selects(filter.endpoint, port)
+
+
+def _selects(selector: Selector, port: Port) -> bool:
+    if not selector or selector.has_port(port.id, port.groups) or port.network in selector.networks:
+        return True
+    prefixes = [ip_network(each) for each in selector.prefixes]
+    return bool(port.ips) and all(any(ip_address(ip) in each for each in prefixes) for ip in port.ips)

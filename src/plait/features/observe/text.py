@@ -3,9 +3,7 @@
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
-from plait.intent.errors import counted, some
-from plait.model.observation import Reason, Verdict
-from plait.operations.diagnose.observe_rows import (
+from plait.features.observe.rows import (
     DropsRow,
     EndRow,
     FlowRow,
@@ -13,6 +11,8 @@ from plait.operations.diagnose.observe_rows import (
     LiveStepRow,
     SilentHostRow,
 )
+from plait.intent.errors import counted, some
+from plait.model.observation import Reason, Verdict
 
 
 def flow_line(row: FlowRow) -> str:
