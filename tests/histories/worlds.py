@@ -5,6 +5,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 from hypothesis import strategies as st
 
+from plait.features.metadata.view import MetadataAddresses
 from plait.features.mirrors.model import Copied, Mirroring, Tapped
 from plait.flows.zones import LAST_PORT
 from plait.model.entities import (
@@ -49,7 +50,8 @@ PREFIXES = {"s1": "10.0.0.0/24", "s2": "10.0.1.0/24", "s3": "fd00::/64", "s4": "
 """Prefixes of subnets, whatever network they are in."""
 GATEWAYS = {"s1": "10.0.0.2", "s2": "10.0.1.254", "s3": "fd00::1", "s4": "fd00:1::fe"}
 """Gateways of the subnets that have one; an endpoint may have the same address."""
-SERVICES = HostServices(65010, "02:70:6c:61:69:74", metadata=("192.0.2.254", "fe80::c000:2fe"))
+SERVICES = HostServices(65010, "02:70:6c:61:69:74")
+ADDRESSES = MetadataAddresses(("192.0.2.254", "fe80::c000:2fe"))
 
 _macs = st.sampled_from(["02:00:00:00:00:01", "02:00:00:00:00:02", "02:00:00:00:00:03"])
 _ips = st.lists(st.sampled_from(["10.0.0.1", "10.0.0.2", "fd00::1", "fd00::2"]), max_size=2).map(tuple)
@@ -341,6 +343,7 @@ _VALUES: dict[type[ViewRecord], st.SearchStrategy[tuple[str, ViewRecord | None]]
     Network: _network(),
     LiveHost: _host(),
     Tunnels: _tunnels(),
+    MetadataAddresses: st.tuples(st.just(""), _maybe(st.just(ADDRESSES))),
     HostServices: st.tuples(st.just(""), _maybe(st.sampled_from([SERVICES, HostServices(3, SERVICES.mac)]))),
     Router: _router(),
     RouterInterface: _interface(),
@@ -380,7 +383,11 @@ def full_world() -> list[Change]:
     changes = [Change(Network, each.id, each) for each in networks]
     changes += [Change(LiveHost, each.name, each) for each in hosts]
     tunnels = Tunnels(tuple(sorted((transport, 100 + i) for i, transport in enumerate(Transport))))
-    changes += [Change(Tunnels, "", tunnels), Change(HostServices, "", SERVICES)]
+    changes += [
+        Change(Tunnels, "", tunnels),
+        Change(HostServices, "", SERVICES),
+        Change(MetadataAddresses, "", ADDRESSES),
+    ]
     for number, (id, network) in enumerate((("p1", "n1"), ("p2", "n2")), 1):
         addresses = (FixedAddress("s", f"10.0.0.{number}"), FixedAddress("s", f"fd00::{number}"))
         port = Port(

@@ -14,11 +14,11 @@ import pytest
 from tests.lab.assignment.clients import bare, udhcpc
 from tests.lab.conftest import lab_name
 
+from plait.features.metadata.model import Metadata
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import METADATA_ADDRESSES
 from plait.lab.lab import Lab
-from plait.model.metadata import Metadata
 from plait.model.policy import Action
 
 V4, V6 = METADATA_ADDRESSES

@@ -19,12 +19,12 @@ from typing import TypeVar
 import pytest
 
 from plait.agent.engine import Engine
-from plait.agent.metadata.guests import Guests
-from plait.agent.metadata.nova import MAX_ANSWER_BYTES, Nova
-from plait.agent.metadata.server import MAX_BODY_BYTES, MAX_OF_GUEST, MetadataServer
+from plait.features.metadata.agent import MAX_BODY_BYTES, MAX_OF_GUEST, MetadataServer
+from plait.features.metadata.guests import Guests
+from plait.features.metadata.model import Metadata
+from plait.features.metadata.nova import MAX_ANSWER_BYTES, Nova
 from plait.flows.alias import LINK_LOCAL, alias_v4, alias_v6
 from plait.model.entities import FixedAddress, Network, Port, Subnet
-from plait.model.metadata import Metadata
 from plait.model.view.records import Attachment, Change
 from plait.net import namespaces
 

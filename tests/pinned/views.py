@@ -10,11 +10,11 @@ from tests.trace.random_worlds.worlds import random_world
 from tests.trace.scenes import direct_scene, outside_scene
 
 from plait.apps.taps import DROPS
+from plait.features.metadata.model import Metadata
 from plait.intent.lookup.reading import read_of_host
 from plait.model.asking import About, Asking, Question
 from plait.model.direct import ConnectionEnds, DirectConnection
 from plait.model.entities import OtherNames, Port
-from plait.model.metadata import Metadata
 from plait.model.observation import Observation
 from plait.model.segments import DirectLink, DirectRange
 from plait.model.view.numbering import renumber

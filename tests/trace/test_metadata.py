@@ -5,6 +5,7 @@ import pytest
 from tests.trace.scenes.scene import A, B, C, D, SceneEndpoint, known, switch, world
 
 from plait.compile import compile_all
+from plait.features.metadata.view import MetadataAddresses
 from plait.flows import packet as packets
 from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
 from plait.flows.alias import LINK_LOCAL, alias_v4, alias_v6
@@ -19,14 +20,15 @@ from plait.model.view.records import Change, HostServices
 from plait.wire.internet import TCP_RST
 
 V4, V6 = "192.0.2.254", "fe80::c000:2fe"
-SERVICES = HostServices(65010, "02:70:6c:61:69:74", metadata=(V4, V6))
+SERVICES = HostServices(65010, "02:70:6c:61:69:74")
+ADDRESSES = Change(MetadataAddresses, "", MetadataAddresses((V4, V6)))
 MAC, ROUTER = mac_number(SERVICES.mac), 0x0200AAAAAAAA
 
 
 def simulated(*served: SceneEndpoint, groups: tuple[str, ...] = ()) -> Switch:
     """The switch of a host where these ports have metadata, and are in `groups`."""
     view = world()
-    changes = [Change(HostServices, "", SERVICES)]
+    changes = [Change(HostServices, "", SERVICES), ADDRESSES]
     changes += [Change(Group, id, Group(id=id, name=id, egress=Action.DENY)) for id in groups]
     for each in served:
         port = known(each)[0].value
@@ -106,6 +108,6 @@ def test_refused_connection_is_not_reported_so_that_the_guest_tries_again() -> N
 
 def test_port_without_metadata_has_no_flow_for_it() -> None:
     view, other = world(), world()
-    view.apply([Change(HostServices, "", SERVICES)])
-    other.apply([Change(HostServices, "", HostServices(SERVICES.ofport, SERVICES.mac))])
+    view.apply([Change(HostServices, "", SERVICES), ADDRESSES])
+    other.apply([Change(HostServices, "", SERVICES)])
     assert compile_all(view).flows.keys() == compile_all(other).flows.keys()

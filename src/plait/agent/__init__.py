@@ -9,7 +9,6 @@ wiring/   all parts joined: those that work from anywhere, and those that need t
 punts/    packets that the switch hands over, and the agent's answers
 ask/      on-demand lookup: endpoints are read only when a packet needs them
 health/   checks of this host's backends
-metadata/ documents that guests read about themselves
 api/      the agent's socket: what `plait status`, `plait flows` and others ask for
 options/  every option, with its default; preflight.py checks what they name
 """

@@ -29,7 +29,6 @@ from plait.operations.project.connections import connect, connections, disconnec
 from plait.operations.project.floating import floating
 from plait.operations.project.groups import group
 from plait.operations.project.manifests import apply, diff, export
-from plait.operations.project.metadata import metadata
 from plait.operations.project.networks import network
 from plait.operations.project.ports import port
 from plait.operations.project.projects import project
@@ -65,9 +64,6 @@ _CORE = (
     *_qos(_PORT, "port"),
     Resource("POST", _PORT + "/addresses", port["address add"]),
     Resource("DELETE", _PORT + "/addresses/{address}", port["address remove"]),
-    Resource("GET", _PORT + "/metadata", metadata["show"], without=("user_data",)),
-    Resource("PATCH", _PORT + "/metadata", metadata["set"]),
-    Resource("DELETE", _PORT + "/metadata", metadata["unset"]),
     Resource("GET", _PORT + "/who", who),
     *collection(_ROUTER, router),
     Resource("POST", _ROUTER + "/interfaces", router["interface add"]),

@@ -15,7 +15,6 @@ from plait.api.access.tokens import Caller, Role
 from plait.api.problems import Forbidden
 from plait.api.resource import Resource
 from plait.model.entities import Network, Port, Subnet
-from plait.model.metadata import Metadata
 from plait.model.numbers import Space
 from plait.model.routers import Router
 
@@ -75,7 +74,5 @@ def _privileges(edit: Edit, external: Collection[str], vnis: Space) -> Iterator[
         case Port() if thing.network in external and edit.after is not None:
             if edit.sets("address_pairs") or (edit.changes("security") and not thing.security):
                 yield "let a port send from other addresses on a physical network"
-        case Metadata() if edit.sets("instance", "tenant"):
-            yield "set an OpenStack instance id"
     for each in features.API:
         yield from each.privileges(edit)

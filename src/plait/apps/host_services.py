@@ -2,7 +2,6 @@
 
     question for a name          RESOLVE: the sender's address --> its alias --> out to the services
                                  on a host without an agent: to its controller
-    request for metadata         RESOLVE: the same (metadata.py)
     answer to a check of health  RESOLVE: the same
     from the services            HOST: an alias --> the address --> out to the endpoint
 

@@ -33,10 +33,6 @@ _CORE_COMMANDS = {
     ),
     "subnet": ("plait.operations.project.subnets:subnet", "IP prefixes of networks, with DHCP settings."),
     "port": ("plait.cli.port_plug:port", "Network ports of containers and VMs."),
-    "metadata": (
-        "plait.operations.project.metadata:metadata",
-        "User data and SSH keys for cloud-init.",
-    ),
     "router": ("plait.operations.project.routers:router", "Routers between subnets, with SNAT and peering."),
     "floating": (
         "plait.operations.project.floating:floating",
@@ -124,7 +120,7 @@ _CORE_HEADINGS = {
         *("audit", "bundle"),
     ),
     "Projects as files": ("apply", "diff", "validate", "export", "schema", "project"),
-    "Networks and endpoints": ("network", "subnet", "port", "router", "metadata", "qos"),
+    "Networks and endpoints": ("network", "subnet", "port", "router", "qos"),
     "Security groups": ("group", "rule", "addresses", "connect", "disconnect", "connections"),
     "Load balancing and external access": (
         *("service", "backend", "publish", "unpublish", "published", "floating", "host-uplink"),

@@ -13,15 +13,18 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NewType, TypeVar, cast
 
 if TYPE_CHECKING:
+    from plait.agent.options.option import FeatureOptions
     from plait.agent.wiring.driver import Extension
     from plait.api.resource import ApiExtension
     from plait.apps import PortTap
     from plait.diagnose.extension import Diagnosis, ObjectOverview
     from plait.features.chains.intent import Chains, Functions
+    from plait.features.metadata.intent import GuestMetadata
     from plait.features.mirrors.intent import Mirrors
-    from plait.manifest.kinds.objects import Object
+    from plait.manifest.kinds.objects import AnnexFields, Object
     from plait.model.numbers import Space
     from plait.model.view.extension import ViewExtension
+    from plait.operations.operation import Work
     from plait.store.api import Store
     from plait.store.kinds import RecordKind
     from plait.store.view_loader import Source
@@ -78,10 +81,16 @@ PORT_TAPS: "Hook[PortTap]" = Hook("flows:TAP")
 """Actions within the core's flows of a port. A feature's own apps are in `apps/catalogue.py`."""
 PARTS: "Hook[Extension]" = Hook("agent:parts")
 """Parts for the driver of an agent or of a controller."""
+OPTIONS: "Hook[type[FeatureOptions]]" = Hook("options:OPTIONS")
+"""Options of the agent."""
 API: "Hook[ApiExtension]" = Hook("operations:API")
 """REST resources, and the changes that only admins may make."""
 MANIFEST: "Hook[Sequence[Placed[type[Object]]]]" = Hook("manifest:KINDS")
 """Kinds of objects in the files of `plait apply`."""
+PORT_FIELDS: "Hook[type[AnnexFields]]" = Hook("manifest:PORT_FIELD")
+"""An annex of a port, as a field of the port in such files."""
+PORT_FLAGS: "Hook[Callable[[Work], Work]]" = Hook("operations:port_flags")
+"""A decorator with options of `plait port create`, which adds their values to the `settings`."""
 DIAGNOSIS: "Hook[Diagnosis]" = Hook("diagnose:DIAGNOSIS")
 """Contributions to events, `plait why` and `plait trace`."""
 STATUS: "Hook[Callable[[Store], Awaitable[Sequence[ObjectOverview]]]]" = Hook("states:overviews")
@@ -113,6 +122,19 @@ _ENDPOINTS, _SECURITY = "Networks and endpoints", "Security groups"
 _CHECKS = "Check and troubleshoot"
 
 FEATURES = (
+    Feature(
+        "metadata",
+        (RECORDS, VIEW, SOURCES, PARTS, OPTIONS, API, PORT_FIELDS, PORT_FLAGS, DIAGNOSIS),
+        (
+            Command(
+                "metadata",
+                "User data and SSH keys for cloud-init.",
+                _ENDPOINTS,
+                before="router",
+                before_in_heading="qos",
+            ),
+        ),
+    ),
     Feature(
         "chains",
         (RECORDS, VIEW, SOURCES, PARTS, API, MANIFEST, DIAGNOSIS, STATUS),
@@ -157,6 +179,10 @@ class FeatureIntents:
     store: "Store"
     project: str
     _vnis: "Space"
+
+    @cached_property
+    def metadata(self) -> "GuestMetadata":
+        return cast("type[GuestMetadata]", load("metadata.intent:GuestMetadata"))(self.store, self.project)
 
     @cached_property
     def functions(self) -> "Functions":

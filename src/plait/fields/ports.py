@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from typing import Any, TypedDict
 
 from plait.fields import table
-from plait.fields.metadata import Guest
 from plait.fields.table import REQUIRED, Flag, Limits, Notation, QosRow, option, qos_row, row_of
 from plait.intent.cluster.silent_hosts import Silent, silent_among, since_text, utc_text
 from plait.intent.policy.labels import labels
@@ -190,7 +189,6 @@ class PortFields:
         Flag("--enabled/--disabled", "Forward or drop all packets of the port. Its device stays plugged in."),
     )
     qos: Limits = table.limits("Rate limits [those of the network].")
-    metadata: Guest | None = option(None, "Metadata that the guest reads when it boots.", stored=None)
 
 
 class PortRow(TypedDict):

@@ -1,6 +1,6 @@
 """Addresses that stand for ports of this host where two tenants could have the same one.
 
-They are seen by the connection tracker and by the host's own services (names, metadata, health checks), and
+They are seen by the connection tracker and by the host's own services (such as DNS and health checks), and
 never leave the host.
 
     IPv4   100.64.0.0/10             14 bits port number, 8 bits index

@@ -6,7 +6,7 @@
         |                                          +--DHCP, RS, reports of groups--> the agent
         |                                          +--ARP, ND without an answer--> the agent
         +--from a host that is watched--> PEERS    |
-        +--from the host's services--> HOST        +--names, metadata, answers to health checks--> DELIVER
+        +--from the host's services--> HOST        +--names, HTTP, answers to health checks------> DELIVER
         |                                |         |
         |                                v         |
         |                             DELIVER      |
@@ -230,7 +230,7 @@ PIPELINE: tuple[Declaration, ...] = (
     ),
     _declare(
         Table.HOST,
-        "from the host's own services (names, metadata, health checks): to which endpoint?",
+        "from the host's own services (names, HTTP, health checks): to which endpoint?",
         f"in_port arp_op arp_tpa nd_target icmpv6_type tcp_flags {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.ANSWER, Table.DELIVER),
         "drop: no endpoint of this host has the address",

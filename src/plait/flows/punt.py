@@ -167,6 +167,17 @@ def meter_of_asker(ofport: int) -> Meter:
     return METERS_OF_ASKERS[(ofport - 1) % len(METERS_OF_ASKERS)]
 
 
+METER_LABELS = {
+    **{meter.id: reason.name.lower() for reason, meter in METER_OF.items()},
+    **{meter.id: "unknown_address" for meter in METERS_OF_ASKERS},
+    **{meter.id: "metadata" for meter in METERS_OF_READERS},
+    **{meter.id: "first_packet" for meter in METERS_OF_FIRST_PACKETS},
+    HINTS_METER.id: "hint",
+    NAMES_METER.id: "names",
+}
+"""The label of each meter that bounds packets for the agent, or for the host's services."""
+
+
 def meter_of_reader(ofport: int) -> Meter:
     """Return the meter for a port's requests for metadata."""
     return METERS_OF_READERS[(ofport - 1) % len(METERS_OF_READERS)]

@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from plait.intent.policy.groups import Groups
     from plait.intent.policy.members import Members
     from plait.intent.policy.rules import Rules
-    from plait.intent.ports.metadata import GuestMetadata
     from plait.intent.ports.more_addresses import SecondaryAddresses
     from plait.intent.ports.ports import Ports
     from plait.intent.routing.gateways import Gateways
@@ -93,12 +92,6 @@ class Intent(FeatureIntents):
         from plait.intent.ports.more_addresses import SecondaryAddresses
 
         return SecondaryAddresses(self.store, self.project)
-
-    @cached_property
-    def metadata(self) -> "GuestMetadata":
-        from plait.intent.ports.metadata import GuestMetadata
-
-        return GuestMetadata(self.store, self.project)
 
     @cached_property
     def routers(self) -> "Routers":

@@ -14,7 +14,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -34,7 +34,6 @@ from plait.lab.settings import Settings
 from plait.lab.storage import Storage, client_address
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.entities import AddressPair, DhcpOption, Network, Transport, TransportChoice
-from plait.model.metadata import Metadata
 from plait.net.fastpath.programs import is_taken_by_kernel
 from plait.net.netlink import has_kernel_datapath
 from plait.net.vswitch import PortIo
@@ -291,9 +290,9 @@ class Lab:
         address_pairs: tuple[AddressPair, ...] = (),
         hostname: str | None = None,
         dhcp_options: tuple[DhcpOption, ...] = (),
-        metadata: Metadata | None = None,
         timeout_s: float = 30,
         dad: bool = False,
+        **annexes: Any,
     ) -> Endpoint:
         """A container with a port in `network`, up and configured. Raises LabError, IntentError, Invalid.
 
@@ -315,7 +314,7 @@ class Lab:
                 address_pairs=address_pairs,
                 hostname=hostname,
                 dhcp_options=dhcp_options,
-                metadata=metadata,
+                **annexes,
             )
             endpoint.connect(spec, timeout_s=timeout_s, dad=dad)
         except BaseException:

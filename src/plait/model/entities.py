@@ -7,7 +7,7 @@ canonical text.
 import re
 from collections.abc import Container
 from enum import StrEnum
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, ClassVar, Self
 
 import msgspec
 
@@ -388,6 +388,27 @@ class OtherNames(StrEnum):
     """Wait a moment, because the endpoint's servers are not known yet."""
 
 
+class PortAnnex(Entity, frozen=True, kw_only=True, gc=False):
+    """A feature's record that is created and deleted with a port, and that only the port's host reads.
+
+    It may be large and secret. The port's own record has a flag while it exists.
+    """
+
+    port: str = ""
+
+    @property
+    def id(self) -> str:
+        return self.port
+
+    def digested(self) -> Self:
+        """Return the record with digests in place of large or secret values."""
+        return self
+
+
+ANNEX_FLAGS = {"metadata": "has_metadata"}
+"""The kinds of annexes, each with its flag in `Port`. `PortSpec` has a field with the kind's name."""
+
+
 class Port(Titled, frozen=True, kw_only=True, gc=False):
     """The attachment of one endpoint to a network.
 
@@ -399,8 +420,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     `aliases`. `namespace`: the network namespace of the endpoint on its host; ports of one container share
     it. While a port is not `enabled`, its device stays plugged in and no packet passes. A subport has a
     `parent` (an id): both are ports of one endpoint, on one host and behind the parent's device, where the
-    subport's frames have the VLAN tag `vlan`. `has_metadata`: the host serves `Metadata` to the endpoint,
-    which has a record of its own.
+    subport's frames have the VLAN tag `vlan`. `has_metadata`: the port has that `PortAnnex`.
     """
 
     kind: ClassVar[str] = "port"
@@ -449,6 +469,11 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
             raise Invalid("a subport needs a parent and a VLAN tag: name both, or neither")
         if self.vlan is not None and not 1 <= self.vlan <= MAX_VLAN:
             raise Invalid(f"VLAN tag {self.vlan} is out of range: choose 1 to {MAX_VLAN}")
+
+    @property
+    def annexes(self) -> list[str]:
+        """The kinds of its annexes."""
+        return [kind for kind, flag in ANNEX_FLAGS.items() if getattr(self, flag)]
 
     @property
     def ips(self) -> tuple[str, ...]:

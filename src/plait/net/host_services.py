@@ -1,4 +1,4 @@
-"""The namespace of the host's own services (DNS, metadata, health checks), and its veth pair.
+"""The namespace of the host's own services (such as DNS and health checks), and its veth pair.
 
     services -- eth0 ======== <device> -- the bridge --> endpoints, by their aliases (flows/alias.py)
 

@@ -69,15 +69,15 @@ def leases_of(
     interfaces: Iterable[RouterInterface],
     mtu_bytes: int | None,
     *,
-    metadata: Iterable[str] = (),
+    served: Iterable[str] = (),
 ) -> Leases | None:
     """Return a port's leases, from its network's subnets and routers; None when no subnet of its uses DHCP.
 
-    `metadata`: addresses at which the host answers the endpoint. Without a router it gets a route to them.
+    `served`: addresses at which the host answers the endpoint. Without a router it gets a route to them.
     """
     of_id = {subnet.id: subnet for subnet in subnets if subnet.dhcp and subnet.version == 4}
     interfaces = tuple(interfaces)
-    on_link = tuple(address for address in metadata if ":" not in address)
+    on_link = tuple(address for address in served if ":" not in address)
     leases = tuple(
         _lease(fixed.address, port, subnet, default_router(subnet, interfaces), mtu_bytes, on_link)
         for fixed in port.addresses

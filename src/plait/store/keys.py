@@ -8,7 +8,7 @@ Ports are not below their network: an agent follows whole networks, but only the
     net/<n>/publication/<p>                    published ports of an external network (copies)
     port/<n>/<p>                               a port
     bound/<host>/<p>                           a copy of the port below its host
-    metadata/<p>/info                          metadata of the guest at a port, which only its host reads
+    <kind>/<p>/info                            an annex of a port, which only its host reads
     router/<r>/info, if/<s>, peer/<other>      a router; its interfaces; its requests to peer with others
     group/<g>/info, rule/<rule>                a security group; its rules
     addresses/<a>/info, entry/<prefix>         an address group; its prefixes
@@ -270,17 +270,13 @@ def port(network: str, port: str) -> str:
     return f"{PORTS}{network}/{port}"
 
 
-METADATA = ROOT + "metadata/"
+def annex_prefix(kind: str, port: str) -> str:
+    """The prefix of a port's annex (`PortAnnex`), which the port's host follows."""
+    return f"{ROOT}{kind}/{port}/"
 
 
-def metadata_prefix(port: str) -> str:
-    """The metadata of the guest at a port; the port's host follows this prefix."""
-    return f"{METADATA}{port}/"
-
-
-def metadata(port: str) -> str:
-    """Exists while the port's own record has `has_metadata` set."""
-    return f"{METADATA}{port}/info"
+def annex(kind: str, port: str) -> str:
+    return f"{ROOT}{kind}/{port}/info"
 
 
 CALLED = ROOT + "called/"

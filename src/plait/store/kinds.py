@@ -17,7 +17,6 @@ from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
 from plait.model.external import Exit, FloatingAddress, Publication
 from plait.model.mesh import MeshHost
-from plait.model.metadata import Metadata
 from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
 from plait.model.pool import AgentlessHost, Controller
 from plait.model.routers import Peering, Router, RouterInterface
@@ -133,7 +132,6 @@ _CORE = (
                needs=relations.subnet_needs, view_id="{id}", view_set="subnets"),
     RecordKind(keys.port("{network}", "{id}"), INTENT | BUNDLED, Port, names="port",
                derived=relations.of_port, needs=relations.port_needs),
-    RecordKind(keys.metadata("{port}"), INTENT | BUNDLED, Metadata, view_id="{port}"),
     RecordKind(keys.router("{id}"), INTENT | BUNDLED, Router, names="router",
                derived=relations.of_router, needs=relations.router_needs, view_id="{id}"),
     RecordKind(keys.router_interface("{router}", "{subnet}"), INTENT | BUNDLED, RouterInterface,

@@ -80,8 +80,7 @@ def of_port(port: Port) -> Derived:
 def port_needs(port: Port) -> Iterator[str]:
     yield from _subnets_in(port.network, port.addresses)
     yield from map(keys.group, port.groups)
-    if port.has_metadata:
-        yield keys.metadata(port.id)
+    yield from (keys.annex(kind, port.id) for kind in port.annexes)
 
 
 # -- routing

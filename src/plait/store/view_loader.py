@@ -83,6 +83,8 @@ class Source:
     kind = ""
     prefix_of: ClassVar[Callable[[str], str]]
     """Returns the prefix for an id."""
+    has_flows = True
+    """Flows follow from its records. Otherwise only agents read a feature's source, and no command does."""
     is_of_host = False
     """The id is the host's name, so all records of the source's types in a view are the source's."""
 
@@ -316,7 +318,7 @@ _CORE: tuple[type[Source], ...] = (
 
 def flow_sources() -> tuple[type[Source], ...]:
     """Return the kinds of sources from which flows follow. An agent has more (`agent/feeds/sources.py`)."""
-    return *_CORE, *features.SOURCES
+    return *_CORE, *(each for each in features.SOURCES if each.has_flows)
 
 
 class ViewLoader:

@@ -13,6 +13,7 @@ import pytest
 from plait.cli.diagnose import bundle
 from plait.cluster.tokens import Token
 from plait.diagnose.bundle import archive
+from plait.features.metadata.records import METADATA
 from plait.model.codec import encode
 from plait.model.entities import Health
 from plait.model.membership import Admission, Permit
@@ -94,7 +95,7 @@ def test_no_planted_secret_is_in_the_archive(world: Cli, tmp_path: Path, monkeyp
         Put(keys.admitted("h1"), encode(admission)),
         Put(keys.health("h1"), encode(health)),
         Put(keys.observed("h1", "x"), secret("packet").encode()),
-        Put(keys.metadata("damaged"), secret("damaged").encode()),
+        Put(METADATA.key("damaged"), secret("damaged").encode()),
         Put(keys.ROOT + "of-a-later-version/x", secret("later").encode()),
     )
     (tmp_path / "password").write_text(secret("password-file") + "\n")

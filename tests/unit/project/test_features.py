@@ -18,6 +18,11 @@ WORDS = {
         r"chain\.from_iterable|\bchain\(|itertools import .*|ChainMap|(cert|pre)_chain|CHAIN(ED|ING)_[GU]"
         r"|chain \w+ +(\{\{|drops)",
     ),
+    "metadata": (
+        r"metadata",
+        r"(importlib|packet|message|each)\.metadata|metadata=(declared|\(HAS)"
+        r'|\("metadata"[,)]|reg\d+ metadata',
+    ),
     "mirrors": (r"mirror", r"(?:and|meets), mirrored,"),
 }
 """For each feature: its words in any case, also within names and comments; and their unrelated uses."""
@@ -26,8 +31,12 @@ OTHER_MEANINGS = {
         *("net/firewall/", "net/host_uplink/", "net/nftables.py", "cluster/firewall.py", "lab/provider.py"),
         "input_file.py",
     ),
+    "metadata": (
+        *("wire/openflow/", "net/openflow.py", "agent/punts/dispatch.py"),
+        *("flows/registers.py", "flows/trace.py", "store/etcd/"),
+    ),
 }
-"""The places where the word always means something else: chains of nftables, and of certificates."""
+"""The places where the word always means something else: it is one of nftables, TLS, OpenFlow or gRPC."""
 
 
 def files_naming(feature: str) -> list[str]:

@@ -312,12 +312,12 @@ def test_port_with_metadata_has_a_route_to_it_where_no_router_leads_there() -> N
     metadata = ("192.0.2.254", "fe80::c000:2fe")
     for gateway, routes in ((None, "20c00002fe00000000"), ("10.0.0.1", "000a000001")):
         subnet = msgspec.structs.replace(SUBNET, gateway=gateway)
-        of_port = leases_of(PORT, NETWORK, (subnet,), (), 1450, metadata=metadata)
+        of_port = leases_of(PORT, NETWORK, (subnet,), (), 1450, served=metadata)
         _, reply = replied(asked(DhcpMessageType.DISCOVER), of_port)
         assert reply.options[121] == bytes.fromhex(f"10c0a80a0000fe{routes}")
     bare = msgspec.structs.replace(SUBNET, gateway=None, routes=())
     _, reply = replied(
-        asked(DhcpMessageType.DISCOVER), leases_of(PORT, NETWORK, (bare,), (), 1450, metadata=metadata)
+        asked(DhcpMessageType.DISCOVER), leases_of(PORT, NETWORK, (bare,), (), 1450, served=metadata)
     )
     assert reply.options[121] == bytes.fromhex("20c00002fe00000000")
 

@@ -15,6 +15,8 @@ from neutron_lib.plugins import directory
 from oslo_config import cfg
 from oslo_utils.uuidutils import is_uuid_like
 
+from plait.features.metadata.model import Metadata, MetadataSettings
+from plait.features.metadata.records import METADATA
 from plait.intent import Intent, IntentError, InUse, NotFound, PortSpec, Taken
 from plait.intent.closing import closed_group
 from plait.intent.lookup.names import read_all
@@ -26,9 +28,7 @@ from plait.intent.ports.port_status import port_statuses
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import FixedAddress, Network, Port, PortState, Subnet
-from plait.model.metadata import Metadata, MetadataSettings
 from plait.model.policy import CLOSED, PERSONAL, Group
-from plait.store import keys
 from plait_neutron import sync
 from plait_neutron.kinds import claims, logs, subports
 from plait_neutron.kinds.dhcp_options import known_options
@@ -338,7 +338,7 @@ def _machine(port: PluggedPort) -> MetadataSettings:
 
 async def _metadata(plait: Intent, ports: Iterable[Port]) -> dict[str, Metadata]:
     """Return the metadata of those of the ports that have some, by their ids in Plait."""
-    stored = await read_all(plait.store, [keys.metadata(port.id) for port in ports if port.has_metadata])
+    stored = await read_all(plait.store, [METADATA.key(port.id) for port in ports if port.has_metadata])
     every = (decode(Metadata, item.value) for item in stored.values())
     return {each.port: each for each in every}
 

@@ -2,7 +2,6 @@
 
     ports of this host   bound/<host>/           Port
     external networks    external/               which networks are outside, and where
-    metadata of a port   metadata/<port>/        Metadata
 
 Rule 1: a port that moves to security groups that were not read yet waits, and keeps its present rules.
 Rule 2: a port leaves this host when its own record is removed or names another host, not when only the copy
@@ -14,6 +13,7 @@ from collections.abc import Callable, Iterable
 
 import structlog
 
+from plait import features
 from plait.agent.faults import Faults
 from plait.agent.feeds.bindings import put_back
 from plait.model.entities import Entity, Network, Port
@@ -112,15 +112,9 @@ class ExternalSource(Source):
         return sorted({network for physical, network in networks if physical in physicals})
 
 
-class MetadataSource(Source):
-    """The metadata of the guest at a port of this host."""
-
-    kind = "metadata of port"
-    prefix_of = keys.metadata_prefix
-
-    @staticmethod
-    def wanted(loader: ViewLoader, needed: Needs) -> Iterable[str]:
-        return loader.view.sets("has metadata")
-
-
-AGENT_SOURCES = (*flow_sources(), PortsSource, ExternalSource, MetadataSource)
+AGENT_SOURCES = (
+    *flow_sources(),
+    PortsSource,
+    ExternalSource,
+    *(each for each in features.SOURCES if not each.has_flows),
+)

@@ -9,15 +9,23 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
+from plait import features
 from plait.agent.options.cluster import ClusterOptions
 from plait.agent.options.direct import DirectOptions
 from plait.agent.options.encryption import EncryptionOptions
 from plait.agent.options.host import HostOptions
-from plait.agent.options.metadata import MetadataOptions
 from plait.agent.options.metrics import MetricsOptions
-from plait.agent.options.option import ConfigError, Option, declared, given_values, refuse_unknown, resolve
+from plait.agent.options.option import (
+    ConfigError,
+    FeatureOptions,
+    Option,
+    declared,
+    given_values,
+    refuse_unknown,
+    resolve,
+)
 from plait.agent.options.services import ServiceOptions
 from plait.agent.options.shares import ShareOptions
 from plait.agent.options.switch import SwitchOptions
@@ -51,13 +59,19 @@ class LogFormat(StrEnum):
     JSON = "json"
 
 
+if TYPE_CHECKING:
+    _OfFeatures = FeatureOptions
+else:
+    _OfFeatures = type("OfFeatures", (*reversed([*features.OPTIONS]), FeatureOptions), {})
+
+
 # A dataclass takes the fields of its last base first, so the host's options are listed first.
 @dataclass(frozen=True, kw_only=True)
 class Config(
     MetricsOptions,
     ShareOptions,
     ClusterOptions,
-    MetadataOptions,
+    _OfFeatures,
     ServiceOptions,
     DirectOptions,
     EncryptionOptions,
@@ -84,7 +98,8 @@ class Config(
         self.check_switch()
         self.check_services()
         self.check_encryption()
-        self.check_metadata()
+        for each in features.OPTIONS:
+            each.check(self)
         self.check_cluster()
         self.check_metrics()
         self._check_udp_ports()

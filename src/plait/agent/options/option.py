@@ -276,3 +276,18 @@ def _number(one: Declared, kind: Any, value: Any) -> Any:
 
 def _one_of(choices: tuple[str, ...]) -> str:
     return f"{', '.join(choices[:-1])} or {choices[-1]}"
+
+
+_Options = TypeVar("_Options", bound="FeatureOptions")
+
+
+class FeatureOptions:
+    """The base of a feature's dataclass of options. `Config` inherits from those of all features."""
+
+    def check(self) -> None:
+        """Raises ConfigError."""
+
+    def of(self, options: type[_Options]) -> _Options:
+        """Return the configuration with the type of one feature's options."""
+        assert isinstance(self, options)
+        return self

@@ -4,6 +4,7 @@ import ipaddress
 
 import structlog
 
+from plait import features
 from plait.agent.engine import Engine
 from plait.agent.punts.punted import Punted
 from plait.agent.punts.view_cache import ViewCache
@@ -67,10 +68,9 @@ def _leases(lens: Lens, ofport: int) -> Leases | None:
         return None
     on = network.id
     subnets = with_resolvers(lens, network)
-    services = lens.host_services() if port.has_metadata else None
-    metadata = () if services is None else services.metadata
+    served = [address for each in features.VIEW for address in each.on_link(lens, port)]
     routers, mtu_bytes = lens.interfaces_on(on), lens.mtu_bytes(network)
-    return leases_of(port, network, subnets, routers, mtu_bytes, metadata=metadata)
+    return leases_of(port, network, subnets, routers, mtu_bytes, served=served)
 
 
 def _assignment(lens: Lens, ofport: int) -> Assignment | None:

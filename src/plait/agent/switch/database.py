@@ -92,7 +92,7 @@ class SwitchDatabase(Part):
         self._peers = Peers(engine, interval_ms=config.bfd_interval_ms)
         self.subparts = tunnels, self._peers, Vlans(engine, {each.physical: each.bridge for each in uplinks})
         self._services = machine.services
-        self._offered = config.dns, config.metadata_addresses
+        self._has_names = config.dns
         self._configured_io = config.port_io
         self._io = PortIo.PACKET
         self._on_bridge = on_bridge
@@ -260,7 +260,7 @@ class SwitchDatabase(Part):
     def _host_services(self, ofport: int | None) -> Change:
         if not self._access.is_local:
             return Change(HostServices, "", HostServices(0, SERVICES_MAC))
-        services = None if ofport is None else HostServices(ofport, SERVICES_MAC, *self._offered)
+        services = None if ofport is None else HostServices(ofport, SERVICES_MAC, self._has_names)
         return Change(HostServices, "", services)
 
     def _uplinks(self, ofports: Mapping[str, int]) -> Change:

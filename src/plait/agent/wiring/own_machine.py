@@ -1,7 +1,6 @@
 """The parts that need the host's own machine: its kernel, its namespaces, the switch's control socket."""
 
 from collections.abc import Iterator
-from functools import partial
 
 from plait.agent.engine import Engine
 from plait.agent.faults import STARTING
@@ -9,9 +8,6 @@ from plait.agent.health.checks import HealthChecks
 from plait.agent.health.published import PublishedListeners
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.machine import Machine
-from plait.agent.metadata.guests import Guests
-from plait.agent.metadata.nova import Nova
-from plait.agent.metadata.server import MetadataServer
 from plait.agent.part import Part
 from plait.agent.report.small_mtus import SmallMtus
 from plait.agent.switch.cached_flows import CachedFlows
@@ -32,7 +28,7 @@ def own_machine(driver: Driver, *, notifier: Notifier) -> Machine:
 
     CachedFlows  flushes the userspace datapath's cache after changes
     HostUplink   provides egress through the host's own routes, and ingress at its addresses
-    names, health checks and metadata live in the namespace of `HostServicesPlace`
+    health checks and the features' servers live in the namespace of `HostServicesPlace`
     """
     engine, config, rundir = driver.engine, driver.config, str(driver.config.ovs_rundir)
     host_uplink = HostUplink(engine, config, on_addresses=driver.appear_again)
@@ -51,7 +47,6 @@ def own_machine(driver: Driver, *, notifier: Notifier) -> Machine:
         place = place_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
         services = HostServicesPlace(engine, place)
         parts += services, HealthChecks(engine, driver.store, services, switch=driver.switch)
-        parts.append(MetadataServer(Guests(engine), services, _nova(driver), faults=engine.faults))
     return Machine(
         parts=parts,
         rundir=rundir,
@@ -68,11 +63,6 @@ def _underlay_parts(driver: Driver) -> Iterator[Part]:
     yield from (UnderlayNeighbours(engine, address, next_hop=hop) for address, hop in vtep.next_hops.items())
     if config.underlay_address is None:
         yield OwnAddress(vtep.outside, config.store, driver.restart)
-
-
-def _nova(driver: Driver) -> Nova | None:
-    url, secret = driver.config.metadata_proxy, driver.config.metadata_proxy_secret
-    return None if url is None else Nova(url, secret or "", partial(driver.engine.components.set, "metadata"))
 
 
 class Readiness(Part):

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from plait.model.entities import ANNEX_FLAGS
 from plait.store import keys
 from plait.store.kinds import BUNDLED, folder_of, kinds_with
 
@@ -19,6 +20,8 @@ _FOLDERS = frozenset(kind.folder for kind in kinds_with(BUNDLED))
 """The first words of the keys that a bundle has. It lacks tokens, keys of gossip, and observed packets."""
 _EMPTIED: Mapping[str, object] = {"user_data": "", "ssh_keys": [], "dhcp_options": [], "permit": ""}
 """Fields that may hold secrets, and that no flow depends on."""
+_ANNEXES = tuple(keys.ROOT + f"{kind}/" for kind in ANNEX_FLAGS)
+"""Records whose text may be a secret as a whole, if it is damaged."""
 _WITH_ERRORS = (keys.HEALTH, keys.STATUSES, keys.HELD, keys.PROBLEMS)
 """Records that quote other programs."""
 _FORMS = re.compile(
@@ -68,7 +71,7 @@ class Redactor:
 
     def _record(self, key: str, text: str) -> str | None:
         """Return None for a record whose fields can't be read, and so can't be emptied."""
-        if not text.startswith("{") and not key.startswith(keys.METADATA):
+        if not text.startswith("{") and not key.startswith(_ANNEXES):
             return self.text(text) if key == keys.SEALED else text
         try:
             fields = json.loads(text)

@@ -19,7 +19,6 @@ from plait.model.entities import (
     Subnet,
 )
 from plait.model.external import FloatingAddress, Publication
-from plait.model.metadata import Metadata
 from plait.model.policy import CLOSED, PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
@@ -34,8 +33,6 @@ def describe(lens: Lens, key: str) -> summaries.Summary | None:
     match record := lens.get(Entity, key):
         case Port():
             return _port(lens, record)
-        case Metadata() if port := lens.get(Port, port_key(record.port)):
-            return summaries.MetadataSummary(**identity(port))
         case Network():
             return _network(record)
         case Subnet():

@@ -16,7 +16,7 @@ from plait.diagnose.live.describe import describe
 from plait.diagnose.live.records import Lens, decoded, subject_of, summarised_at
 from plait.diagnose.live.summaries import CORE_SUMMARIES, Summary, kind_of, visible
 from plait.model.checks import Invalid
-from plait.model.entities import Entity, LiveHost
+from plait.model.entities import ANNEX_FLAGS, Entity, LiveHost
 from plait.model.losses import Losses
 from plait.store import keys
 from plait.store.api import Change
@@ -35,7 +35,7 @@ else:
     AnySummary = Union[_SUMMARIES]  # noqa: UP007 - OpenAPI lists each kind
 
 _BOOKKEEPING = frozenset(
-    {"sequence", "slots", "port_network", "has_metadata", "silent_since", "ended_on_purpose", "extra"}
+    {"sequence", "slots", "port_network", "silent_since", "ended_on_purpose", "extra", *ANNEX_FLAGS.values()}
 )
 """Fields of records that no user sets."""
 

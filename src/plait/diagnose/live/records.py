@@ -1,17 +1,13 @@
 """The records that summaries are made from. Copies, claims and secrets of the store are not among them."""
 
-import hashlib
 from collections.abc import Mapping
 from typing import TypedDict, TypeVar
-
-import msgspec
 
 from plait.intent.lookup import names
 from plait.intent.ports.port_status import not_ready
 from plait.model.codec import decode
-from plait.model.entities import Entity, LiveHost, Port, PortStatus, ProjectObject
+from plait.model.entities import Entity, LiveHost, Port, PortAnnex, PortStatus, ProjectObject
 from plait.model.losses import Losses
-from plait.model.metadata import Metadata
 from plait.store import keys
 from plait.store.identity import HeldHost
 from plait.store.kinds import COPY, kind_at
@@ -31,11 +27,9 @@ def subject_of(key: str, kind: type[Entity]) -> str:
 
 
 def decoded(kind: type[Entity], value: bytes) -> Entity:
-    """Return a record, with a digest in place of user data, which is large and secret. Raises Invalid."""
+    """Return a record, with digests in place of large and secret values. Raises Invalid."""
     record = decode(kind, value)
-    if isinstance(record, Metadata):
-        return msgspec.structs.replace(record, user_data=hashlib.sha256(record.user_data).digest())
-    return record
+    return record.digested() if isinstance(record, PortAnnex) else record
 
 
 class _Identity(TypedDict):

@@ -76,10 +76,6 @@ class PortSummary(Summary, frozen=True, kw_only=True, tag="port"):
     reason: str | None
 
 
-class MetadataSummary(Summary, frozen=True, kw_only=True, tag="metadata"):
-    """The metadata of the port with this name. Its content may be secret, and is left out."""
-
-
 class RouterSummary(Summary, frozen=True, kw_only=True, tag="router"):
     """A router, the external network of its `gateway`, and the destinations of its static `routes`."""
 
@@ -187,7 +183,6 @@ CORE_SUMMARIES: tuple[type[Summary], ...] = (
     GroupSummary,
     RuleSummary,
     PortSummary,
-    MetadataSummary,
     ServiceSummary,
     BackendSummary,
     FloatingSummary,

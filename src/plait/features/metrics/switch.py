@@ -10,15 +10,6 @@ from plait.features.metrics.exposition import Sample
 from plait.flows import punt
 from plait.net.openflow import OpenFlowConnection
 
-_PUNTS = {
-    **{meter.id: reason.name.lower() for reason, meter in punt.METER_OF.items()},
-    **{meter.id: "unknown_address" for meter in punt.METERS_OF_ASKERS},
-    **{meter.id: "metadata" for meter in punt.METERS_OF_READERS},
-    **{meter.id: "first_packet" for meter in punt.METERS_OF_FIRST_PACKETS},
-    punt.HINTS_METER.id: "hint",
-    punt.NAMES_METER.id: "names",
-}
-"""The label of each meter that bounds packets for the agent, or for the host's services."""
 _RANGES = {"health_check": punt.CHECK_METERS, "log": punt.LOG_METERS}
 """The labels of meters that are created and removed at run time."""
 
@@ -27,7 +18,9 @@ Readings = Mapping[tuple[str, Hashable], int]
 
 
 def _label(meter_id: int) -> str | None:
-    return _PUNTS.get(meter_id) or next((label for label, ids in _RANGES.items() if meter_id in ids), None)
+    return punt.METER_LABELS.get(meter_id) or next(
+        (label for label, ids in _RANGES.items() if meter_id in ids), None
+    )
 
 
 class Totals:

@@ -12,7 +12,6 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import AddressPair, Entity, Port
 from plait.model.external import FloatingAddress, Publication
-from plait.model.metadata import Metadata
 from plait.model.services import Backend
 from plait.store import keys
 from plait.store.api import Item
@@ -81,8 +80,6 @@ def _orphans(stored: Mapping[str, Item], things: list[Entity]) -> Iterator[str]:
         elif ports[id].host != host:
             yield f"{key} refers to a port that is on host {ports[id].host}"
     for thing in things:
-        if isinstance(thing, Metadata) and (thing.port not in ports or not ports[thing.port].has_metadata):
-            yield f"{keys.metadata(thing.port)} is of a port that does not exist or has no metadata"
         if isinstance(thing, Backend) and thing.port in ports and thing.ips != ports[thing.port].ips:
             has = ", ".join(ports[thing.port].ips)
             yield f"backend {thing.id} has the addresses {', '.join(thing.ips)}, but its port has {has}"

@@ -149,7 +149,7 @@ class Creation:
             compares.extend(await self._spelling.check(last, failed))
             compares.extend(await self._check(last, views))
             writes.extend(_with_pairs(last, views))
-            writes.extend(_metadata(drafts, last))
+            writes.extend(_annexes(drafts, last))
             # By name and by id it may be the same network, or group.
             unchanged = dict.fromkeys(view.unchanged for view in views.values())
             in_groups = dict.fromkeys(known.unchanged for known in groups.values())
@@ -268,10 +268,10 @@ def _with_pairs(ports: Sequence[Port], views: Mapping[str, NetworkView]) -> list
     return [touched(networks[id]) for id in sorted(wanted)]
 
 
-def _metadata(drafts: Sequence[Draft], ports: Sequence[Port]) -> Iterator[Write]:
+def _annexes(drafts: Sequence[Draft], ports: Sequence[Port]) -> Iterator[Write]:
     for draft, port in zip(drafts, ports, strict=True):
-        if draft.spec.metadata is not None:
-            yield Put(keys.metadata(port.id), encode(replace(draft.spec.metadata, port=port.id)))
+        for annex in draft.spec.annexes:
+            yield Put(keys.annex(annex.kind, port.id), encode(replace(annex, port=port.id)))
 
 
 def address_search(store: Store, subnet: Subnet) -> Search:

@@ -127,7 +127,7 @@ def _keys_of(port: Port, announcers: Announcers) -> list[str]:
     of_hosts = [keys.reach(port.network, port.id, host) for host in sorted(hosts)]
     of_hosts += [keys.announced(host, port.network, port.id) for host in sorted(hosts)]
     of_hosts += [keys.status(host, port.id) for host in sorted(reporting)]
-    beside = [keys.metadata(port.id)] if port.has_metadata else []
+    beside = [keys.annex(kind, port.id) for kind in port.annexes]
     return [*records_of(port), *beside, *of_hosts]
 
 
@@ -149,7 +149,7 @@ def _chunks(ports: Sequence[Port]) -> Iterator[Sequence[Port]]:
     chunk: list[Port] = []
     size = 0
     for port in ports:
-        cost = len(records_of(port)) + port.has_metadata + _SPARE_FOR_HOSTS
+        cost = len(records_of(port)) + len(port.annexes) + _SPARE_FOR_HOSTS
         if chunk and size + cost > MAX_COMMIT_OPS:
             yield chunk
             chunk, size = [], 0

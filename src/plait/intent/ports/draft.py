@@ -18,7 +18,7 @@ from plait.intent.ports.address_pairs import canonical_pairs
 from plait.intent.ports.port_spec import PortSpec, check_counts, check_policy, plain
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid, IPAddress
-from plait.model.entities import FixedAddress, Ipv6Mode, Network, Port, Subnet
+from plait.model.entities import ANNEX_FLAGS, FixedAddress, Ipv6Mode, Network, Port, Subnet
 from plait.store import keys
 
 Searches = Mapping[Subnet, Search]
@@ -66,8 +66,7 @@ class Draft:
             addresses=tuple(await self.addresses(view, searches, mac, kept_free)),
             groups=tuple(sorted({groups[group] for group in spec.groups})) if spec.groups else (),
             address_pairs=canonical_pairs(spec.address_pairs, mac) if spec.address_pairs else (),
-            has_metadata=spec.metadata is not None,
-            **plain(msgspec.structs.asdict(spec)),
+            **plain(msgspec.structs.asdict(spec)) | {ANNEX_FLAGS[each.kind]: True for each in spec.annexes},
         )
         check_policy(port)
         return port

@@ -81,9 +81,9 @@ def _copies(spec: PortSpec) -> int:
     """Count the keys that are only written; address pairs also write the network's record."""
     names = bool(spec.title) + _has_capitals(spec) + (spec.hostname is not None) + len(spec.aliases)
     is_bound = spec.host is not None or spec.parent is not None
-    metadata = 0 if spec.metadata is None else 1 + len(encode(spec.metadata)) // _BYTES_OF_A_WRITE
+    annexes = sum(1 + len(encode(each)) // _BYTES_OF_A_WRITE for each in spec.annexes)
     options = 2 * sum(len(option.data) for option in spec.dhcp_options) // _BYTES_OF_A_WRITE
-    return names + is_bound + len(spec.groups) + 2 * bool(spec.address_pairs) + metadata + options
+    return names + is_bound + len(spec.groups) + 2 * bool(spec.address_pairs) + annexes + options
 
 
 def _has_capitals(spec: PortSpec) -> bool:

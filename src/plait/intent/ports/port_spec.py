@@ -5,17 +5,14 @@ A new setting of ports is declared here, in `PortSettings`, `PortSpec` and `_PLA
 """
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import Any, TypedDict
 
 import msgspec
 
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
-from plait.model.entities import AddressPair, DhcpOption, OtherNames, Port
+from plait.model.entities import ANNEX_FLAGS, AddressPair, DhcpOption, OtherNames, Port, PortAnnex
 from plait.model.qos import Qos
-
-if TYPE_CHECKING:
-    from plait.model.metadata import Metadata
 
 MAX_ADDRESSES = 32
 MAX_GROUPS = 64
@@ -61,7 +58,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     It is found by its name, `hostname` and `aliases`, and finds the names of all networks that its
     `namespace` is in. With `parent` (name or id) it is a subport, by the VLAN tag `vlan`, where its parent
     is.
-    `metadata`: the metadata that its host serves to the guest; None: its host serves none.
+    `metadata`: the `Metadata` (`plait.features.metadata.model`) that its host serves to the guest, if any.
     `preferred`: addresses that are chosen before others, if they are free and in a pool.
     """
 
@@ -85,9 +82,14 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     enabled: bool = True
     parent: str | None = None
     vlan: int | None = None
-    metadata: "Metadata | None" = None
+    metadata: PortAnnex | None = None
     other_names: OtherNames = OtherNames.FORWARD
     preferred: tuple[str, ...] = ()
+
+    @property
+    def annexes(self) -> list[PortAnnex]:
+        """The annexes that are given."""
+        return [annex for kind in ANNEX_FLAGS if (annex := getattr(self, kind)) is not None]
 
 
 def check_counts(addresses: int, groups: int) -> None:

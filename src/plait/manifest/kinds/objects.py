@@ -14,6 +14,7 @@ from plait.intent import Intent
 from plait.intent.networks.qos import QosChange
 from plait.manifest.kinds.entities import Entities
 from plait.model import host_uplink, spelling
+from plait.model.entities import PortAnnex
 from plait.model.topology import span
 
 HOST_UPLINK = f"{host_uplink.PROJECT}/{host_uplink.NAME}"
@@ -156,6 +157,30 @@ class NamedObject(Object):
 
     def can_update(self, before: Self) -> bool:
         return True
+
+
+class AnnexFields:
+    """The base of the table of a port's annex. The port has a field of this type, named after the annex."""
+
+    annex: ClassVar[type[PortAnnex]]
+    help: ClassVar[str]
+
+    @classmethod
+    def of(cls, record: Any) -> Self:
+        raise NotImplementedError
+
+    def record(self) -> PortAnnex:
+        """Return the annex to be stored. Raises Invalid."""
+        raise NotImplementedError
+
+    @classmethod
+    async def store(cls, intent: Intent, port: str, value: Self | None) -> None:
+        """Set the annex of an existing port, or remove it."""
+        raise NotImplementedError
+
+    def warning(self) -> str | None:
+        """Return the probable mistake in a valid value, if it has one."""
+        return None
 
 
 Objects = Mapping[Key, Object]

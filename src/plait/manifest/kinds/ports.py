@@ -1,22 +1,21 @@
-"""Ports, with the metadata of their guests."""
+"""Ports, with their annexes."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
-from typing import Self
+from dataclasses import dataclass, make_dataclass, replace
+from typing import TYPE_CHECKING, Any, Self
 
-from plait.fields.metadata import Guest
+from plait import features
 from plait.fields.ports import PAIR, PortFields
-from plait.fields.table import Limits, settings_of, values_of
+from plait.fields.table import Limits, option, settings_of, values_of
 from plait.intent import Intent, PortSpec
 from plait.intent.closing import named_groups
 from plait.intent.networks.qos import Kind
 from plait.intent.ports.address_pairs import canonical_pairs, parse_pair
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.networks import SubnetObject, canonical_options, find_subnets
-from plait.manifest.kinds.objects import NamedObject, World, covers, differing, qos_change
+from plait.manifest.kinds.objects import AnnexFields, NamedObject, World, covers, differing, qos_change
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
-from plait.model.metadata import Metadata
 from plait.model.policy import Group
 from plait.model.topology import span
 from plait.store import keys
@@ -72,17 +71,36 @@ class AddressedObject(NamedObject):
         return replace(self, addresses=kept, subnets=tuple(missing))
 
 
+ANNEXES = {table.annex.kind: table for table in features.PORT_FIELDS}
+"""The tables of the features' fields of a port, by the field's name."""
+
+if TYPE_CHECKING:
+    _AllFields = PortFields
+else:
+    _fields = [(name, table | None, option(None, table.help, stored=None)) for name, table in ANNEXES.items()]
+    _AllFields = make_dataclass("AllFields", _fields, bases=(PortFields,), frozen=True, kw_only=True)
+
+
 @dataclass(frozen=True, kw_only=True)
-class PortObject(PortFields, AddressedObject):
+class PortObject(_AllFields, AddressedObject):
     """A place where an endpoint is plugged in."""
 
     kind, section = "port", "ports"
     is_endpoint = True
 
+    @property
+    def annexes(self) -> dict[str, AnnexFields]:
+        """The features' fields that have a value."""
+        return {name: value for name in ANNEXES if (value := getattr(self, name)) is not None}
+
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         for each in entities.own(Port):
-            metadata = entities.at(Metadata, keys.metadata(each.id))
+            annexes: dict[str, Any] = {
+                name: table.of(record)
+                for name, table in ANNEXES.items()
+                if (record := entities.at(table.annex, keys.annex(name, each.id))) is not None
+            }
             yield cls(
                 name=each.name,
                 network=entities.name(Network, each.network),
@@ -90,7 +108,7 @@ class PortObject(PortFields, AddressedObject):
                 groups=tuple(sorted(entities.name(Group, id) for id in named_groups(each))),
                 parent=each.parent and entities.name(Port, each.parent),
                 qos=Limits.of(each.qos),
-                metadata=None if metadata is None else Guest.of(metadata),
+                **annexes,
                 **values_of(cls, each, but=["host"]),
             )
 
@@ -103,6 +121,7 @@ class PortObject(PortFields, AddressedObject):
             raise Invalid(
                 f"a subport has the host and the device of its parent {self.parent!r}: leave them out"
             )
+        annexes: dict[str, Any] = {name: each.of(each.record()) for name, each in self.annexes.items()}
         pairs = canonical_pairs(map(parse_pair, self.address_pairs), self.mac or "")
         return replace(
             super().canonical(world),
@@ -110,7 +129,7 @@ class PortObject(PortFields, AddressedObject):
             groups=tuple(sorted(set(self.groups))),
             address_pairs=tuple(map(PAIR.write, pairs)),
             options=canonical_options(self.options),
-            metadata=self.metadata and Guest.of(Metadata(**self.metadata.settings())),
+            **annexes,
         )
 
     async def create(self, intent: Intent) -> None:
@@ -118,8 +137,7 @@ class PortObject(PortFields, AddressedObject):
             name=self.name,
             subnets=self.subnets,
             qos=qos_change(self.qos).of(None),
-            metadata=None if self.metadata is None else Metadata(**self.metadata.settings()),
-            **settings_of(self),
+            **settings_of(self) | {name: each.record() for name, each in self.annexes.items()},
         )
         await intent.ports.create(spec)
 
@@ -137,12 +155,9 @@ class PortObject(PortFields, AddressedObject):
             await intent.ports.set(self.name, **changes)
         if self.qos != before.qos:
             await intent.limits.set(Kind.PORT, self.name, qos_change(self.qos))
-        if self.metadata == before.metadata:
-            return
-        if self.metadata is None:
-            await intent.metadata.unset(self.name)
-        else:
-            await intent.metadata.set(self.name, **self.metadata.settings())
+        for name, table in ANNEXES.items():
+            if getattr(self, name) != getattr(before, name):
+                await table.store(intent, self.name, getattr(self, name))
 
     async def delete(self, intent: Intent) -> None:
         await intent.ports.delete(self.name)

@@ -7,7 +7,7 @@ from plait.fields.table import fields_of, plain, stated
 from plait.manifest.kinds.catalogue import RANK
 from plait.manifest.kinds.objects import Key, Object, Objects, World
 from plait.manifest.kinds.policy import RuleObject
-from plait.manifest.kinds.ports import PortObject
+from plait.manifest.kinds.ports import ANNEXES, PortObject
 from plait.manifest.plan.desired import Desired
 from plait.manifest.plan.effects import Effects
 from plait.manifest.plan.warnings import warnings
@@ -150,7 +150,7 @@ def _kept_fields(desired: Desired) -> Iterator[Kept]:
         for name in names:
             reason = f"the files do not have it; '{name}: null' resets it"
             kept = Kept(kind=key.kind, name=key.name, owner=key.owner, reason=reason, field=name)
-            if name != "metadata":  # User data has secrets, and the output of `apply` goes into logs.
+            if name not in ANNEXES:  # They have secrets, and the output of `apply` goes into logs.
                 kept["value"] = plain(getattr(thing, fields_of(type(thing))[name].attribute))
             yield kept
 

@@ -17,9 +17,8 @@ from plait.manifest.plan.bounds import Bounds
 from plait.manifest.plan.copy import Commit
 from plait.manifest.plan.disturbance import disturbance
 from plait.manifest.plan.scope import Scopes, Writes
-from plait.model.entities import Port
+from plait.model.entities import Port, PortAnnex
 from plait.model.external import FloatingAddress, Publication
-from plait.model.metadata import Metadata
 from plait.model.services import Backend, Service
 from plait.store.api import (
     ABSENT,
@@ -37,7 +36,7 @@ from plait.store.api import (
 )
 from plait.store.kinds import object_at
 
-_ENDPOINTS = (Port, Metadata, Service, Backend, FloatingAddress, Publication)
+_ENDPOINTS = (Port, PortAnnex, Service, Backend, FloatingAddress, Publication)
 
 
 class Merged:
@@ -146,7 +145,7 @@ def _only_adds_endpoints(commit: Commit) -> bool:
     return all(
         write == undo
         or (kind := object_at(write.key)) is None
-        or (kind in _ENDPOINTS and isinstance(undo, Delete))
+        or (issubclass(kind, _ENDPOINTS) and isinstance(undo, Delete))
         for write, undo in zip(commit.writes, commit.undo, strict=True)
     )
 

@@ -1,6 +1,5 @@
-"""Statements that are valid but probably mistakes: rules that can never decide, and paths as user data."""
+"""Statements that are valid but probably mistakes, such as rules that can never decide."""
 
-import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 from itertools import groupby
@@ -13,7 +12,6 @@ from plait.manifest.plan.traffic import BITS, matched
 from plait.model.policy import Action
 from plait.model.topology import Span, span
 
-_PATH = re.compile(r"(\.{0,2}/|~/|@|file:)\S+|[\w./-]+\.(ya?ml|sh|cfg|txt|json|ign|ps1)")
 _NAMED_AT_MOST = 3
 
 _Side = Span | tuple[str, str]
@@ -28,12 +26,11 @@ def warnings(desired: Desired, world: World) -> Iterator[str]:
             for rule, winners in _outranked(world.section(RuleObject, thing.name).values()):
                 place = desired.statements.get(rule.key, statement).place
                 yield f"{place}: {_never_decides(rule, winners)}"
-        guest = statement.object.metadata if isinstance(statement.object, PortObject) else None
-        if guest is not None and _PATH.fullmatch(text := guest.user_data.strip()):
-            yield (
-                f"{statement.given['metadata']}: the guest gets the text {text[:80]!r}, and not that file: "
-                "write the file's content below 'user-data: |'"
-            )
+        for name, annex in (
+            statement.object.annexes.items() if isinstance(statement.object, PortObject) else ()
+        ):
+            if (warning := annex.warning()) is not None:
+                yield f"{statement.given[name]}: {warning}"
 
 
 def _never_decides(rule: RuleObject, winners: Collection[RuleObject]) -> str:

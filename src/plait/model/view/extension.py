@@ -4,10 +4,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from plait.model.collectors import Collector
+from plait.model.entities import Port
 from plait.model.numbers import Space
 from plait.model.view.records import Key, KeyKind, ViewRecord
 
 if TYPE_CHECKING:
+    from plait.model.view.lens import Lens
     from plait.model.view.view import View
 
 
@@ -63,4 +65,8 @@ class ViewExtension:
 
     def meters(self, view: "View") -> Iterable[str]:
         """Return the owners of its meters. Their records have to be in a set of the kind "limited"."""
+        return ()
+
+    def on_link(self, lens: "Lens", port: Port) -> Iterable[str]:
+        """Return the addresses at which the host answers a local port; DHCP gives it routes to them."""
         return ()

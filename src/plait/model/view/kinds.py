@@ -8,7 +8,6 @@ from plait.model.asking import Asking, Question
 from plait.model.direct import DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Subnet
 from plait.model.external import FIRST_SHARED_PORT, Exit, FloatingAddress, Publication
-from plait.model.metadata import Metadata
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
@@ -50,8 +49,7 @@ def _of_port(port: Port) -> Iterator[Key]:
         yield Key("ports of namespace", port.namespace)
     if port.parent is not None:
         yield Key("subports", port.parent)
-    if port.has_metadata:
-        yield Key("has metadata", port.id)
+    yield from (Key("annexes", f"{kind}/{port.id}") for kind in port.annexes)
 
 
 def _of_network(network: Network) -> Iterator[Key]:
@@ -184,7 +182,6 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     AddressEntry: ViewKind("address entry", "address", _of_entry),
     Backend: ViewKind("backend", "backend", _of_backend),
     BackendHealth: ViewKind("backend health", "backend-health", _of_health),
-    Metadata: ViewKind("metadata", "metadata"),
     # The agent's own state.
     Number: ViewKind("number", "number", _of_number, is_own=True),
     DirectHere: ViewKind("direct here", "direct", is_own=True),

@@ -30,7 +30,6 @@ _CoreKey = Literal[
     "host",
     "host services",
     "interface",
-    "metadata",
     "neighbour",
     "network",
     "number",
@@ -53,6 +52,7 @@ _CoreKey = Literal[
     "uplinks",
     "withheld",
     # Sets of things: see `indexes.py`.
+    "annexes",
     "asked networks",
     "backends",
     "backends of port",
@@ -62,7 +62,6 @@ _CoreKey = Literal[
     "filtered",
     "floating of network",
     "gateways to",
-    "has metadata",
     "healths",
     "holders",
     "interfaces",
@@ -225,15 +224,13 @@ class PeerStates(msgspec.Struct, frozen=True):
 class HostServices(msgspec.Struct, frozen=True, gc=False):
     """The switch's port to the host's own services (names, health checks), and their MAC.
 
-    `has_names`: whether the host answers DNS queries there, and endpoints receive that address. `metadata`:
-    the addresses at which endpoints ask for their metadata. `ofport` 0: the host has no agent, and no such
-    port; the switch hands queries to its controller.
+    `has_names`: whether the host answers DNS queries there, and endpoints receive that address. `ofport` 0:
+    the host has no agent, and no such port; the switch hands queries to its controller.
     """
 
     ofport: int
     mac: str
     has_names: bool = True
-    metadata: tuple[str, ...] = ()
 
 
 class Neighbour(msgspec.Struct, frozen=True, gc=False):
@@ -352,7 +349,7 @@ ViewRecord = msgspec.Struct
 class Change(msgspec.Struct, frozen=True, gc=False):
     """One record of one object: its new value, or None when it is gone.
 
-    `id` is a port's (Port, Attachment, Subscription, Claim, LearnedAddresses, Endpoint, Metadata), a host's
+    `id` is a port's (Port, Attachment, Subscription, Claim, LearnedAddresses, Endpoint, PortAnnex), a host's
     name, "" (Tunnels, CollectorPorts, Uplinks, PeerPorts, PeerStates, HostServices), or the id of any other
     object.
     """

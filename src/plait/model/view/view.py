@@ -65,7 +65,7 @@ class View:
 
     `leads` rises when the host may have to watch other prefixes of the store: a network or security group
     gets its first local port or loses its last one, and likewise for the targets of rules and published
-    ports; a port gets metadata or loses it; a port in one of a feature's `port_sets` changes.
+    ports; a port gets an annex or loses it; a port in one of a feature's `port_sets` changes.
     """
 
     def __init__(self, host: str) -> None:
@@ -172,13 +172,7 @@ class View:
                     dirty.add(Key("asks", ""))
                 case "filtered":
                     dirty.add(Key("is filtered", id))
-                case (
-                    "ports of network"
-                    | "ports of group"
-                    | "rules by address group"
-                    | "lead in"
-                    | "has metadata"
-                ):
+                case "ports of network" | "ports of group" | "rules by address group" | "lead in" | "annexes":
                     self.leads += 1
 
     def _apply_to_endpoint(self, change: Change, dirty: set[Key]) -> None:

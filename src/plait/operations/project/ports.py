@@ -7,6 +7,7 @@ from ipaddress import ip_address
 import click
 from msgspec import structs
 
+from plait import features
 from plait.diagnose.missing_address import missing_address
 from plait.fields.ports import NO_ADDRESS_CONFLICT, STATES, PortDetails, PortFields, PortRow, port_rows
 from plait.fields.table import NamedRow
@@ -16,13 +17,11 @@ from plait.intent.lookup import listing
 from plait.intent.lookup.uses import uses_of
 from plait.model.checks import Invalid
 from plait.model.entities import ATTACHED_DEVICE, Port, PortState
-from plait.model.metadata import Metadata, MetadataSettings
 from plait.model.view.autoconfiguration import replaced
 from plait.operations.lists import Listing, ListOf, Pages, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
-from plait.operations.operation import Context, Operations, agent_socket, names_of, wait_options
+from plait.operations.operation import Context, Operations, Work, agent_socket, names_of, wait_options
 from plait.operations.project.counters import counts_text, drops_text, port_counters
-from plait.operations.project.metadata import metadata_settings
 from plait.operations.results import Columns, Details, Result, detailed, named
 from plait.store.api import Reader
 
@@ -55,6 +54,12 @@ port = Operations("port", "Manage the network ports of containers and VMs.", "PO
 PORTS = Collection(port, Port, lambda intent: intent.ports, _rows, PortRow)
 
 
+def _feature_flags(work: Work) -> Work:
+    for add_flags in features.PORT_FLAGS:
+        work = add_flags(work)
+    return work
+
+
 @port.operation(
     "create",
     "plait port create web-1 --network web --host h1 --device veth1 --wait",
@@ -71,7 +76,7 @@ PORTS = Collection(port, Port, lambda intent: intent.ports, _rows, PortRow)
         help="Number of ports, named NAME-1 to NAME-N.",
     ),
 )
-@metadata_settings
+@_feature_flags
 @wait_options
 async def create(
     context: Context,
@@ -79,12 +84,11 @@ async def create(
     *,
     count: int | None,
     settings: Settings,
-    metadata: MetadataSettings,
     wait: bool,
     timeout_s: float,
 ) -> Result[PortRow | list[PortRow]]:
     """Create a port. With --count, either all ports are created or none."""
-    alike = PortSpec(metadata=Metadata(**metadata) if metadata else None, **settings)
+    alike = PortSpec(**settings)
     if count is not None:
         _check_count(alike)
     if alike.addresses == () and alike.subnets:

@@ -5,10 +5,10 @@ from tests.pinned.world import World
 from tests.unit.agent.scene import running
 from tests.unit.agent.stored_intent import Host
 
+from plait.features.metadata.model import Metadata
 from plait.intent.lookup.reading import read_of_host
 from plait.model.codec import encode
 from plait.model.entities import Entity, LiveHost
-from plait.model.metadata import Metadata
 from plait.model.routers import Router
 from plait.model.view.records import Change, Uplinks
 from plait.model.view.view import View

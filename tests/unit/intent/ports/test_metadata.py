@@ -3,11 +3,11 @@
 import pytest
 from tests.unit.intent.conftest import Refused
 
+from plait.features.metadata.model import MAX_USER_DATA_BYTES, Metadata
+from plait.features.metadata.records import METADATA
 from plait.intent import Intent, NotFound, PortSpec
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.metadata import MAX_USER_DATA_BYTES, Metadata
-from plait.store import keys
 from plait.store.memory import MemoryStore
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBx0 anna@laptop"
@@ -21,7 +21,7 @@ async def web(intent: Intent) -> None:
 
 
 async def stored(store: MemoryStore) -> dict[str, Metadata]:
-    found = (await store.snapshot(keys.METADATA)).items
+    found = (await store.snapshot(METADATA.prefix)).items
     return {key: decode(Metadata, item.value) for key, item in found.items()}
 
 
@@ -32,7 +32,7 @@ async def test_settings_are_changed_one_by_one(intent: Intent, store: MemoryStor
     await intent.metadata.set("vm", instance="i-1", tenant="t-1", ssh_keys=())
     wanted = Metadata(port=port.id, user_data=b"\x1f\x8b\x00", instance="i-1", tenant="t-1")
     assert await intent.metadata.get("vm") == wanted
-    assert await stored(store) == {keys.metadata(port.id): wanted}
+    assert await stored(store) == {METADATA.key(port.id): wanted}
     assert (await intent.ports.get("vm")).has_metadata
 
 
@@ -64,7 +64,7 @@ async def test_many_ports_with_the_largest_user_data_fit_into_commits(
     metadata = Metadata(user_data=b"\xff" * MAX_USER_DATA_BYTES, ssh_keys=(KEY,) * 32)
     specs = [PortSpec(network="web", name=f"vm{n}", host="h1", metadata=metadata) for n in range(60)]
     ports = await intent.ports.create_many(specs)
-    assert (await stored(store)).keys() == {keys.metadata(port.id) for port in ports}
+    assert (await stored(store)).keys() == {METADATA.key(port.id) for port in ports}
     await intent.ports.delete_all(ports)
     assert await stored(store) == {}
 

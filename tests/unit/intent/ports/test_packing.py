@@ -8,9 +8,9 @@ import pytest
 from tests.support.tiers import sized
 from tests.unit.intent.test_costs import Metered
 
+from plait.features.metadata.model import Metadata
 from plait.intent import Intent, PortSpec
 from plait.model.entities import AddressPair, DhcpOption
-from plait.model.metadata import Metadata
 from plait.store.api import MAX_COMMIT_OPS, Committed, Compare, Conflict, Write
 from plait.store.memory import MemoryStore
 

@@ -2,7 +2,7 @@
 
     question for the service's MAC   RESOLVE: answered, so that it needs no router
     request                          RESOLVE: the sender's address --> its alias --> out to the services
-    answer                           HOST: back, as for names (host_services.py)
+    answer                           HOST: back, as for names (`apps/host_services.py`)
 
 Requests come before groups and routers, so neither can cut a guest off. Ports without metadata have none of
 these flows.
@@ -14,6 +14,7 @@ from typing import Any
 
 from plait.apps.host_services import aliases, from_services, to_services
 from plait.apps.resolve import HOST_PRIORITY, REQUEST, SOLICITATION
+from plait.features.metadata.view import addresses
 from plait.flows.address_numbers import ipv4_number, ipv6_number, link_local_number, mac_number, prefix_match
 from plait.flows.alias import LINK_LOCAL, alias_v6
 from plait.flows.flow import Flow, flow
@@ -47,7 +48,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         return
     ofport, mac = endpoint.ofport, mac_number(services.mac)
     answer = instructions(apply(set_field("eth_dst", mac)), _TO_ANSWER)
-    for address in services.metadata:
+    for address in addresses(lens):
         if ":" in address:
             asked = match(in_port=ofport, **SOLICITATION, nd_target=ipv6_number(address))
         else:
@@ -57,7 +58,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     for own, alias in (*aliases(endpoint), *beside):
         onward = apply(to_services(services, alias))
         way = instructions(meter(meter_of_reader(ofport).id), onward, _TO_DELIVER)
-        for address in services.metadata:
+        for address in addresses(lens):
             if (":" in address) == (":" in own):
                 sent = {"in_port": ofport, **prefix_match(own, "src"), **prefix_match(address, "dst")}
                 yield flow(Table.RESOLVE, _REQUEST_PRIORITY, match(**sent, **_REQUEST), way)

@@ -8,13 +8,14 @@ import msgspec
 
 from plait.agent.engine import Engine
 from plait.apps.host_services import aliases
+from plait.features.metadata.documents import Guest, Interface
+from plait.features.metadata.model import Metadata
+from plait.features.metadata.view import METADATA_KEY
 from plait.flows.alias import port_of
 from plait.model.entities import Port
-from plait.model.metadata import Metadata
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key
 from plait.protocols.lease import default_router
-from plait.protocols.metadata import Guest, Interface
 from plait.protocols.subnets import with_resolvers
 
 ARRIVES_WITHIN_S = 5.0
@@ -86,7 +87,7 @@ class Guests:
                 yield port
 
     def _on_dirty(self, dirty: Iterable[Key]) -> None:
-        if any(key.kind == "metadata" for key in dirty):
+        if any(key.kind == METADATA_KEY for key in dirty):
             self._arrival.set()
             self._arrival = asyncio.Event()
 

@@ -6,8 +6,8 @@ import random
 import msgspec
 import pytest
 
+from plait.features.metadata.documents import EC2_VERSIONS, OPENSTACK_VERSIONS, Guest, Interface, find
 from plait.model.entities import Ipv6Mode, Subnet
-from plait.protocols.metadata import EC2_VERSIONS, OPENSTACK_VERSIONS, Guest, Interface, find
 
 DHCP = Subnet(id="s1", name="s1", network="n", prefix="10.0.0.0/24", gateway="10.0.0.1")
 STATIC = Subnet(id="s2", name="s2", network="n", prefix="10.2.0.0/16", dhcp=False, dns=("10.2.0.53",))

@@ -8,20 +8,25 @@ its own connections.
 import asyncio
 import errno
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Protocol, TypeVar
 
 import structlog
 
 from plait.agent.faults import Faults
-from plait.agent.metadata.guests import Guests
-from plait.agent.metadata.nova import Instance, Nova
 from plait.agent.part import Part
-from plait.apps.metadata import HTTP_PORT
+from plait.agent.wiring.driver import Driver
+from plait.features.metadata.documents import find
+from plait.features.metadata.flows import HTTP_PORT
+from plait.features.metadata.guests import Guests
+from plait.features.metadata.nova import Instance, Nova
+from plait.features.metadata.options import MetadataOptions
+from plait.features.metadata.view import MetadataAddresses
 from plait.flows.alias import port_of
+from plait.model.view.records import Change
 from plait.net.http_server import TEXT, HttpLimits, HttpRequest, HttpResponse, HttpServer
-from plait.protocols.metadata import find
 from plait.retry import Retry
 
 log = structlog.get_logger("plait.metadata")
@@ -108,6 +113,17 @@ class MetadataServer(Part):
         if document is None:
             return HttpResponse(404, b"there is no such document")
         return HttpResponse(200, document, "application/json" if request.path.endswith(".json") else TEXT)
+
+
+def parts(driver: Driver) -> Iterator[Part]:
+    """Yield the server, if the host has a namespace for its own services."""
+    engine, options, place = driver.engine, driver.config.of(MetadataOptions), driver.machine.services
+    if place is None:
+        return
+    engine.change([Change(MetadataAddresses, "", MetadataAddresses(options.metadata_addresses))])
+    url, secret = options.metadata_proxy, options.metadata_proxy_secret or ""
+    nova = None if url is None else Nova(url, secret, partial(engine.components.set, "metadata"))
+    yield MetadataServer(Guests(engine), place, nova, faults=engine.faults)
 
 
 def _open(port: int) -> list[socket.socket]:

@@ -4,12 +4,12 @@ from dataclasses import dataclass
 from typing import Annotated
 from urllib.parse import urlsplit
 
-from plait.agent.options.option import ConfigError, Option
+from plait.agent.options.option import ConfigError, FeatureOptions, Option
 from plait.model import checks
 
 
 @dataclass(frozen=True, kw_only=True)
-class MetadataOptions:
+class MetadataOptions(FeatureOptions):
     """Options for the metadata service."""
 
     metadata_addresses: Annotated[
@@ -37,8 +37,7 @@ class MetadataOptions:
         ),
     ] = None
 
-    def check_metadata(self) -> None:
-        """Raises ConfigError."""
+    def check(self) -> None:
         for address in self.metadata_addresses:
             try:
                 asked = checks.ip(address)
@@ -53,6 +52,9 @@ class MetadataOptions:
                 f"option metadata_proxy = {self.metadata_proxy!r} is not a server's URL: write it like "
                 "http://nova:8775"
             )
+
+
+OPTIONS = MetadataOptions
 
 
 def _is_url_of_server(url: str) -> bool:

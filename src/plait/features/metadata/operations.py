@@ -1,21 +1,25 @@
-"""`plait metadata`, and the options for a guest's metadata, which `plait port create` has, too."""
+"""`plait metadata` with its REST resources, and the options that `plait port create` shares with it."""
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import wraps
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from plait.api.resource import ApiExtension, P, Resource
+from plait.features.metadata.model import MAX_USER_DATA_BYTES, Metadata, MetadataSettings, ssh_key
 from plait.fields.table import NamedRow
 from plait.input_file import read_text
 from plait.intent import Intent
-from plait.model.metadata import MAX_USER_DATA_BYTES, Metadata, MetadataSettings, ssh_key
 from plait.operations.files import File, FileContent
-from plait.operations.objects import replaces_lists
+from plait.operations.objects import Settings, replaces_lists
 from plait.operations.operation import Context, Operations, Work, names_of
 from plait.operations.results import Result, detailed, named
+
+if TYPE_CHECKING:
+    from plait.api.access.edits import Edit
 
 
 class MetadataRow(NamedRow):
@@ -67,7 +71,7 @@ class SshKeys(FileContent):
         return keys
 
 
-def metadata_settings(work: Work) -> Work:
+def _metadata_flags(work: Work) -> Work:
     """Options that `work` gets as `metadata`: the settings that were given."""
 
     @wraps(work)
@@ -98,6 +102,19 @@ def metadata_settings(work: Work) -> Work:
     return collect
 
 
+def port_flags(work: Work) -> Work:
+    """Add these options to `plait port create`."""
+
+    @wraps(work)
+    async def create(
+        context: Context, *, settings: Settings, metadata: MetadataSettings, **others: Any
+    ) -> Result[Any]:
+        given = {Metadata.kind: Metadata(**metadata)} if metadata else {}
+        return await work(context, settings={**settings, **given}, **others)
+
+    return _metadata_flags(create)
+
+
 metadata = Operations(
     "metadata",
     "Manage the metadata that guests read at boot, such as user data and SSH keys for cloud-init.",
@@ -113,7 +130,7 @@ async def _lists(intent: Intent, ref: str) -> MetadataRow:
 @replaces_lists(_lists)
 @metadata.operation("set", "plait metadata set vm-1 --user-data cloud-init.yaml")
 @_port_argument
-@metadata_settings
+@_metadata_flags
 @click.option(
     "--instance",
     metavar="ID",
@@ -175,3 +192,20 @@ def _row(port: str, found: Metadata) -> MetadataRow:
         "instance": found.instance,
         "tenant": found.tenant,
     }
+
+
+def _privileges(edit: "Edit") -> Iterator[str]:
+    if isinstance(edit.thing, Metadata) and edit.sets("instance", "tenant"):
+        yield "set an OpenStack instance id"
+
+
+_PATH = P + "/ports/{port}/metadata"
+API = ApiExtension(
+    [
+        Resource("GET", _PATH, metadata["show"], without=("user_data",)),
+        Resource("PATCH", _PATH, metadata["set"]),
+        Resource("DELETE", _PATH, metadata["unset"]),
+    ],
+    "who",
+    _privileges,
+)

@@ -9,13 +9,13 @@ from typing import Unpack
 
 import msgspec
 
+from plait.features.metadata.model import Metadata, MetadataSettings
+from plait.features.metadata.records import METADATA
 from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
 from plait.intent.errors import NotFound
 from plait.intent.lookup import names
 from plait.model.codec import decode, encode
 from plait.model.entities import Port
-from plait.model.metadata import Metadata, MetadataSettings
-from plait.store import keys
 from plait.store.api import ABSENT, Delete, KeyAt, Put, Revision, Store
 
 
@@ -43,7 +43,7 @@ class GuestMetadata:
             after = msgspec.structs.replace(before or Metadata(port=port.id), **settings)
             marked = msgspec.structs.replace(port, has_metadata=True)
             compares, writes = updated(port, marked, revision)
-            record = keys.metadata(port.id)
+            record = METADATA.key(port.id)
             return Plan(after, (*compares, KeyAt(record, at)), (*writes, Put(record, encode(after))))
 
         return await carry_out(self.store, make, f"metadata of port {ref!r}")
@@ -55,12 +55,12 @@ class GuestMetadata:
             port, revision = await names.resolve(self.store, Port, self.project, ref)
             after = msgspec.structs.replace(port, has_metadata=False)
             compares, writes = updated(port, after, revision)
-            return Plan(after, tuple(compares), (*writes, Delete(keys.metadata(port.id))))
+            return Plan(after, tuple(compares), (*writes, Delete(METADATA.key(port.id))))
 
         return await carry_out(self.store, make, f"metadata of port {ref!r}")
 
     async def _read(self, port: Port) -> tuple[Metadata | None, Revision]:
         """Return a port's metadata and its record's revision."""
-        key = keys.metadata(port.id)
+        key = METADATA.key(port.id)
         item = (await self.store.get([key])).items.get(key)
         return (None, ABSENT) if item is None else (decode(Metadata, item.value), item.revision)

@@ -1,10 +1,13 @@
 """Metadata of a guest: what a virtual machine or container asks its host about itself when it boots."""
 
+import hashlib
 import re
-from typing import ClassVar, TypedDict
+from typing import ClassVar, Self, TypedDict
+
+from msgspec.structs import replace
 
 from plait.model.checks import Invalid
-from plait.model.entities import Entity
+from plait.model.entities import PortAnnex
 
 MAX_USER_DATA_BYTES = 64 << 10
 """The limit of Nova, which is higher than that of EC2."""
@@ -15,7 +18,7 @@ _SSH_KEY = re.compile(r"(?:ssh|ecdsa|sk)-[\w@.-]+ [A-Za-z0-9+/]+={0,2}(?: .*)?",
 _FOREIGN_ID = re.compile(r"[\w.:-]{1,255}", re.ASCII)
 
 
-class Metadata(Entity, frozen=True, kw_only=True, gc=False):
+class Metadata(PortAnnex, frozen=True, kw_only=True, gc=False):
     """Metadata of the guest at a port, which the port's host serves by HTTP.
 
     `user_data` is for the guest's first boot, such as cloud-init's `#cloud-config`. `ssh_keys`: the public
@@ -25,7 +28,6 @@ class Metadata(Entity, frozen=True, kw_only=True, gc=False):
 
     kind: ClassVar[str] = "metadata"
 
-    port: str = ""
     user_data: bytes = b""
     ssh_keys: tuple[str, ...] = ()
     instance: str | None = None
@@ -48,9 +50,8 @@ class Metadata(Entity, frozen=True, kw_only=True, gc=False):
                 way_out = "use 1 to 255 letters, digits, '.', ':', '_' or '-'"
                 raise Invalid(f"{what} {value!r} is not valid: {way_out}")
 
-    @property
-    def id(self) -> str:
-        return self.port
+    def digested(self) -> Self:
+        return replace(self, user_data=hashlib.sha256(self.user_data).digest())
 
 
 class MetadataSettings(TypedDict, total=False):
