@@ -20,6 +20,7 @@ import datetime
 import hashlib
 import ipaddress
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from cryptography import x509
@@ -74,6 +75,21 @@ def new_authority(now: float) -> Identity:
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_usage(signs=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(private.public_key()), critical=False)
+        .sign(private, hashes.SHA256())
+    )
+    return Identity(certificate.public_bytes(_PEM), key)
+
+
+def self_signed(name: str, hosts: Sequence[str], *, now: float, days: int) -> Identity:
+    """Return a server's certificate for DNS names and addresses, which clients trust without a CA."""
+    key = new_key()
+    private = _private(key)
+    # The clocks of clients may be far behind.
+    certificate = (
+        _begin(name, private.public_key(), now - DAY_S + TOLERANCE_S, days + 1, issuer=name)
+        .add_extension(x509.SubjectAlternativeName(map(_alternative_name, hosts)), critical=False)
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
         .sign(private, hashes.SHA256())
     )
     return Identity(certificate.public_bytes(_PEM), key)
@@ -158,8 +174,14 @@ def expires_at(certificate: bytes) -> float:
 
 def addresses(certificate: bytes) -> list[str]:
     """Return the addresses that a server's certificate is for, in the order in which they were given."""
-    names = _certificate(certificate).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    return [str(address) for address in names.get_values_for_type(x509.IPAddress)]
+    return [str(address) for address in _alternative_names(certificate).get_values_for_type(x509.IPAddress)]
+
+
+def is_for(certificate: bytes, host: str) -> bool:
+    """Whether a certificate is for a server with this DNS name or address."""
+    with suppress(x509.ExtensionNotFound):
+        return _alternative_name(host) in _alternative_names(certificate)
+    return False
 
 
 def is_signed_by(certificate: bytes, authority: bytes) -> bool:
@@ -198,17 +220,30 @@ def base32(data: bytes) -> str:
     return base64.b32encode(data).decode().rstrip("=").lower()
 
 
-def _begin(name: str, key: ec.EllipticCurvePublicKey, now: float, days: int) -> x509.CertificateBuilder:
+def _begin(
+    name: str, key: ec.EllipticCurvePublicKey, now: float, days: int, *, issuer: str = AUTHORITY
+) -> x509.CertificateBuilder:
     begins = datetime.datetime.fromtimestamp(now - TOLERANCE_S, datetime.UTC)
     return (
         x509.CertificateBuilder()
         .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]))
-        .issuer_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, AUTHORITY)]))
+        .issuer_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, issuer)]))
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(begins)
         .not_valid_after(begins + datetime.timedelta(days=days))
     )
+
+
+def _alternative_name(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(host))
+    except ValueError:
+        return x509.DNSName(host.encode("idna").decode())
+
+
+def _alternative_names(certificate: bytes) -> x509.SubjectAlternativeName:
+    return _certificate(certificate).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
 
 
 def _usage(*, signs: bool) -> x509.KeyUsage:
