@@ -6,8 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from plait.compose.merging import OVERRIDE
-from plait.compose.project import Network, Project
+from plait.compose.project import OVERRIDE, Network, Project
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.host_address import RESOLVERS, any_resolver

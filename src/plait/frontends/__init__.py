@@ -2,7 +2,7 @@
 
     attachments     endpoints of this host, plugged into networks and removed: all other frontends use it
     plugging        the same for any program, by the agent's socket
-    joining         the host itself in networks, so that its own programs reach the endpoints there
+    host_networks   the host itself in networks, so that its own programs reach the endpoints there
     cni/            podman, containerd, Kubernetes
     docker/         Docker
     connectivity/   endpoints and checks of `plait connectivity-test`

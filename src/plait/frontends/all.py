@@ -5,20 +5,25 @@ from plait.agent.part import Part
 from plait.frontends.attachments import Attachments
 from plait.frontends.cni.calls import Cni
 from plait.frontends.connectivity.participant import Participant
-from plait.frontends.engines.settling import Settling
+from plait.frontends.engines.settling import ServiceReconciler
 from plait.frontends.host_networks import HostNetworks
 from plait.frontends.netavark.calls import Netavark
-from plait.frontends.plugging import Plugging
+from plait.frontends.plugging import PlugCalls
 
 
 def frontends(site: Site) -> list[Part]:
     """Return the frontends of one host; they share its attachments."""
     site.intent().load()
     attachments = Attachments(site)
-    parts = [attachments, HostNetworks(site, attachments), Participant(site, attachments), Settling(site)]
+    parts = [
+        attachments,
+        HostNetworks(site, attachments),
+        Participant(site, attachments),
+        ServiceReconciler(site),
+    ]
     if site.config.docker:
         # Imported here, because most hosts don't use Docker.
-        from plait.frontends.docker.frontend import Docker
+        from plait.frontends.docker.plugin import Docker
 
         parts.append(Docker(site, attachments))
-    return [*parts, Plugging(attachments), Cni(attachments, site), Netavark(attachments, site)]
+    return [*parts, PlugCalls(attachments), Cni(attachments, site), Netavark(attachments, site)]

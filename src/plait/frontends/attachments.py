@@ -25,7 +25,6 @@ import structlog
 from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.endpoint_config import InterfaceConfig, interface_config, refuse_small_mtu
-from plait.frontends.former_addresses import FormerAddresses
 from plait.frontends.publishing import leads_out, publish
 from plait.intent import IntentError, NotUp, PortSpec
 from plait.intent.external.publishing import PortNumber
@@ -41,6 +40,9 @@ from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreError
 
+REMEMBERED = 4096
+"""The number of removed ports whose addresses are remembered."""
+
 log = structlog.get_logger("plait.attachments")
 
 UP_WITHIN_S = 20.0
@@ -55,6 +57,40 @@ TROUBLE = (IntentError, Invalid, StoreError, OSError)
 _SEE_STATUS = "'plait status' shows what is missing"
 _MEETS_WITHIN_S = 2.0
 _LET_GO_WITHIN_S = 1.0
+
+
+class FormerAddresses:
+    """Removed ports by device, the oldest first: a restarted container gets its addresses again.
+
+    They are a preference, not a claim: another port may take them, and an agent that restarts forgets them.
+    """
+
+    def __init__(self) -> None:
+        self._removed: dict[str, Port] = {}
+
+    def remember(self, device: str, port: Port) -> None:
+        """Note that the port of a device was removed."""
+        self._removed.pop(device, None)
+        self._removed[device] = port
+        if len(self._removed) > REMEMBERED:
+            del self._removed[next(iter(self._removed))]
+
+    def take(self, device: str) -> tuple[str, ...]:
+        """Return the former addresses of a device, and forget them."""
+        port = self._removed.pop(device, None)
+        return () if port is None else port.ips
+
+    def devices_by_name(self, network: str) -> dict[str, str]:
+        """Return the last device of each container in a network, in the order of their removal.
+
+        A container's name is its port's first alias: the port's own name has to be unique in the project.
+        """
+        found: dict[str, str] = {}
+        for device, port in self._removed.items():
+            if port.network == network and port.aliases:
+                found.pop(port.aliases[0], None)
+                found[port.aliases[0]] = device
+        return found
 
 
 class Veth(msgspec.Struct, frozen=True, kw_only=True):

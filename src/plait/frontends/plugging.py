@@ -1,7 +1,7 @@
 """`plug` and `unplug` on the agent's socket: endpoints for programs without a container engine."""
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -12,8 +12,10 @@ from plait.intent import PortSpec
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT
 
+R = TypeVar("R")
 
-class _Named(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+
+class UnplugRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     name: str
     project: str = DEFAULT_PROJECT
 
@@ -22,7 +24,7 @@ class _Named(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return f"port/{self.project}/{self.name}"
 
 
-class Plug(_Named, kw_only=True):
+class PlugRequest(UnplugRequest, kw_only=True):
     """An endpoint is to be plugged in: a container's `namespace` (name or path), or a new `tap`."""
 
     network: str
@@ -55,7 +57,7 @@ class Plug(_Named, kw_only=True):
         return AttachmentSpec(port=port, project=self.project, link=link)
 
 
-class Plugging(Part):
+class PlugCalls(Part):
     """The calls; see docs/how-to/virtual-machines.md."""
 
     def __init__(self, attachments: Attachments) -> None:
@@ -66,21 +68,25 @@ class Plugging(Part):
 
     async def plug(self, request: dict[str, Any]) -> dict[str, Any]:
         """Answers when packets flow, with what the endpoint's end has."""
+        wanted = read_call("plug", request, PlugRequest)
         try:
-            wanted = msgspec.convert(request, Plug, strict=True)
             return described(await self._attachments.attach(wanted.key, wanted.spec))
-        except msgspec.ValidationError as error:
-            raise NotNow(f"plug can't be read: {error}") from None
         except REFUSALS as error:
             raise NotNow(str(error)) from None
 
     async def unplug(self, request: dict[str, Any]) -> dict[str, Any]:
         """Answers when nothing is left; a missing endpoint is no error."""
-        try:
-            wanted = msgspec.convert(request, _Named, strict=True)
-            return {"was_plugged": await self._attachments.detach(wanted.key)}
-        except msgspec.ValidationError as error:
-            raise NotNow(f"unplug can't be read: {error}") from None
+        return {
+            "was_plugged": await self._attachments.detach(read_call("unplug", request, UnplugRequest).key)
+        }
+
+
+def read_call(name: str, request: dict[str, Any], kind: type[R]) -> R:
+    """Return a call on the agent's socket as that type. Raises NotNow."""
+    try:
+        return msgspec.convert(request, kind)
+    except msgspec.ValidationError as error:
+        raise NotNow(f"{name} can't be read: {error}") from None
 
 
 def described(attached: Attached) -> dict[str, Any]:

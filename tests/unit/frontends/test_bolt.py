@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from plait.frontends.engines.bolt import Damaged, _fnv, read
+from plait.frontends.engines.bolt import CorruptDatabase, _fnv, read
 
 EMPTY_PAGE = 2
 
@@ -113,11 +113,11 @@ def test_a_damaged_file_is_refused_or_read_and_never_hangs(seed: int) -> None:
         for damaged in (bytes(file), cut):
             try:
                 read(damaged, b"ctr", id, b"config")
-            except Damaged:
+            except CorruptDatabase:
                 continue
 
 
 def test_no_database_is_refused() -> None:
     for file in (b"", b"#!/bin/sh\n", bytes(3 * mmap.PAGESIZE)):
-        with pytest.raises(Damaged):
+        with pytest.raises(CorruptDatabase):
             read(file, b"ctr")

@@ -12,9 +12,8 @@ import pytest
 
 from plait.agent.api.calls import listening
 from plait.frontends.attachments import Attached, Veth
-from plait.frontends.cni.errors import CniError
-from plait.frontends.cni.request import VERSIONS, Request, read, spec_of
-from plait.frontends.cni.result import added
+from plait.frontends.cni.calls import added
+from plait.frontends.cni.request import VERSIONS, CniError, CniRequest, read, spec_of
 from plait.frontends.endpoint_config import Dns, InterfaceConfig
 from plait.model.entities import Port
 from plait.model.qos import Qos
@@ -25,7 +24,7 @@ MAC = "02:00:00:00:00:05"
 MAPPING = {"hostPort": 8080, "containerPort": 80}
 
 
-def asked(command: str = "ADD", environment: dict[str, str] | None = None, **config: Any) -> Request:
+def asked(command: str = "ADD", environment: dict[str, str] | None = None, **config: Any) -> CniRequest:
     called = {
         "CNI_COMMAND": command,
         "CNI_CONTAINERID": "4f3a",

@@ -12,7 +12,7 @@ from plait.agent.engine import Engine
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.frontends.attachments import Attachments
-from plait.frontends.docker.frontend import Docker
+from plait.frontends.docker.plugin import Docker
 from plait.frontends.http import HttpError
 from plait.store.memory import MemoryStore
 

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from plait.frontends.docker import pools
-from plait.frontends.engines import prefixes
+from plait.frontends.engines.provisioning import choose_prefix
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.net.links import Reached
@@ -28,7 +28,7 @@ def test_a_chosen_prefix_is_another_one_every_time(version: int, length: int) ->
     chance = random.Random(1)
     taken: set[str] = set()
     for _ in range(200):
-        prefix = prefixes.choose(version, taken, [], chance)
+        prefix = choose_prefix(version, taken, [], chance)
         assert prefix not in taken
         assert (checks.prefix(prefix).version, checks.prefix(prefix).prefixlen) == (version, length)
         assert checks.prefix(prefix).is_private
@@ -51,13 +51,13 @@ VPN = [Reached(prefix, "tun0", is_on_link=False) for prefix in ("0.0.0.0/1", "12
     ],
 )
 def test_a_prefix_is_chosen_outside_of_what_the_host_reaches(reached: list[Reached], expected: str) -> None:
-    prefix = prefixes.choose(4, set(), reached, random.Random(1))
+    prefix = choose_prefix(4, set(), reached, random.Random(1))
     assert checks.prefix(prefix).subnet_of(checks.prefix(expected))
 
 
 def test_the_last_free_prefix_is_found_and_then_the_refusal_names_the_host_s_ways() -> None:
     reached = [LAN, Reached("172.16.0.0/12", "eth1", is_on_link=True)]
     taken = {f"192.168.{number}.0/24" for number in range(128, 255)}
-    assert prefixes.choose(4, taken, reached, random.Random(1)) == "192.168.255.0/24"
+    assert choose_prefix(4, taken, reached, random.Random(1)) == "192.168.255.0/24"
     with pytest.raises(Invalid, match=r"172\.16\.0\.0/12 by eth1: choose one with --subnet"):
-        prefixes.choose(4, taken | {"192.168.255.0/24"}, reached, random.Random(1))
+        choose_prefix(4, taken | {"192.168.255.0/24"}, reached, random.Random(1))

@@ -6,14 +6,14 @@ import msgspec
 import pytest
 
 from plait.frontends.attachments import Veth
-from plait.frontends.netavark.request import Container, PodmanNetwork, numbers_of, refuse_unfit, spec_of
+from plait.frontends.netavark.request import PodmanContainer, PodmanNetwork, numbers_of, refuse_unfit, spec_of
 from plait.model.checks import Invalid
 from plait.model.policy import Protocol
 
 NETWORK = {"name": "web", "id": "7acc", "driver": "plait", "options": None, "routes": None}
 
 
-def asked(network: dict[str, Any] | None = None, **options: Any) -> Container:
+def asked(network: dict[str, Any] | None = None, **options: Any) -> PodmanContainer:
     """A container as netavark hands it over, with fields that are of no use here."""
     given = {
         "container_id": "4f3a",
@@ -22,7 +22,7 @@ def asked(network: dict[str, Any] | None = None, **options: Any) -> Container:
         "network": NETWORK | (network or {}),
         "network_options": {"interface_name": "eth0", "aliases": None, "static_ips": None, **options},
     }
-    return msgspec.convert(given, Container)
+    return msgspec.convert(given, PodmanContainer)
 
 
 def test_a_containers_options_become_an_attachment() -> None:

@@ -13,8 +13,8 @@ from plait.agent.part import Part
 from plait.controller.docker.channel import Channel
 from plait.controller.switchboard import Line
 from plait.frontends.attachments import Attachments
-from plait.frontends.docker.frontend import Docker
-from plait.frontends.engines.settling import Settling
+from plait.frontends.docker.plugin import Docker
+from plait.frontends.engines.settling import ServiceReconciler
 from plait.net.host_links import HostLinks
 from plait.net.links import Reached
 
@@ -68,7 +68,7 @@ class FarDocker(Part):
         self._line = line
         self._attachments = Attachments(site)
         self._docker = Docker(site, self._attachments)
-        self._settling = Settling(site)
+        self._settling = ServiceReconciler(site)
 
     async def run(self) -> None:
         """Run for ever."""

@@ -14,7 +14,7 @@ import structlog
 
 from plait.controller.docker.channel import PROTOCOL, Channel
 from plait.controller.docker.host_side import HostSide
-from plait.frontends.docker import replies
+from plait.frontends.docker import protocol
 from plait.frontends.docker.protocol import MEDIA_TYPE
 from plait.frontends.http import serving
 from plait.net.http_server import HttpResponse
@@ -45,8 +45,8 @@ class Relay:
 
     async def answer(self, path: str, body: bytes) -> HttpResponse:
         """Return the reply to one of Docker's calls. A call is repeated after a takeover, as Docker may."""
-        if path in replies.FIXED:
-            return replies.encoded(replies.FIXED[path])
+        if path in protocol.FIXED:
+            return protocol.encoded(protocol.FIXED[path])
         due_at = asyncio.get_running_loop().time() + self._patience_s
         with suppress(TimeoutError):
             while True:
@@ -59,7 +59,7 @@ class Relay:
                         )
                     except OSError:
                         self._lose(driving)
-        return replies.encoded(replies.refusal(path, _NOBODY))
+        return protocol.encoded(protocol.refusal(path, _NOBODY))
 
     async def run(self) -> None:
         """Run for ever: keep one connection to each of the switch's managers."""
@@ -135,7 +135,7 @@ def _pool_in(replica: Replica) -> set[tuple[str, TlsFiles]]:
 async def run(*, ovsdb: str, plugins: Path, engine: Path) -> None:
     """Run until SIGTERM or SIGINT. Raises SocketUnusable."""
     relay = Relay(ovsdb, engine)
-    async with serving(plugins / replies.SOCKET, relay.answer):
+    async with serving(plugins / protocol.SOCKET, relay.answer):
         Notifier().ready()
         calling = asyncio.create_task(relay.run())
         for number in (signal.SIGTERM, signal.SIGINT):

@@ -3,8 +3,7 @@
     runtime --environment, JSON--> plait-cni --as it is--> the agent's socket: calls.py
                                                               request.py: what is asked for
                                                               attachments: done
-                                                              result.py: in the version of the request
 
-The executable thinks nothing, since it starts with every container. Here, request.py and result.py are pure.
+The executable thinks nothing, since it starts with every container. request.py is pure.
 Source: https://github.com/containernetworking/cni/blob/spec-v1.1.0/SPEC.md, and CONVENTIONS.md beside it.
 """

@@ -1,29 +1,39 @@
 """The `cni` call of the agent's socket, which is all that the executable `plait-cni` knows."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import msgspec
 
-from plait.agent.api.calls import Handler, NotNow
+from plait.agent.api.calls import Handler
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.frontends.attachments import REFUSALS, Attachments, AttachmentSpec
-from plait.frontends.cni import result
-from plait.frontends.cni.errors import CniError, Code
-from plait.frontends.cni.request import VERSIONS, Config, Request, prefix, read, spec_of
+from plait.frontends.attachments import REFUSALS, Attached, Attachments, AttachmentSpec
+from plait.frontends.cni.request import (
+    VERSIONS,
+    CniError,
+    CniRequest,
+    ErrorCode,
+    NetworkConfig,
+    prefix,
+    read,
+    spec_of,
+)
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.podman import PodmanLabels
 from plait.frontends.engines.serving import attach
+from plait.frontends.plugging import read_call
 from plait.frontends.publishing import outside_of
 from plait.intent import IntentError, NotUp
 from plait.intent.errors import Stale
 from plait.net import links
 from plait.store.api import StoreError
 
+Document = dict[str, Any]
 
-class Call(msgspec.Struct, frozen=True):
+
+class CniCall(msgspec.Struct, frozen=True):
     """Input of the executable, unparsed: its environment's `CNI_...` and its standard input."""
 
     environment: dict[str, str]
@@ -41,24 +51,21 @@ class Cni(Part):
     def handlers(self) -> Mapping[str, Handler]:
         return {"cni": self.answer}
 
-    async def answer(self, asked: dict[str, Any]) -> tuple[int, result.Document | None]:
-        try:
-            call = msgspec.convert(asked, Call)
-        except msgspec.ValidationError as error:
-            raise NotNow(f"cni can't be read: {error}") from None
+    async def answer(self, asked: dict[str, Any]) -> tuple[int, Document | None]:
+        call = read_call("cni", asked, CniCall)
         version = VERSIONS[-1]
         try:
             request = read(call.environment, call.config)
             version = request.config.cni_version
             return 0, await self._carry_out(request)
         except CniError as error:
-            return 1, result.failed(error, version)
+            return 1, failed(error, version)
         except (StoreError, NotUp, Stale) as error:
-            return 1, result.failed(CniError(Code.TRY_AGAIN, str(error)), version)
+            return 1, failed(CniError(ErrorCode.TRY_AGAIN, str(error)), version)
         except REFUSALS as error:
-            return 1, result.failed(CniError(Code.REFUSED, str(error)), version)
+            return 1, failed(CniError(ErrorCode.REFUSED, str(error)), version)
 
-    async def _carry_out(self, request: Request) -> result.Document | None:
+    async def _carry_out(self, request: CniRequest) -> Document | None:
         match request.command:
             case "ADD":
                 wanted = await self._with_external(spec_of(request))
@@ -66,7 +73,7 @@ class Cni(Part):
                 if request.is_podmans:
                     # Other runtimes have no labels, or pass them on as they are configured to.
                     settings = await self._labels.read(request.container, request.namespace)
-                return result.added(
+                return added(
                     request, await attach(self._site, self._attachments, request.key, wanted, settings)
                 )
             case "DEL":
@@ -82,7 +89,7 @@ class Cni(Part):
             case "STATUS":
                 await self._check_ready(request.config)
             case "VERSION":
-                return result.versions(request)
+                return versions(request)
         return None
 
     async def _with_external(self, wanted: AttachmentSpec) -> AttachmentSpec:
@@ -94,32 +101,77 @@ class Cni(Part):
             external = await outside_of(self._site, wanted.project, network.id)
         except IntentError:
             raise CniError(
-                Code.WRONG_CONFIG,
+                ErrorCode.WRONG_CONFIG,
                 f"port {wanted.published[0].number} can't be published: run 'plait host-uplink enable "
                 f"{network.name}', name an external network as 'external' in the configuration or, if "
                 "another network publishes the container's ports, leave out the capability 'portMappings'",
             ) from None
         return msgspec.structs.replace(wanted, external=external)
 
-    async def _check_ready(self, config: Config) -> None:
+    async def _check_ready(self, config: NetworkConfig) -> None:
         """Raises CniError if an ADD with this configuration would be refused."""
         if awaited := self._site.engine.gate.awaited:
             reason = f"the agent is starting, and waits for {', '.join(sorted(awaited))}"
-            raise CniError(Code.NOT_AVAILABLE, reason)
+            raise CniError(ErrorCode.NOT_AVAILABLE, reason)
         try:
             intent = self._site.intent(config.project)
             await intent.networks.get(config.network or config.name)
             for group in config.groups:
                 await intent.groups.get(group)
         except (IntentError, StoreError) as error:
-            raise CniError(Code.NOT_AVAILABLE, str(error)) from None
+            raise CniError(ErrorCode.NOT_AVAILABLE, str(error)) from None
 
-    async def _check(self, request: Request) -> None:
+    async def _check(self, request: CniRequest) -> None:
         """Raises CniError if the container lacks something that its ADD gave it."""
         attached = await self._attachments.get(request.key)
         if attached is None:
-            raise CniError(Code.UNKNOWN_CONTAINER, f"{request.key} is not plugged in: add it again")
+            raise CniError(ErrorCode.UNKNOWN_CONTAINER, f"{request.key} is not plugged in: add it again")
         has = links.addresses(request.interface, namespace=request.namespace)
         if missing := [each for each in attached.config.end.addresses if each not in has]:
             reason = f"interface {request.interface!r} in {request.namespace} has lost {missing[0]}"
-            raise CniError(Code.NOT_AS_IT_WAS, f"{reason}: add the container again")
+            raise CniError(ErrorCode.NOT_AS_IT_WAS, f"{reason}: add the container again")
+
+
+def added(request: CniRequest, attached: Attached) -> Document:
+    """Return the result of an ADD: first the results of earlier plugins (`prevResult`), then ours.
+
+    Up to version 0.4.0 every address has its IP version; since 1.1.0 interfaces have their MTU.
+    """
+    version, end, gateways = request.config.cni_version, attached.config.end, attached.config.gateways
+    before = request.config.prev_result or {}
+    interfaces = list(before.get("interfaces") or ())
+    inside: Document = {"name": request.interface, "mac": end.mac, "sandbox": request.namespace}
+    if version == VERSIONS[-1] and end.mtu_bytes is not None:
+        inside["mtu"] = end.mtu_bytes
+    ips = [
+        {"address": address, "interface": len(interfaces) + 1, **_of_family(address, gateways)}
+        for address in end.addresses
+    ]
+    if version.startswith("0."):
+        ips = [{"version": "6" if ":" in ip["address"] else "4", **ip} for ip in ips]
+    dns, own = before.get("dns") or {}, attached.config.dns
+    ours = {"nameservers": list(own.servers), "domain": own.domain, "search": list(own.search)}
+    return {
+        "cniVersion": version,
+        "interfaces": [*interfaces, {"name": attached.device}, inside],
+        "ips": [*(before.get("ips") or ()), *ips],
+        "routes": [
+            *(before.get("routes") or ()),
+            *({"dst": route.destination, "gw": route.gateway} for route in end.routes),
+        ],
+        "dns": dns or {name: value for name, value in ours.items() if value},
+    }
+
+
+def _of_family(address: str, gateways: Iterable[str]) -> Document:
+    return next(({"gateway": each} for each in gateways if (":" in each) == (":" in address)), {})
+
+
+def versions(request: CniRequest) -> Document:
+    """The result of VERSION."""
+    return {"cniVersion": request.config.cni_version, "supportedVersions": VERSIONS}
+
+
+def failed(error: CniError, version: str) -> Document:
+    """Return the error as a CNI document."""
+    return {"cniVersion": version, "code": int(error.code), "msg": str(error)}

@@ -3,13 +3,13 @@
 import hashlib
 import re
 from collections.abc import Mapping
+from enum import IntEnum
 from typing import Any, Literal
 
 import msgspec
 
 from plait.frontends.attachments import AttachmentSpec, Veth
-from plait.frontends.cni.errors import CniError, Code
-from plait.frontends.unknown_keys import way_out
+from plait.frontends.engines.labels import remedy_for_key
 from plait.intent import PortSpec
 from plait.intent.external.publishing import PortNumber
 from plait.model import checks
@@ -31,6 +31,29 @@ _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*\Z")
 _LONGEST_NAME = 63
 _UNCHOSEN_BURST = (1 << 31) - 1
 """Runtimes without a burst setting send this value or more, which would lift the limit for minutes."""
+
+
+class ErrorCode(IntEnum):
+    """The codes of the specification (section 5, Error), and from 100 on our own."""
+
+    WRONG_VERSION = 1
+    UNSUPPORTED_FIELD = 2
+    UNKNOWN_CONTAINER = 3
+    WRONG_ENVIRONMENT = 4
+    NOT_READABLE = 6
+    WRONG_CONFIG = 7
+    TRY_AGAIN = 11
+    NOT_AVAILABLE = 50
+    REFUSED = 100
+    NOT_AS_IT_WAS = 101
+
+
+class CniError(Exception):
+    """`code` and the line are for the runtime, which shows them to people."""
+
+    def __init__(self, code: ErrorCode, message: str) -> None:
+        super().__init__(message)
+        self.code = code
 
 
 class PortMapping(msgspec.Struct, rename="camel"):
@@ -61,7 +84,7 @@ class Bandwidth(msgspec.Struct, rename="camel"):
         return Qos(*(-(-rate // 1000) or None for rate in rates))
 
 
-class Runtime(msgspec.Struct, rename="camel"):
+class RuntimeConfig(msgspec.Struct, rename="camel"):
     """Values by which the runtime fills in the `capabilities` of the configuration."""
 
     port_mappings: tuple[PortMapping, ...] = ()
@@ -71,12 +94,12 @@ class Runtime(msgspec.Struct, rename="camel"):
     aliases: dict[str, tuple[str, ...]] = {}
 
 
-class _Valid(msgspec.Struct):
+class _ValidAttachment(msgspec.Struct):
     container_id: str = msgspec.field(name="containerID")
     ifname: str
 
 
-class Config(msgspec.Struct, rename="camel"):
+class NetworkConfig(msgspec.Struct, rename="camel"):
     """A network configuration; of ours are `network` (None: the name of the configuration), `project`,
     `groups` (or `group`), and `external`, the network on which port mappings are published (None: the one
     that the network has egress to)."""
@@ -89,17 +112,19 @@ class Config(msgspec.Struct, rename="camel"):
     group: tuple[str, ...] = ()
     external: str | None = None
     ipam: dict[str, Any] = {}
-    runtime_config: Runtime = msgspec.field(default_factory=Runtime)
+    runtime_config: RuntimeConfig = msgspec.field(default_factory=RuntimeConfig)
     prev_result: dict[str, Any] | None = None
-    valid: tuple[_Valid, ...] | None = msgspec.field(default=None, name="cni.dev/valid-attachments")
-    valid_by_text: tuple[_Valid, ...] | None = msgspec.field(default=None, name="cni.dev/attachments")
+    valid: tuple[_ValidAttachment, ...] | None = msgspec.field(default=None, name="cni.dev/valid-attachments")
+    valid_by_text: tuple[_ValidAttachment, ...] | None = msgspec.field(
+        default=None, name="cni.dev/attachments"
+    )
 
 
-class Request(msgspec.Struct, frozen=True):
+class CniRequest(msgspec.Struct, frozen=True):
     """A call of the plugin; `container`, `interface` and `namespace` are empty where none was meant."""
 
     command: Literal["ADD", "DEL", "CHECK", "GC", "STATUS", "VERSION"]
-    config: Config
+    config: NetworkConfig
     container: str = ""
     interface: str = ""
     namespace: str = ""
@@ -127,31 +152,31 @@ class Request(msgspec.Struct, frozen=True):
         return keys if lists else None
 
 
-def prefix(config: Config) -> str:
+def prefix(config: NetworkConfig) -> str:
     """Return the prefix of the keys of all attachments of a configuration."""
     return f"cni/{config.name}/"
 
 
-def read(environment: Mapping[str, str], text: str) -> Request:
+def read(environment: Mapping[str, str], text: str) -> CniRequest:
     """Parse and check a request. Raises CniError."""
     command = environment.get("CNI_COMMAND", "")
     if command == "VERSION" and not text.strip():
-        return Request("VERSION", Config(cni_version=VERSIONS[-1]))
+        return CniRequest("VERSION", NetworkConfig(cni_version=VERSIONS[-1]))
     config = _config(text, command)
     match command:
         case "VERSION":
-            return Request(command, config)
+            return CniRequest(command, config)
         case "ADD" | "CHECK" | "GC" | "STATUS":
             _check_version(command, config)
         case "DEL":
             pass
         case _:
             raise CniError(
-                Code.WRONG_ENVIRONMENT,
+                ErrorCode.WRONG_ENVIRONMENT,
                 f"CNI_COMMAND={command!r} is not known: it is ADD, DEL, CHECK, GC, STATUS or VERSION",
             )
     if command in ("GC", "STATUS"):
-        return Request(command, config)
+        return CniRequest(command, config)
     container, interface = environment.get("CNI_CONTAINERID", ""), environment.get("CNI_IFNAME", "")
     namespace = environment.get("CNI_NETNS", "")
     if not _ID.match(container):
@@ -163,15 +188,15 @@ def read(environment: Mapping[str, str], text: str) -> Request:
     if not namespace and command != "DEL":
         raise _missing("CNI_NETNS", namespace, "the path of a network namespace")
     args = _args(environment.get("CNI_ARGS", "")) if command == "ADD" else {}
-    return Request(command, config, container, interface, namespace, args)
+    return CniRequest(command, config, container, interface, namespace, args)
 
 
-def spec_of(request: Request) -> AttachmentSpec:
+def spec_of(request: CniRequest) -> AttachmentSpec:
     """The endpoint that an ADD is for. Raises CniError, Invalid."""
     config, args, runtime = request.config, request.args, request.config.runtime_config
     if config.ipam:
         raise CniError(
-            Code.UNSUPPORTED_FIELD,
+            ErrorCode.UNSUPPORTED_FIELD,
             "the network's subnets give addresses, and no other ipam can: leave out 'ipam'",
         )
     pod = args.get("K8S_POD_NAME", "")
@@ -194,7 +219,7 @@ def spec_of(request: Request) -> AttachmentSpec:
     )
 
 
-def _config(text: str, command: str) -> Config:
+def _config(text: str, command: str) -> NetworkConfig:
     """Raises CniError.
 
     A runtime repeats a DEL until it succeeds, also one for a container whose ADD was refused because of this
@@ -206,11 +231,11 @@ def _config(text: str, command: str) -> Config:
             config = {key: config[key] for key in ("name", "cniVersion") if key in config}
         if command in ("ADD", "STATUS") and isinstance(config, dict):
             _refuse_unknown(config)
-        found = msgspec.convert(_spelled(config), Config)
+        found = msgspec.convert(_spelled(config), NetworkConfig)
     except msgspec.ValidationError as error:
-        raise CniError(Code.WRONG_CONFIG, f"the network configuration is wrong: {error}") from None
+        raise CniError(ErrorCode.WRONG_CONFIG, f"the network configuration is wrong: {error}") from None
     except msgspec.DecodeError as error:
-        raise CniError(Code.NOT_READABLE, f"the network configuration is no JSON: {error}") from None
+        raise CniError(ErrorCode.NOT_READABLE, f"the network configuration is no JSON: {error}") from None
     return found
 
 
@@ -219,7 +244,8 @@ def _refuse_unknown(config: Mapping[str, Any]) -> None:
     for key in config:
         if key not in _OURS and key not in _SPECIFIED and not key.startswith("cni.dev/"):
             raise CniError(
-                Code.WRONG_CONFIG, f"unknown key {key!r} in the configuration: {way_out(key, _OURS)}"
+                ErrorCode.WRONG_CONFIG,
+                f"unknown key {key!r} in the configuration: {remedy_for_key(key, _OURS)}",
             )
 
 
@@ -241,23 +267,25 @@ def _small(value: Any) -> Any:
     return value
 
 
-def _check_version(command: str, config: Config) -> None:
+def _check_version(command: str, config: NetworkConfig) -> None:
     version = config.cni_version
     if version not in VERSIONS:
         raise CniError(
-            Code.WRONG_VERSION, f"cniVersion {version!r} is not known: choose one of {', '.join(VERSIONS)}"
+            ErrorCode.WRONG_VERSION,
+            f"cniVersion {version!r} is not known: choose one of {', '.join(VERSIONS)}",
         )
     first = {"CHECK": "0.4.0", "GC": "1.1.0", "STATUS": "1.1.0"}.get(command, VERSIONS[0])
     if VERSIONS.index(version) < VERSIONS.index(first):
-        raise CniError(Code.WRONG_VERSION, f"{command} needs cniVersion {first}, not {version}")
+        raise CniError(ErrorCode.WRONG_VERSION, f"{command} needs cniVersion {first}, not {version}")
     if not _ID.match(config.name):
         raise CniError(
-            Code.WRONG_CONFIG, f"network configuration has the name {config.name!r}: use letters, digits, '-'"
+            ErrorCode.WRONG_CONFIG,
+            f"network configuration has the name {config.name!r}: use letters, digits, '-'",
         )
 
 
 def _missing(variable: str, value: str, wanted: str) -> CniError:
-    return CniError(Code.WRONG_ENVIRONMENT, f"{variable}={value!r} is wrong: it takes {wanted}")
+    return CniError(ErrorCode.WRONG_ENVIRONMENT, f"{variable}={value!r} is wrong: it takes {wanted}")
 
 
 def _args(text: str) -> dict[str, str]:
@@ -275,7 +303,9 @@ def _args(text: str) -> dict[str, str]:
 
 def _published(wanted: PortMapping, *, is_bound: bool) -> PortNumber:
     if wanted.protocol.lower() not in ("tcp", "udp"):
-        raise CniError(Code.WRONG_CONFIG, f"port {wanted.host_port} is of {wanted.protocol}: use tcp or udp")
+        raise CniError(
+            ErrorCode.WRONG_CONFIG, f"port {wanted.host_port} is of {wanted.protocol}: use tcp or udp"
+        )
     protocol, listen = Protocol(wanted.protocol.lower()), listen_addresses([wanted.host_ip])
     return PortNumber(wanted.host_port, wanted.container_port, protocol, listen=listen, is_bound=is_bound)
 

@@ -16,8 +16,7 @@ from functools import partial
 
 from plait.frontends.attachments import Attached
 from plait.frontends.connectivity import exchanges
-from plait.frontends.connectivity.exchanges import WrongAnswer
-from plait.frontends.connectivity.listeners import STREAM_BYTES
+from plait.frontends.connectivity.exchanges import STREAM_BYTES, WrongAnswer
 from plait.intent.connectivity import Ways
 from plait.model.connectivity import (
     ALLOWED_PORT,

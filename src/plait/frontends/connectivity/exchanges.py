@@ -1,7 +1,10 @@
-"""One question of a test's client and its answer, by the kernel's sockets as any container would send it.
+"""Both sides of the exchanges of a test, by the kernel's sockets as any container would use them.
 
-Each function returns once the right answer has arrived, and else waits: its caller sets the time. All raise
-OSError and WrongAnswer.
+Each function of the client returns once the right answer has arrived, and else waits: its caller sets the
+time. All raise OSError and WrongAnswer.
+
+Each server answers with a receipt: its host's number, and the bytes received. A published port makes the
+servers reachable from outside, so connections are bounded in number, size and time.
 """
 
 import asyncio
@@ -9,8 +12,8 @@ import secrets
 import socket
 from collections.abc import Callable
 from contextlib import suppress
+from struct import Struct
 
-from plait.frontends.connectivity.listeners import RECEIPT
 from plait.model.checks import packed
 from plait.net.namespaces import PrivateNamespace
 from plait.protocols.identity import link_local
@@ -33,6 +36,14 @@ _IP_MTU_DISCOVER, _IPV6_MTU_DISCOVER, _PMTUDISC_PROBE = 10, 23, 3
 """ip(7): never fragment, and ignore the path MTU that errors have taught."""
 _ANSWER_BYTES = 2048
 _DHCPV6_SERVERS, _DHCPV6_SERVERS_MAC = "ff02::1:2", bytes.fromhex("333300010002")
+
+RECEIPT = Struct("!HI")
+STREAM_BYTES = 128 * 1024
+"""Enough for segments that the sender leaves to its host to cut."""
+
+_MAX_CONNECTIONS = 256
+_CONNECTION_S = 10.0
+_CHUNK_BYTES = 65536
 
 
 class WrongAnswer(Exception):
@@ -148,3 +159,44 @@ def _words(*numbers: int) -> bytes:
 
 def _family(address: str) -> int:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+async def listen(namespace: PrivateNamespace, kind: int, port: int) -> socket.socket:
+    """Return a TCP or UDP socket at a port of both families. Raises OSError."""
+    listener = await namespace.socket(socket.AF_INET6, kind)
+    listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+    listener.bind(("::", port))
+    if kind == socket.SOCK_STREAM:
+        listener.listen(_MAX_CONNECTIONS)
+    return listener
+
+
+async def serve(listener: socket.socket, number: int) -> None:
+    """Answer until cancelled."""
+    await (_serve_streams if listener.type == socket.SOCK_STREAM else _serve_datagrams)(listener, number)
+
+
+async def _serve_datagrams(listener: socket.socket, number: int) -> None:
+    loop = asyncio.get_running_loop()
+    while True:
+        with suppress(OSError):
+            data, sender = await loop.sock_recvfrom(listener, _CHUNK_BYTES)
+            await loop.sock_sendto(listener, RECEIPT.pack(number, len(data)), sender)
+        await asyncio.sleep(0)  # A socket that is ready does not yield to the agent's other tasks.
+
+
+async def _serve_streams(listener: socket.socket, number: int) -> None:
+    loop, room = asyncio.get_running_loop(), asyncio.Semaphore(_MAX_CONNECTIONS)
+
+    async def answer(connection: socket.socket) -> None:
+        with connection, suppress(OSError):
+            async with asyncio.timeout(_CONNECTION_S):
+                received = 0
+                while received <= STREAM_BYTES and (data := await loop.sock_recv(connection, _CHUNK_BYTES)):
+                    received += len(data)
+                await loop.sock_sendall(connection, RECEIPT.pack(number, received))
+        room.release()
+
+    async with asyncio.TaskGroup() as tasks:
+        while await room.acquire():
+            tasks.create_task(answer((await loop.sock_accept(listener))[0]))

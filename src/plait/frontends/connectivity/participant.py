@@ -19,7 +19,7 @@ import structlog
 from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.attachments import REFUSALS, TROUBLE, Attached, Attachments, AttachmentSpec, Veth
-from plait.frontends.connectivity import listeners
+from plait.frontends.connectivity import exchanges
 from plait.frontends.connectivity.checks import Checks
 from plait.frontends.connectivity.exchanges import INTERFACE
 from plait.intent import Intent, PortSpec
@@ -45,6 +45,7 @@ from plait.model.connectivity import (
 from plait.model.entities import LiveHost
 from plait.model.segments import physical_of
 from plait.net.namespaces import PrivateNamespace
+from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import LeaseId, Put, StoreError
 from plait.store.follow import Changes, Full, Unavailable, follow
@@ -57,7 +58,6 @@ _GRACE_S = 2.0
 """The time that a command has to remove its test, before agents help."""
 _TURN_S = 0.5
 """The mean time between two agents that begin to help."""
-_AGAIN_S = 10.0
 _LISTENERS = (
     (socket.SOCK_DGRAM, ALLOWED_PORT),
     *((socket.SOCK_STREAM, port) for port in (ALLOWED_PORT, DENIED_PORT, PUBLIC_PORT)),
@@ -159,10 +159,10 @@ class Participant(Part):
             for role in (SERVER, CLIENT):
                 namespace, attached = await stack.enter_async_context(self._endpoint(request, role))
                 for kind, port in _LISTENERS:
-                    listening.append(stack.enter_context(await listeners.listen(namespace, kind, port)))
+                    listening.append(stack.enter_context(await exchanges.listen(namespace, kind, port)))
             async with asyncio.TaskGroup() as servers:
                 for listener in listening:
-                    servers.create_task(listeners.serve(listener, number))
+                    servers.create_task(exchanges.serve(listener, number))
                 await self._report(request, lease, Report(stage=Stage.PLUG))
                 results = await self._probe(await self._probing(request), namespace, attached)
                 await self._report(request, lease, Report(stage=Stage.PROBE, results=results))
@@ -217,7 +217,7 @@ class Participant(Part):
     # -- tests whose command has died
 
     async def _remove_leftovers(self) -> None:
-        store = self._site.store
+        store, retry = self._site.store, Retry(first_s=1.0, last_s=10.0)
         while await self._may_have_leftovers.wait():
             self._may_have_leftovers.clear()
             try:
@@ -225,7 +225,8 @@ class Participant(Part):
                     hosts = self._site.engine.view.count(LiveHost)
                     await asyncio.sleep(_GRACE_S + random.uniform(0, hosts * _TURN_S))
                     await remove_leftovers(store)
+                retry.succeeded()
             except TROUBLE as error:
-                log.warning("connectivity test can't be removed, trying again", reason=str(error))
-                await asyncio.sleep(_AGAIN_S)
+                log.log(retry.level, "connectivity test can't be removed, trying again", reason=str(error))
+                await retry.pause()
                 self._may_have_leftovers.set()

@@ -2,7 +2,6 @@
 
 protocol        calls and answers of Docker's plugin protocol, as types
 plugin          answers the calls
-replies         their answers in Docker's form
 networks        the network in Plait behind each Docker network of this host
 pools           Docker's address pools, which it requests before their network
 endpoints       a container's endpoint is an attachment of this host
@@ -14,10 +13,8 @@ package         the plugin for swarms
 engine          the Docker Engine API: containers and events, as types
 activation      Docker's socket, which is not used while a connection would start Docker
 containers      follows Docker's events, and removes leftovers of crashes
-applying        applies the names and labels of one container
+applying        applies the names and labels of one container, and drains it when it stops
 dns_servers     containers with DNS servers of their own
-stops           drains a container when Docker begins to stop it
 service_labels  labels of a swarm's services, for the hosts of their tasks
-starting        the container that is starting while Docker waits for the plugin
-restarts        containers that could not start without the store, started once it is back
+starting        the container that is starting, and those that could not start without the store
 """

@@ -17,7 +17,7 @@ from plait.agent.frontend import Site
 from plait.frontends.docker import virtual
 from plait.frontends.docker.dns_servers import DnsServers
 from plait.frontends.docker.endpoints import Endpoints
-from plait.frontends.docker.engine import Container, Engine, Joined
+from plait.frontends.docker.engine import Container, EndpointSettings, Engine, Event
 from plait.frontends.docker.networks import Networks
 from plait.frontends.engines import labels, serving
 from plait.frontends.engines.labels import ContainerSettings
@@ -30,13 +30,17 @@ from plait.model.checks import Invalid
 from plait.model.docker import NO_DEFAULT_ROUTE, DockerNetwork
 from plait.model.entities import Port
 from plait.model.services import Readiness, Service
+from plait.retry import Retry
+from plait.store.api import StoreError
 
-_PAUSES_S = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
-"""Pauses between requests for a virtual address: Docker knows it a moment after a task's start, and sends no
-event."""
+_ADDRESS_REQUESTS = 7
+"""Docker knows a virtual address a moment after a task's start, and sends no event."""
+
+Backends = Sequence[tuple[Service, str]]
+"""Services, each with the id of a port that is its backend."""
 
 
-class Labelled(msgspec.Struct, frozen=True):
+class LabelledContainer(msgspec.Struct, frozen=True):
     """A container with its readiness, and the labels of its swarm's service.
 
     The groups of both filter it; of other labels its own count first.
@@ -48,7 +52,7 @@ class Labelled(msgspec.Struct, frozen=True):
 
 
 @dataclass(slots=True)
-class Applied:
+class AppliedLabels:
     """The problems of a container and its guests. `backends`: (service, port id) by container id."""
 
     problems: list[str] = field(default_factory=list)
@@ -71,16 +75,16 @@ class Applied:
         return {service.id for each in self.backends.values() for service, at in each if at == port.id}
 
 
-class _Place(msgspec.Struct, frozen=True):
+class _Endpoint(msgspec.Struct, frozen=True):
     """A container's place in one network."""
 
-    joined: Joined
+    joined: EndpointSettings
     docker: DockerNetwork
     port: Port
 
 
 @dataclass(frozen=True, slots=True)
-class Applying:
+class LabelReconciler:
     """Writes a container's names, security groups, services and published ports to the store."""
 
     site: Site
@@ -89,19 +93,19 @@ class Applying:
     endpoints: Endpoints
     dns_servers: DnsServers
 
-    async def apply(self, owner: Labelled, guests: Sequence[Labelled]) -> Applied:
+    async def apply(self, owner: LabelledContainer, guests: Sequence[LabelledContainer]) -> AppliedLabels:
         """Apply the names and labels of a container and its guests.
 
         Raises StoreError, and what `Engine` raises.
         """
-        container, applied = owner.container, Applied()
+        container, applied = owner.container, AppliedLabels()
         ours = [
             (each, docker)
             for each in container.joined
             if (docker := await self.networks.find(each.network_id))
         ]
         places = [
-            _Place(joined, docker, port)
+            _Endpoint(joined, docker, port)
             for joined, docker in ours
             if (port := await self.endpoints.port(joined.endpoint_id)) is not None
         ]
@@ -133,7 +137,9 @@ class Applying:
                 await serving.call(self.site, place.port, _names(container, place.joined))
         return applied
 
-    async def _note_absence(self, owner: Labelled, guests: Sequence[Labelled], applied: Applied) -> None:
+    async def _note_absence(
+        self, owner: LabelledContainer, guests: Sequence[LabelledContainer], applied: AppliedLabels
+    ) -> None:
         """Note the problems of a running container that is in no network of Plait's."""
         container = owner.container
         if container.lost_network is not None:
@@ -150,7 +156,7 @@ class Applying:
                 )
 
     def _note_ignored_labels(
-        self, sharing: Sequence[Labelled], places: Sequence[_Place], applied: Applied
+        self, sharing: Sequence[LabelledContainer], places: Sequence[_Endpoint], applied: AppliedLabels
     ) -> None:
         for each in sharing:
             for problem in labels.without_effect({**each.of_service, **each.container.labels}):
@@ -164,7 +170,11 @@ class Applying:
                 )
 
     def _note_routes(
-        self, container: Container, places: Sequence[_Place], routed: Sequence[_Place], applied: Applied
+        self,
+        container: Container,
+        places: Sequence[_Endpoint],
+        routed: Sequence[_Endpoint],
+        applied: AppliedLabels,
     ) -> None:
         """Note what the plugin could not know or refuse at the start of a container in Plait's networks."""
         if container.publishes and not routed:
@@ -175,7 +185,9 @@ class Applying:
         if applied.lacks_route and routed:
             applied.note(container, f"{NO_DEFAULT_ROUTE}: restart it")
 
-    async def _filter(self, place: _Place, sharing: Sequence[Labelled], applied: Applied) -> bool:
+    async def _filter(
+        self, place: _Endpoint, sharing: Sequence[LabelledContainer], applied: AppliedLabels
+    ) -> bool:
         """Have the groups that labels name filter a port, or close it; return whether it is open."""
         intent = self.site.intent(place.port.project)
         groups: list[str] = []
@@ -198,7 +210,11 @@ class Applying:
         return True
 
     async def _serve(
-        self, owner: Container, running: Sequence[Labelled], places: Sequence[_Place], applied: Applied
+        self,
+        owner: Container,
+        running: Sequence[LabelledContainer],
+        places: Sequence[_Endpoint],
+        applied: AppliedLabels,
     ) -> None:
         """Make the container a backend in each of its networks. The first of `places` publishes its ports."""
         numbers: list[PortNumber] = []
@@ -218,7 +234,7 @@ class Applying:
                 await serving.publish(self.site, place.port, wanted, place.docker.external)
 
     async def _serve_at(
-        self, place: _Place, asking: Labelled, settings: ContainerSettings, applied: Applied
+        self, place: _Endpoint, asking: LabelledContainer, settings: ContainerSettings, applied: AppliedLabels
     ) -> None:
         if virtual.SERVICE in asking.container.labels:
             service = await virtual.service_for(self.site, place.docker, place.port, settings)
@@ -239,7 +255,7 @@ class Applying:
             readiness=asking.readiness,
         )
 
-    async def _answer(self, task: Labelled, place: _Place, applied: Applied) -> None:
+    async def _answer(self, task: LabelledContainer, place: _Endpoint, applied: AppliedLabels) -> None:
         """Make a swarm's task a backend at the virtual address of its service."""
         container = task.container
         if (name := container.labels.get(virtual.SERVICE)) is None:
@@ -254,20 +270,71 @@ class Applying:
             applied.backends.setdefault(container.id, []).append((service, place.port.id))
             await serving.serve(self.site, place.port, service, settings, readiness=task.readiness)
 
-    async def _virtual_address(self, joined: Joined, service: str) -> str | None:
+    async def _virtual_address(self, joined: EndpointSettings, service: str) -> str | None:
         """Return the address of a swarm's service; Docker knows it once a task is healthy."""
-        for pause_s in _PAUSES_S:
+        retry = Retry(max, first_s=0.05, last_s=3.2)
+        for _ in range(_ADDRESS_REQUESTS):
             address = await self.engine.virtual_address(joined.network_id, service)
             if address is not None:
                 return address
-            await asyncio.sleep(pause_s)
+            await retry.pause()
         return None
 
 
-def _names(container: Container, joined: Joined) -> list[str]:
+def _names(container: Container, joined: EndpointSettings) -> list[str]:
     """Return the container's names in a network, without those that are no DNS names."""
     names = []
     for each in dict.fromkeys((container.title, *(joined.aliases or ()), *(joined.dns_names or ()))):
         with suppress(Invalid):
             names.append(checks.domain(each))
     return names
+
+
+class BackendDrainer:
+    """Drains a container's backends when it receives its stop signal.
+
+    An inspection does not show a stop that is under way: only the event `kill` does, after the signal was
+    sent. So the event drains the backends by a task of its own, without an inspection.
+    """
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._signals: dict[str, set[int]] = {}
+        """The signals that each container has received since its start."""
+        self._watched: dict[str, tuple[frozenset[int], Backends]] = {}
+        self._to_drain = asyncio.Queue[tuple[Service, str]]()
+
+    def watch(self, id: str, container: Container | None, backends: Backends = ()) -> None:
+        """Set the backends to drain when a container stops; None: it does not run."""
+        if container is None or not backends:
+            self._watched.pop(id, None)
+        else:
+            self._watched[id] = container.stop_signals, backends
+
+    def hear(self, id: str, event: Event) -> None:
+        """Take note of a container's event."""
+        if event.action in ("start", "die", "destroy"):
+            self._signals.pop(id, None)
+        elif event.signal is not None:
+            self._signals.setdefault(id, set()).add(event.signal)
+            stop_signals, backends = self._watched.get(id, (frozenset(), ()))
+            for each in backends if event.signal in stop_signals else ():
+                self._to_drain.put_nowait(each)
+
+    def forget(self) -> None:
+        """Forget all signals after events were missed: their containers may have started again."""
+        self._signals.clear()
+
+    def readiness(self, container: Container) -> Readiness:
+        if not container.state.is_healthy:
+            return Readiness.UNREADY
+        is_stopping = not container.stop_signals.isdisjoint(self._signals.get(container.id, ()))
+        return Readiness.STOPPING if is_stopping else Readiness.READY
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            service, port = await self._to_drain.get()
+            # The inspection that follows the same event tries again.
+            with suppress(IntentError, StoreError):
+                await self._site.intent(service.project).declarations.stop(service.id, port)

@@ -18,13 +18,12 @@ import structlog
 
 from plait.agent.frontend import Site
 from plait.frontends.attachments import Attachments
-from plait.frontends.docker.applying import Applying, Labelled
+from plait.frontends.docker.applying import BackendDrainer, LabelledContainer, LabelReconciler
 from plait.frontends.docker.dns_servers import DnsServers
 from plait.frontends.docker.endpoints import PREFIX, Endpoints, key_of
 from plait.frontends.docker.engine import Container, Engine, Event
 from plait.frontends.docker.networks import Networks
 from plait.frontends.docker.service_labels import SERVICE_ID, ServiceLabels
-from plait.frontends.docker.stops import Stops
 from plait.frontends.engines import labels
 from plait.frontends.http import HttpError
 from plait.intent import IntentError
@@ -62,11 +61,11 @@ class Containers:
         self._service_labels = service_labels
         self._engine = Engine.of(site)
         self._to_inspect = [asyncio.Queue[str]() for _ in range(AT_ONCE)]
-        self._applying = Applying(site, self._engine, networks, endpoints, DnsServers(site))
-        self._stops = Stops(site)
+        self._applying = LabelReconciler(site, self._engine, networks, endpoints, DnsServers(site))
+        self._stops = BackendDrainer(site)
         self._guests: dict[str, tuple[str, Container]] = {}
         """Labelled containers in the network namespaces of others, each with the id of that owner."""
-        self._applied: dict[str, tuple[Labelled, ...]] = {}
+        self._applied: dict[str, tuple[LabelledContainer, ...]] = {}
         """The state last applied for each running container: itself and its guests."""
         self._services: dict[str, set[str]] = {}
         """The ids of the services that each container's ports are backends of."""
@@ -245,9 +244,11 @@ class Containers:
             reason = "no manager of its swarm could read its service's labels yet"
             self._note(id, f"container {container.title!r} waits: {reason}")
             return
-        owner = Labelled(container, self._stops.readiness(container), of_service)
+        owner = LabelledContainer(container, self._stops.readiness(container), of_service)
         guests = [
-            Labelled(each, self._stops.readiness(each)) for of, each in self._guests.values() if of == id
+            LabelledContainer(each, self._stops.readiness(each))
+            for of, each in self._guests.values()
+            if of == id
         ]
         if self._applied.get(id) == (owner, *guests) and id not in self._problems:
             return

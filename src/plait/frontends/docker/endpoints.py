@@ -20,7 +20,7 @@ from plait.agent.frontend import Site
 from plait.frontends.attachments import Attached, Attachments, AttachmentSpec, Veth
 from plait.frontends.docker.networks import Networks
 from plait.frontends.docker.protocol import Interface
-from plait.frontends.docker.starting import Starting
+from plait.frontends.docker.starting import StartingContainers
 from plait.frontends.endpoint_config import interface_config, refuse_small_mtu
 from plait.frontends.publishing import leads_out
 from plait.intent import IntentError, NotFound, PortSpec, Taken
@@ -44,7 +44,9 @@ _NAMED = "docker-"
 class Endpoints:
     """The endpoints of this host's containers, by Docker's ids."""
 
-    def __init__(self, site: Site, attachments: Attachments, networks: Networks, starting: Starting) -> None:
+    def __init__(
+        self, site: Site, attachments: Attachments, networks: Networks, starting: StartingContainers
+    ) -> None:
         self._site = site
         self._attachments = attachments
         self._networks = networks

@@ -34,7 +34,7 @@ class _EngineObject(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     """
 
 
-class Joined(_EngineObject, frozen=True, kw_only=True):
+class EndpointSettings(_EngineObject, frozen=True, kw_only=True):
     """A container in a network. `endpoint_id` "": not at the moment.
 
     `dns_names` (API 1.44) has the host name and the short id, which earlier versions list in `aliases`.
@@ -54,7 +54,7 @@ class Health(_EngineObject, frozen=True, kw_only=True):
     status: str = ""
 
 
-class State(_EngineObject, frozen=True, kw_only=True):
+class ContainerState(_EngineObject, frozen=True, kw_only=True):
     """`error`: why it could not be started. `health` None: it has no health check."""
 
     running: bool
@@ -69,7 +69,7 @@ class State(_EngineObject, frozen=True, kw_only=True):
         return self.running and not self.paused and not fails
 
 
-class Settings(_EngineObject, frozen=True, kw_only=True):
+class ContainerConfig(_EngineObject, frozen=True, kw_only=True):
     """`exposed_ports` like `80/tcp`."""
 
     hostname: str = ""
@@ -78,18 +78,18 @@ class Settings(_EngineObject, frozen=True, kw_only=True):
     exposed_ports: dict[str, object] | None = None
 
 
-class Networking(_EngineObject, frozen=True, kw_only=True):
-    networks: dict[str, Joined]
+class NetworkSettings(_EngineObject, frozen=True, kw_only=True):
+    networks: dict[str, EndpointSettings]
     sandbox_key: str = ""
 
 
-class _Policy(_EngineObject, frozen=True, kw_only=True):
+class _RestartPolicy(_EngineObject, frozen=True, kw_only=True):
     name: str = ""
 
 
-class _OfHost(_EngineObject, frozen=True, kw_only=True):
+class _HostConfig(_EngineObject, frozen=True, kw_only=True):
     network_mode: str = ""
-    restart_policy: _Policy = _Policy()
+    restart_policy: _RestartPolicy = _RestartPolicy()
     port_bindings: dict[str, object] | None = None
     dns: list[str] | None = None
     dns_options: list[str] | None = None
@@ -101,10 +101,10 @@ class Container(_EngineObject, frozen=True, kw_only=True):
 
     id: str
     name: str
-    state: State
-    config: Settings
-    network_settings: Networking
-    host_config: _OfHost = _OfHost()
+    state: ContainerState
+    config: ContainerConfig
+    network_settings: NetworkSettings
+    host_config: _HostConfig = _HostConfig()
 
     @property
     def title(self) -> str:
@@ -149,7 +149,7 @@ class Container(_EngineObject, frozen=True, kw_only=True):
         return bool(self.host_config.port_bindings)
 
     @property
-    def joined(self) -> list[Joined]:
+    def joined(self) -> list[EndpointSettings]:
         """The networks that it is in now, in the order in which Docker prefers their default routes.
 
         Source: moby, libnetwork/sandbox.go, `Endpoint.Less`.
@@ -179,7 +179,7 @@ class _Service(_EngineObject, frozen=True, kw_only=True):
     address: str = msgspec.field(name="VIP", default="")
 
 
-class _Served(_EngineObject, frozen=True, kw_only=True):
+class _InspectedNetwork(_EngineObject, frozen=True, kw_only=True):
     services: dict[str, _Service] | None = None
 
 
@@ -214,10 +214,10 @@ class _Swarm(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _ListedNetworking(_EngineObject, frozen=True, kw_only=True):
-    networks: dict[str, Joined] | None = None
+    networks: dict[str, EndpointSettings] | None = None
 
 
-class Listed(_Listed, frozen=True, kw_only=True):
+class ListedContainer(_Listed, frozen=True, kw_only=True):
     """A container as `docker ps --all` shows it, also one that Docker is starting."""
 
     state: str
@@ -226,7 +226,7 @@ class Listed(_Listed, frozen=True, kw_only=True):
     network_settings: _ListedNetworking | None = None
 
     @property
-    def networks(self) -> dict[str, Joined]:
+    def networks(self) -> dict[str, EndpointSettings]:
         """Those that it is in or will be, by name."""
         return (self.network_settings and self.network_settings.networks) or {}
 
@@ -303,10 +303,10 @@ class Engine:
     async def _ask(self, method: str, target: str) -> bytes:
         return await whole(self._listen(method, target), target)
 
-    async def containers(self) -> list[Listed]:
+    async def containers(self) -> list[ListedContainer]:
         """All that there are, running or not. This question alone waits for nothing that Docker does."""
         found = await self._ask("GET", "/containers/json?all=true")
-        return msgspec.json.decode(found, type=list[Listed])
+        return msgspec.json.decode(found, type=list[ListedContainer])
 
     async def container(self, id: str) -> Container | None:
         """None: it is gone."""
@@ -349,7 +349,7 @@ class Engine:
     async def virtual_address(self, network: str, service: str) -> str | None:
         """The address of a swarm's service in a network, "" if it has none; None: no task is known yet."""
         found = await self._ask("GET", f"/networks/{quote(network)}?verbose=true")
-        known = (msgspec.json.decode(found, type=_Served).services or {}).get(service)
+        known = (msgspec.json.decode(found, type=_InspectedNetwork).services or {}).get(service)
         return None if known is None else known.address
 
     async def events(self) -> AsyncGenerator[Event | None, None]:

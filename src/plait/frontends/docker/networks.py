@@ -14,11 +14,18 @@ from plait.agent.frontend import Site
 from plait.frontends.docker import pools
 from plait.frontends.docker.engine import ListedNetwork
 from plait.frontends.docker.protocol import DOCKERS_OWN, NetworkRequest, Pool, PoolRequest
-from plait.frontends.engines import options, prefixes
+from plait.frontends.engines import options
 from plait.frontends.engines.labels import is_ours
 from plait.frontends.engines.options import NetworkOptions
-from plait.frontends.engines.provisioning import Asked, Provided, give_up, keep_in, provide
-from plait.frontends.engines.routing import retract
+from plait.frontends.engines.provisioning import (
+    ProvisionedNetwork,
+    SubnetRequest,
+    give_up,
+    keep_in,
+    propose_prefix,
+    provide,
+    retract,
+)
 from plait.frontends.publishing import leads_out
 from plait.intent import NotFound
 from plait.intent.cluster.docker import docker_networks, remove_docker, write_docker
@@ -46,7 +53,7 @@ class Networks:
         self._host = site.config.host
         self._chance = random.Random()
         self._young: set[str] = set()
-        self._proposed = pools.Proposed()
+        self._proposed = pools.ProposedPrefixes()
         self._seen: dict[str, DockerNetwork] = {}
         self.names: dict[str, str] = {}
         """Ids of all networks that Docker has, also of other drivers, by its names for them."""
@@ -115,7 +122,7 @@ class Networks:
             prefix = subnet.prefix
         else:
             used = {*map(pools.prefix_of, taken), *self._proposed}
-            prefix = await prefixes.propose(6 if wanted.v6 else 4, used, self._chance, self._site.links)
+            prefix = await propose_prefix(6 if wanted.v6 else 4, used, self._chance, self._site.links)
         if not wanted.pool:
             self._proposed.add(prefix)
         gateway = addresses.default_gateway(checks.prefix(prefix))
@@ -142,7 +149,7 @@ class Networks:
         intent = self._site.intent(requested.project)
         pooled = [str(checks.prefix(each.pool)) for each in request.pools]
 
-        async def note(provided: Provided) -> None:
+        async def note(provided: ProvisionedNetwork) -> None:
             taken = await self._pools()
             of = zip(pooled, provided.subnets, strict=True)
             docker = DockerNetwork(
@@ -166,7 +173,7 @@ class Networks:
             requested.network or f"docker-{request.network_id[:12]}",
             requested,
             [
-                Asked(prefix, each.gateway.partition("/")[0], prefix in self._proposed)
+                SubnetRequest(prefix, each.gateway.partition("/")[0], prefix in self._proposed)
                 for prefix, each in zip(pooled, request.pools, strict=True)
             ],
             is_internal=request.is_internal,

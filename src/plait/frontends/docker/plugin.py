@@ -5,22 +5,30 @@ Rule 2: every call may come twice, or never; what never came is found by `contai
 Rule 3: a refusal is one line for people, in the field where Docker looks for it.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
+from pathlib import Path
 from time import monotonic
 
 import msgspec
 import structlog
 
 from plait.agent.frontend import Site
+from plait.agent.options.config import Config
+from plait.agent.part import Part
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker import swarm
+from plait.frontends.docker.containers import Containers
 from plait.frontends.docker.endpoints import Endpoints
-from plait.frontends.docker.engine import Engine, Listed
+from plait.frontends.docker.engine import Engine, ListedContainer
 from plait.frontends.docker.networks import Networks
 from plait.frontends.docker.pools import prefix_of
 from plait.frontends.docker.protocol import (
+    FIXED,
     GATEWAY,
+    NOTHING,
+    SOCKET,
     SWARM_SPACE,
     AddressRequest,
     EndpointRequest,
@@ -29,17 +37,25 @@ from plait.frontends.docker.protocol import (
     NetworkRequest,
     PoolCall,
     PoolRequest,
+    Reply,
     decode,
+    encoded,
+    refusal,
 )
 from plait.frontends.docker.published import publish, refuse_taken, unpublish
-from plait.frontends.docker.replies import FIXED, NOTHING, Reply, encoded, refusal
-from plait.frontends.docker.restarts import PROMISE, Restarts
 from plait.frontends.docker.service_labels import ServiceLabels
-from plait.frontends.docker.starting import Starting, first_groups, other_networks
+from plait.frontends.docker.starting import (
+    PROMISE,
+    ContainerRestarter,
+    StartingContainers,
+    first_groups,
+    other_networks,
+)
 from plait.frontends.docker.swarm import SwarmPools, is_swarm_s
 from plait.frontends.engines import labels, options
+from plait.frontends.engines.serving import wait_for_store
+from plait.frontends.http import serving
 from plait.frontends.publishing import is_routed_out, leads_out
-from plait.frontends.store_outage import wait_for_store
 from plait.intent import IntentError
 from plait.model import checks
 from plait.model.addresses import default_gateway
@@ -63,18 +79,52 @@ _VIA = 0
 """The type of a static route that has a next hop."""
 
 
+class Docker(Part):
+    """The Docker frontend of an agent."""
+
+    def __init__(self, site: Site, attachments: Attachments) -> None:
+        self._site = site
+        self._plugin = Plugin(site, attachments)
+        self._containers = Containers(
+            site, attachments, self._plugin.networks, self._plugin.endpoints, self._plugin.service_labels
+        )
+        self.answer = self._plugin.answer
+        self.remember = self._plugin.endpoints.remember
+
+    async def run(self) -> None:
+        """Answer Docker at this machine's sockets, until cancelled. Raises SocketUnusable, OSError."""
+        await self.remember()
+        own = Path(self._site.config.docker_plugins) / SOCKET
+        async with (
+            serving(own, self.answer),
+            serving(swarm_socket(self._site.config), self._plugin.answer_swarm),
+        ):
+            await self.follow()
+
+    async def follow(self) -> None:
+        """Follow containers, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._containers.run())
+            group.create_task(self._plugin.restarts.run())
+
+
+def swarm_socket(config: Config) -> Path:
+    """Return the socket that a swarm's plugin uses, beside the agent's own socket."""
+    return Path(config.socket).with_name("swarm.sock")
+
+
 class Plugin:
     """Docker's driver for networks and their addresses, on this host."""
 
     def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site
         self._engine = Engine.of(site)
-        self._starting = Starting(self._engine)
+        self._starting = StartingContainers(self._engine)
         self.networks = Networks(site)
         self.endpoints = Endpoints(site, attachments, self.networks, self._starting)
         self.swarm = SwarmPools(site.store)
         self.service_labels = ServiceLabels(site, self._engine)
-        self.restarts = Restarts(site, self._engine)
+        self.restarts = ContainerRestarter(site, self._engine)
         self._calls: Mapping[str, Call] = {
             "/NetworkDriver.AllocateNetwork": self._allocate_network,
             "/NetworkDriver.CreateNetwork": self._create_network,
@@ -230,7 +280,9 @@ class Plugin:
             "DisableGatewayService": True,
         }
 
-    async def _first_groups(self, docker: DockerNetwork, starting: list[Listed] | None) -> tuple[str, ...]:
+    async def _first_groups(
+        self, docker: DockerNetwork, starting: list[ListedContainer] | None
+    ) -> tuple[str, ...]:
         is_unclear = docker.id in self.networks.mislabelled
         asked = []
         for each in starting or ():

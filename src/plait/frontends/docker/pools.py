@@ -12,8 +12,8 @@ A pool that Docker leaves to us may turn out to be for a network that exists, wi
 name then: containers have addresses of the network's subnets.
 
 Docker repeats RequestPool until it likes the prefix, and holds every one that it did not like. So prefixes
-that the host reaches otherwise are not proposed, and `Proposed` ends the loop where Docker likes none.
-Source: moby, daemon/libnetwork/ipams/remote and netutils.InferReservedNetworks.
+that the host reaches otherwise are not proposed, and `ProposedPrefixes` ends the loop where Docker likes
+none. Source: moby, daemon/libnetwork/ipams/remote and netutils.InferReservedNetworks.
 """
 
 from collections import Counter
@@ -29,7 +29,7 @@ MOST_PROPOSED = 64
 """Limit of prefixes that Docker may hold at a time without a network."""
 
 
-class Proposed:
+class ProposedPrefixes:
     """Prefixes chosen for Docker, until Docker releases them or makes a network of them."""
 
     def __init__(self) -> None:

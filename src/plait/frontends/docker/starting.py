@@ -12,9 +12,10 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 
 import msgspec
+import structlog
 
 from plait.agent.frontend import Site
-from plait.frontends.docker.engine import Engine, Listed
+from plait.frontends.docker.engine import Engine, ListedContainer
 from plait.frontends.docker.service_labels import SERVICE_ID
 from plait.frontends.engines import labels
 from plait.frontends.http import HttpError
@@ -22,6 +23,9 @@ from plait.intent import NotFound
 from plait.intent.closing import closed_group
 from plait.model.checks import Invalid
 from plait.model.policy import CLOSED
+from plait.retry import Retry
+from plait.store import keys
+from plait.store.api import StoreError
 
 _LISTS_WITHIN_S = 1.0
 """While Docker itself starts, with its containers, it answers no request."""
@@ -32,8 +36,13 @@ _TROUBLE = (OSError, HttpError, msgspec.DecodeError)
 
 Labels = Mapping[str, str]
 
+log = structlog.get_logger("plait.docker")
 
-class Starting:
+PROMISE = "Plait starts it when the store is back, if it is to restart"
+"""Stands in the reason of a start that was refused for want of the store."""
+
+
+class StartingContainers:
     """Finds the containers that a call of the plugin may be about."""
 
     def __init__(self, engine: Engine) -> None:
@@ -43,7 +52,9 @@ class Starting:
         self._inspections: set[asyncio.Task[bool]] = set()
         """They end when Docker answers. Cancelling them would leave requests open at a relay."""
 
-    async def candidates(self, network: str, sandbox: str, names: Mapping[str, str]) -> list[Listed] | None:
+    async def candidates(
+        self, network: str, sandbox: str, names: Mapping[str, str]
+    ) -> list[ListedContainer] | None:
         """Return the containers one of which comes to a Docker network; None if Docker does not answer.
 
         `sandbox`: the container's network namespace. `names`: the ids of networks by Docker's names.
@@ -70,14 +81,16 @@ class Starting:
         except _TROUBLE:
             return None
 
-        def title(each: Listed) -> str:
+        def title(each: ListedContainer) -> str:
             return each.title if each.title in titles else ""
 
         # The last are inspected first: if all of these return, the others need no inspection.
         found = sorted((each for each in listed if each.may_join(network, names)), key=title)
         return set(map(title, await self._locked(found, title))) - {""}
 
-    async def _locked(self, found: Sequence[Listed], traits: Callable[[Listed], object]) -> list[Listed]:
+    async def _locked(
+        self, found: Sequence[ListedContainer], traits: Callable[[ListedContainer], object]
+    ) -> list[ListedContainer]:
         """Return the candidates whose inspections have not returned, as soon as these are all alike."""
         remaining, waiting = {each.id: each for each in found}, list(found)
         asked: dict[asyncio.Task[bool], str] = {}
@@ -98,7 +111,7 @@ class Starting:
                     del remaining[id]
         return list(remaining.values())
 
-    async def _inspect(self, listed: Listed) -> bool:
+    async def _inspect(self, listed: ListedContainer) -> bool:
         """Return whether Docker has answered."""
         try:
             container = await self._engine.container(listed.id)
@@ -110,7 +123,7 @@ class Starting:
         return True
 
 
-def _traits(container: Listed) -> object:
+def _traits(container: ListedContainer) -> object:
     """Return all of a candidate that the plugin's answer depends on."""
     ours = {
         each for each in (container.labels or {}).items() if labels.is_ours(each[0]) or each[0] == SERVICE_ID
@@ -119,7 +132,7 @@ def _traits(container: Listed) -> object:
 
 
 def other_networks(
-    starting: list[Listed] | None, network: str, names: Mapping[str, str]
+    starting: list[ListedContainer] | None, network: str, names: Mapping[str, str]
 ) -> frozenset[str | None]:
     """Return the Docker networks that the container may have besides this one.
 
@@ -163,3 +176,47 @@ async def first_groups(
         if len(named) == 1:
             return tuple([(await intent.groups.get(name)).id for name in sorted(named.pop())])
     return (closed,)
+
+
+class ContainerRestarter:
+    """Starts the containers that the plugin refused while the store was unavailable.
+
+    Docker asks once. When a site gets its power back, hosts are often up before the store is, and a container
+    with `--restart always` would stay down for good: Docker restarts what has ended, not what never began.
+    The reason of a failed start stays with the container, so no agent has to remember anything.
+    """
+
+    def __init__(self, site: Site, engine: Engine) -> None:
+        self._site = site
+        self._engine = engine
+        self._refused = asyncio.Event()
+        # By an agent before this one, perhaps.
+        self._refused.set()
+
+    def refused(self) -> None:
+        """A start was refused for want of the store."""
+        self._refused.set()
+
+    async def run(self) -> None:
+        """For ever."""
+        while await self._refused.wait():
+            async for _ in Retry():
+                self._refused.clear()
+                with suppress(StoreError, OSError, HttpError, msgspec.DecodeError):
+                    await self._site.store.get([keys.host(self._site.config.host)])
+                    await self._start_all()
+                    break
+
+    async def _start_all(self) -> None:
+        for listed in await self._engine.containers():
+            if listed.state == "running":
+                continue
+            container = await self._engine.container(listed.id)
+            if container is not None and container.restarts and PROMISE in container.state.error:
+                log.info("container is started again", container=container.title)
+                try:
+                    if container.lost_network is not None:
+                        await self._engine.connect(container.lost_network, listed.id)
+                    await self._engine.start(listed.id)
+                except HttpError as error:
+                    log.warning("container can't be started", container=container.title, reason=str(error))

@@ -19,7 +19,8 @@ from plait.agent.frontend import Site
 from plait.frontends.docker import pools
 from plait.frontends.docker.networks import GivenPool
 from plait.frontends.docker.protocol import NetworkRequest, PoolRequest
-from plait.frontends.engines import options, prefixes
+from plait.frontends.engines import options
+from plait.frontends.engines.provisioning import propose_prefix
 from plait.intent import Full, Intent, IntentError, NotFound
 from plait.intent.commit.allocation import Search, SpaceExhausted
 from plait.intent.commit.transactions import Failed, Plan, carry_out, remove_all
@@ -53,7 +54,7 @@ class SwarmPools:
         else:
             given = (await self._store.snapshot(keys.SWARM)).items
             taken = {keys.swarm_pool(key) for key in given}
-            prefix = await prefixes.propose(6 if wanted.v6 else 4, taken, self._chance, HostLinks())
+            prefix = await propose_prefix(6 if wanted.v6 else 4, taken, self._chance, HostLinks())
         # A new leader requests the pools of existing networks again, and those must keep working.
         if not (await self._store.first(keys.swarm_prefix(prefix), 1)).items:
             pools.refuse_range(wanted.sub_pool)

@@ -24,7 +24,7 @@ _IS_BUCKET = 0x01
 _MAX_DEPTH = 32
 
 
-class Damaged(ValueError):
+class CorruptDatabase(ValueError):
     """No bolt database, or a damaged one."""
 
 
@@ -39,7 +39,7 @@ def read(file: bytes | mmap.mmap, *path: bytes) -> bytes | None:
                     return None
                 bucket = found[1]
         except struct.error:
-            raise Damaged("a page is cut off") from None
+            raise CorruptDatabase("a page is cut off") from None
     return bucket
 
 
@@ -53,7 +53,7 @@ def _root(data: memoryview) -> tuple[int, bytes]:
         if magic == _MAGIC and checksum == _fnv(meta) and transaction > newest:
             newest, found = transaction, (page_size, meta[_ROOT_AT : _ROOT_AT + _BUCKET.size])
     if found is None:
-        raise Damaged("it is no bolt database")
+        raise CorruptDatabase("it is no bolt database")
     return found
 
 
@@ -66,7 +66,7 @@ def _find(data: memoryview, page_size: int, bucket: bytes, key: bytes) -> tuple[
         if flags & _IS_LEAF:
             return _in_leaf(page, count, key)
         page = data[_child(page, count, key) * page_size :]
-    raise Damaged("its pages form a loop")
+    raise CorruptDatabase("its pages form a loop")
 
 
 def _in_leaf(page: memoryview, count: int, key: bytes) -> tuple[bool, bytes] | None:

@@ -7,16 +7,16 @@ plait.publish=8080:80            external port 8080 is forwarded to its service,
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import msgspec
 
-from plait.frontends.unknown_keys import way_out
 from plait.intent.external.publishing import PortNumber, parse_number
 from plait.intent.services.service_spec import HealthCheckChange, parse_health, parse_port
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.services import HealthCheck, ServicePort
+from plait.model.slips import misspelt
 
 SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
 GROUPS = ("plait.groups", "plait.group")
@@ -46,7 +46,7 @@ def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:
     """Raises Invalid for an unknown name: it may have been meant to filter a container."""
     for name in names:
         if name not in ALL:
-            raise Invalid(f"unknown {given_as} {name!r}: {way_out(name, ALL)}")
+            raise Invalid(f"unknown {given_as} {name!r}: {remedy_for_key(name, ALL)}")
 
 
 def may_filter(labels: Mapping[str, str]) -> bool:
@@ -103,3 +103,9 @@ def read(labels: Mapping[str, str]) -> ContainerSettings:
 
 def _listed(text: str) -> list[str]:
     return [each.strip() for each in text.split(",") if each.strip()]
+
+
+def remedy_for_key(key: str, known: Collection[str]) -> str:
+    """Return the key that a user probably meant, or else all keys. An unknown one may be meant to filter."""
+    near = [each for each in known if each.partition(".")[2] == key] or misspelt(key, known)
+    return f"did you mean {near[0]}?" if near else f"there are {', '.join(known)}"

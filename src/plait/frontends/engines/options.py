@@ -6,8 +6,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET
 
-from plait.frontends.engines.labels import is_ours
-from plait.frontends.unknown_keys import way_out
+from plait.frontends.engines.labels import is_ours, remedy_for_key
 from plait.intent.networks.qos import QosChange
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
@@ -145,7 +144,7 @@ def read(options: Mapping[str, Any]) -> NetworkOptions:
             continue
         if name not in _OPTIONS:
             known = [each for each in _OPTIONS if not each.startswith(_DOCKERS)]
-            raise Invalid(f"unknown network option {name!r}: {way_out(name, known)}")
+            raise Invalid(f"unknown network option {name!r}: {remedy_for_key(name, known)}")
         field, parse = _OPTIONS[name]
         try:
             parsed = parse(str(value))

@@ -60,7 +60,7 @@ class PodmanLabels:
             found = await to_its_end(lambda: _find_labels(folders, container))
             if found is None:
                 problem = f"podman's database in {' or '.join(map(str, folders))} does not have it"
-        except (OSError, sqlite3.Error, bolt.Damaged, msgspec.DecodeError) as error:
+        except (OSError, sqlite3.Error, bolt.CorruptDatabase, msgspec.DecodeError) as error:
             problem = str(error)
         self._note(problem)
         if found is None:

@@ -1,30 +1,49 @@
-"""Making the network that an engine's network stands for, and removing it again.
+"""The network that an engine's network stands for: its prefixes, its routers, its creation and removal.
 
-Several hosts may do the same at the same time: the second one joins the network that is there, and is refused
-if it asks for something else.
+Rule 1: several hosts may create it at the same time. The second one joins the network that is there, and is
+refused if it asks for something else.
+Rule 2: a new network without options has egress by the host uplink, if the cluster has it. A network that
+exists keeps its isolation.
+Rule 3: hosts that join later may leave options out. An option that opens the network (`plait.external`,
+`plait.router`) ends with the last Docker network that names it.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+import ipaddress
+import random
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 
 import msgspec
 
 from plait.frontends.engines.options import NetworkOptions
-from plait.frontends.engines.routing import route
-from plait.intent import Intent, IntentError, InUse, NotFound, Stale, Taken
+from plait.intent import Intent, IntentError, InUse, NotFound, Stale, Taken, egress
+from plait.intent.cluster.docker import docked_networks
 from plait.intent.egress import remove_own_router
+from plait.intent.external.publishing import PortNumber
+from plait.intent.lookup.outside import find_host_uplink, load_external
 from plait.intent.networks.qos import Kind, QosChange
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
+from plait.model.docker import DockerNetwork
 from plait.model.entities import Network, Subnet, Transport
+from plait.model.external import Publication
+from plait.net.host_links import HostLinks
+from plait.net.links import Reached
 from plait.store import keys
 
 ATTEMPTS = 8
 """Attempts at a network that other hosts make or remove at the same time."""
 
+CHOSEN_V4 = tuple(map(ipaddress.IPv4Network, ("10.128.0.0/9", "172.24.0.0/13", "192.168.128.0/17")))
+"""The ranges that prefixes are chosen from, a /24 each, the first one that has any left: the half of each
+private range that people and Docker rarely begin with."""
+_BITS = 8
+"""Bits for the addresses in a chosen IPv4 prefix."""
 
-class Asked(msgspec.Struct, frozen=True):
+
+class SubnetRequest(msgspec.Struct, frozen=True):
     """A subnet that an engine's network is to have; `gateway` "": the usual one.
 
     `is_chosen`: no user asked for the prefix, so any subnet that the network has is as good.
@@ -35,7 +54,7 @@ class Asked(msgspec.Struct, frozen=True):
     is_chosen: bool = False
 
 
-class Provided(msgspec.Struct, frozen=True, kw_only=True):
+class ProvisionedNetwork(msgspec.Struct, frozen=True, kw_only=True):
     """The network that an engine's network stands for.
 
     `is_new`: it was made for this. `subnets`: one for each that was asked for. `external`: the external
@@ -49,18 +68,18 @@ class Provided(msgspec.Struct, frozen=True, kw_only=True):
     groups: tuple[str, ...]
 
 
-Keep = Callable[[Provided], Awaitable[None]]
+Keep = Callable[[ProvisionedNetwork], Awaitable[None]]
 
 
 async def provide(
     intent: Intent,
     name: str,
     options: NetworkOptions,
-    asked: Sequence[Asked],
+    asked: Sequence[SubnetRequest],
     *,
     is_internal: bool,
     keep: Keep,
-) -> Provided:
+) -> ProvisionedNetwork:
     """Return the network of that name with `options`, once `keep` has stored it; make it if there is none.
 
     Raises IntentError, Invalid, StoreError, and what `keep` raises; then nothing that was made is left.
@@ -76,8 +95,13 @@ async def provide(
 
 
 async def _provide(
-    intent: Intent, name: str, options: NetworkOptions, asked: Sequence[Asked], is_internal: bool, keep: Keep
-) -> Provided:
+    intent: Intent,
+    name: str,
+    options: NetworkOptions,
+    asked: Sequence[SubnetRequest],
+    is_internal: bool,
+    keep: Keep,
+) -> ProvisionedNetwork:
     prefixes = [each.prefix for each in asked]
     network, is_new = await network_for(intent, name, options, prefixes, is_internal=is_internal)
     try:
@@ -86,7 +110,7 @@ async def _provide(
         if is_internal:
             await keep_in(intent, network)
         groups = [await intent.groups.get(each) for each in options.groups]
-        provided = Provided(
+        provided = ProvisionedNetwork(
             network=network,
             is_new=is_new,
             subnets=tuple(subnets),
@@ -159,7 +183,7 @@ async def keep_in(intent: Intent, network: Network) -> Network:
 
 
 async def subnet_for(
-    intent: Intent, network: Network, options: NetworkOptions, asked: Asked, *, is_new: bool
+    intent: Intent, network: Network, options: NetworkOptions, asked: SubnetRequest, *, is_new: bool
 ) -> Subnet:
     """Return the subnet of a network that is as asked for; `is_new`: the network is ours to change.
 
@@ -175,7 +199,7 @@ async def subnet_for(
                 f"network {network.name!r} has the subnet {has}, not {prefix}",
                 "give that by --subnet, or none",
             )
-        found, asked = there[0], Asked(there[0].prefix)
+        found, asked = there[0], SubnetRequest(there[0].prefix)
         prefix = checks.prefix(found.prefix)
     if found is None:
         found, is_new = await intent.subnets.create(network.id, str(prefix)), True
@@ -211,3 +235,125 @@ async def give_up(intent: Intent, id: str) -> None:
         for subnet in subnets:
             await intent.subnets.delete(subnet)
         await intent.networks.delete(network.id)
+
+
+async def route(intent: Intent, network: Network, options: NetworkOptions, *, is_new: bool) -> str | None:
+    """Put the router that was named, or one of the network's own, on its subnets.
+
+    Returns the id of the external network that was named, if any. Raises IntentError, Invalid.
+    """
+    if options.router is None and options.external is None:
+        if is_new:
+            await _by_default(intent, network)
+        elif await _has_own_router(intent, network):  # This host may have added a subnet.
+            await egress.connect(intent, network, router=None, external=None)
+        return None
+    external = None
+    if options.external is not None:
+        external = (await load_external(intent.store, intent.project, options.external)).network.id
+    uplink = await find_host_uplink(intent.store)
+    is_other = uplink is not None and (options.router is not None or external != uplink.id)
+    if uplink is not None and is_other and await _has_own_router(intent, network):
+        await egress.leave_host_uplink(intent, network, uplink)
+    await egress.connect(intent, network, router=options.router, external=external)
+    return external
+
+
+async def retract(intent: Intent, removed: DockerNetwork) -> None:
+    """Undo what a removed Docker network alone has opened, while others remain. Raises StoreError."""
+    remaining = await docked_networks(intent.store, removed.network)
+    if not remaining or not removed.is_made:
+        return
+    with suppress(IntentError):  # The network, its router or its external network is gone.
+        network = await intent.networks.get(removed.network)
+        if removed.router is not None and all(each.router != removed.router for each in remaining):
+            router = await intent.routers.get(removed.router)
+        elif removed.external is not None and all(each.external != removed.external for each in remaining):
+            router = await intent.routers.get(egress.own_router(network))
+        else:
+            return
+        moved = await _unpublished(intent, network)
+        await egress.disconnect(intent, network, router)
+        if not await egress.routers_on(intent.store, network.id):
+            await _publish_again(intent, moved, await _by_default(intent, network))
+
+
+async def _by_default(intent: Intent, network: Network) -> str | None:
+    """Give a network egress by the host uplink; return the uplink's name, or None if it gets none."""
+    uplink = await find_host_uplink(intent.store)
+    if uplink is None or network.is_internal or network.physical is not None:
+        return None
+    await egress.connect(intent, network, router=None, external=uplink.id)
+    return f"{uplink.project}/{uplink.name}"
+
+
+async def _unpublished(intent: Intent, network: Network) -> Sequence[Publication]:
+    """Unpublish the ports that are forwarded into a network, and return them."""
+    services = {each.id for each in await intent.services.list(network=network.id)}
+    every = await intent.published.list()
+    own = [each for each in every if each.port_network == network.id or each.service in services]
+    of_hosts = [each for each in own if each.floating is None]
+    await intent.published.unpublish_all([each.id for each in of_hosts])
+    return of_hosts
+
+
+async def _publish_again(intent: Intent, moved: Sequence[Publication], external: str | None) -> None:
+    """Publish running containers' ports on their new external network."""
+    for each in moved if external is not None else ():
+        name = None if each.name == each.id else each.name
+        number = PortNumber(
+            each.public_number, each.target_port, each.protocol, listen=each.listen, is_bound=each.is_bound
+        )
+        await intent.published.publish(
+            number, name=name, network=external, port=each.port, service=each.service, host=each.host
+        )
+
+
+async def _has_own_router(intent: Intent, network: Network) -> bool:
+    routers = await egress.routers_on(intent.store, network.id)
+    return any(each.name == egress.own_router(network) for each in routers)
+
+
+async def propose_prefix(
+    version: int, taken: AbstractSet[str], chance: random.Random, links: HostLinks
+) -> str:
+    """Return a prefix beside those taken that this host does not reach otherwise. Raises Invalid, OSError."""
+    return choose_prefix(version, taken, await links.reached(), chance)
+
+
+def choose_prefix(
+    version: int, taken: AbstractSet[str], reached: Sequence[Reached], chance: random.Random
+) -> str:
+    """Return a prefix for a new network that no other network here has; each call proposes another one.
+
+    IPv6: a /64 with a random global id (RFC 4193, section 3.2), which is unique. IPv4: a /24 outside of
+    all that the host has routes to or, where these cover everything (as a VPN's do), outside of its links.
+    Raises Invalid if there is none.
+    """
+    if version == 6:
+        return str(ipaddress.IPv6Network((0xFD << 120 | chance.getrandbits(40) << 80, 64)))
+    for avoided in (reached, [each for each in reached if each.is_on_link]):
+        used = [*taken, *(each.prefix for each in avoided)]
+        for chosen_from in CHOSEN_V4:
+            if free := _free(chosen_from, used):
+                return str(ipaddress.IPv4Network((chance.choice(free) << _BITS, 32 - _BITS)))
+    ways = [f"{each.prefix} by {each.device}" for each in reached if each.is_on_link and "." in each.prefix]
+    raise Invalid(
+        f"no private IPv4 prefix is left for a new network, because this host reaches {', '.join(ways)}: "
+        "choose one with --subnet"
+    )
+
+
+def _free(chosen_from: ipaddress.IPv4Network, used: Iterable[str]) -> list[int]:
+    """The /24 prefixes of a range that overlap nothing that is used, as their first 24 bits."""
+    first, last = _numbers(chosen_from)
+    free = set(range(first, last + 1))
+    for prefix in map(ipaddress.ip_network, used):
+        if isinstance(prefix, ipaddress.IPv4Network):
+            begin, end = _numbers(prefix)
+            free.difference_update(range(max(begin, first), min(end, last) + 1))
+    return sorted(free)
+
+
+def _numbers(prefix: ipaddress.IPv4Network) -> tuple[int, int]:
+    return int(prefix.network_address) >> _BITS, int(prefix.broadcast_address) >> _BITS

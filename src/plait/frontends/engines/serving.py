@@ -6,8 +6,10 @@ replaced, clients are not.
 """
 
 import hashlib
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
+from time import monotonic
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -27,8 +29,15 @@ from plait.intent.services.service_spec import ServiceSpec
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.services import Declaration, DeclaredPublication, Readiness, Service
+from plait.retry import Retry
+from plait.store.api import StoreUnavailable
 
 _LONGEST_NAME = 63
+
+OUTAGE_PATIENCE_S = 15.0
+"""As long as Docker waits for an unavailable plugin."""
+
+R = TypeVar("R")
 
 
 async def attach(
@@ -229,3 +238,18 @@ async def _declared_publications(
     called = await outside_of(site, port.project, port.network, external)
     outside = (await load_external(site.store, port.project, called)).network.id
     return tuple(DeclaredPublication(outside, each.protocol, each.number, each.inside) for each in numbers)
+
+
+async def wait_for_store(work: Callable[[], Awaitable[R]]) -> R:
+    """Return the result of `work`; retry while the store is unavailable, because an engine asks only once.
+
+    Raises StoreUnavailable if that takes too long, and all else that `work` raises at once.
+    """
+    until, retry = monotonic() + OUTAGE_PATIENCE_S, Retry(last_s=0.5)
+    while True:
+        try:
+            return await work()
+        except StoreUnavailable:
+            if monotonic() > until:
+                raise
+            await retry.pause()

@@ -24,7 +24,7 @@ from plait.store.api import StoreError
 log = structlog.get_logger("plait.services")
 
 
-class Settling(Part):
+class ServiceReconciler(Part):
     """Settles the services whose containers are gone."""
 
     def __init__(self, site: Site) -> None:

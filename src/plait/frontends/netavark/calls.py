@@ -7,24 +7,28 @@ from typing import Any, TypeVar
 import msgspec
 
 import plait
-from plait.agent.api.calls import Handler, NotNow
+from plait.agent.api.calls import Handler
 from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.attachments import REFUSALS, Attachments, AttachmentSpec
 from plait.frontends.endpoint_config import refuse_small_mtu
-from plait.frontends.engines import prefixes
 from plait.frontends.engines.podman import PodmanLabels
-from plait.frontends.engines.provisioning import Asked, Provided, provide
-from plait.frontends.engines.serving import attach
+from plait.frontends.engines.provisioning import (
+    ProvisionedNetwork,
+    SubnetRequest,
+    propose_prefix,
+    provide,
+)
+from plait.frontends.engines.serving import attach, wait_for_store
 from plait.frontends.netavark.request import (
-    Container,
+    PodmanContainer,
     PodmanNetwork,
     numbers_of,
     refuse_unfit,
     spec_of,
 )
+from plait.frontends.plugging import read_call
 from plait.frontends.publishing import outside_of, published_beside
-from plait.frontends.store_outage import wait_for_store
 from plait.intent import IntentError
 from plait.model import checks
 from plait.model.checks import Invalid
@@ -37,7 +41,7 @@ Document = dict[str, Any]
 R = TypeVar("R")
 
 
-class Call(msgspec.Struct, frozen=True):
+class NetavarkCall(msgspec.Struct, frozen=True):
     """The executable's arguments and its standard input, as they came."""
 
     arguments: tuple[str, ...]
@@ -57,24 +61,21 @@ class Netavark(Part):
         return {"netavark": self.answer}
 
     async def answer(self, asked: dict[str, Any]) -> tuple[int, Document | None]:
-        try:
-            call = msgspec.convert(asked, Call)
-        except msgspec.ValidationError as error:
-            raise NotNow(f"netavark can't be read: {error}") from None
+        call = read_call("netavark", asked, NetavarkCall)
         try:
             return 0, await self._carry_out(call)
         except (*REFUSALS, OSError) as error:
             return 1, {"error": str(error)}
 
-    async def _carry_out(self, call: Call) -> Document | None:
+    async def _carry_out(self, call: NetavarkCall) -> Document | None:
         match call.arguments:
             case ("create",):
                 return await self._create(_read(call.config, dict[str, Any]))
             case ("setup", namespace):
-                container = _read(call.config, Container)
+                container = _read(call.config, PodmanContainer)
                 return await wait_for_store(lambda: self._set_up(container, namespace))
             case ("teardown", _):
-                await self._attachments.detach(_read(call.config, Container).key)
+                await self._attachments.detach(_read(call.config, PodmanContainer).key)
                 return None
             case ("info",):
                 return {"version": plait.__version__, "api_version": API_VERSION}
@@ -87,15 +88,16 @@ class Netavark(Part):
         refuse_unfit(network)
         requested = network.requested
         subnets = [
-            Asked(str(checks.prefix(each.subnet)), each.gateway or "") for each in network.subnets or ()
+            SubnetRequest(str(checks.prefix(each.subnet)), each.gateway or "")
+            for each in network.subnets or ()
         ]
         has = {checks.prefix(each.prefix).version for each in subnets}
         for version in (4, 6) if network.ipv6_enabled else (4,):
             if version not in has and (version == 6 or not has):
-                prefix = await prefixes.propose(version, frozenset(), self._chance, self._site.links)
-                subnets.append(Asked(prefix, is_chosen=True))
+                prefix = await propose_prefix(version, frozenset(), self._chance, self._site.links)
+                subnets.append(SubnetRequest(prefix, is_chosen=True))
 
-        async def keep(provided: Provided) -> None:
+        async def keep(provided: ProvisionedNetwork) -> None:
             """podman keeps it, if its containers can start."""
             if any(each.version == 6 for each in provided.subnets):
                 refuse_small_mtu(self._site.engine.view, provided.network)
@@ -112,7 +114,7 @@ class Netavark(Part):
             "dns_enabled": False,
         }
 
-    async def _set_up(self, container: Container, namespace: str) -> Document:
+    async def _set_up(self, container: PodmanContainer, namespace: str) -> Document:
         """Set up a container in a network and return its status for podman. A refusal leaves nothing
         behind."""
         wanted = await self._with_published(container, spec_of(container, namespace), namespace)
@@ -133,7 +135,7 @@ class Netavark(Part):
         }
 
     async def _with_published(
-        self, container: Container, wanted: AttachmentSpec, namespace: str
+        self, container: PodmanContainer, wanted: AttachmentSpec, namespace: str
     ) -> AttachmentSpec:
         """podman names the same ports in all networks of a container: the first with egress has them."""
         numbers = numbers_of(container)

@@ -22,7 +22,7 @@ _PUBLISH = "plait.publish"
 """Option of a network: `no` if another network publishes the ports of its containers."""
 
 
-class SubnetAsked(msgspec.Struct, frozen=True):
+class PodmanSubnet(msgspec.Struct, frozen=True):
     """`--subnet`, `--gateway` and `--ip-range`."""
 
     subnet: str
@@ -36,7 +36,7 @@ class PodmanNetwork(msgspec.Struct, frozen=True):
     name: str
     id: str
     options: dict[str, str] | None = None
-    subnets: tuple[SubnetAsked, ...] | None = None
+    subnets: tuple[PodmanSubnet, ...] | None = None
     internal: bool = False
     ipv6_enabled: bool = False
     network_interface: str | None = None
@@ -75,7 +75,7 @@ class PortMapping(msgspec.Struct, frozen=True):
     range: int = 1
 
 
-class InNetwork(msgspec.Struct, frozen=True):
+class PerNetworkOptions(msgspec.Struct, frozen=True):
     """A container's settings in one network; `options`: those of `--network NAME:OPTION=VALUE`."""
 
     interface_name: str
@@ -85,13 +85,13 @@ class InNetwork(msgspec.Struct, frozen=True):
     options: dict[str, str] | None = None
 
 
-class Container(msgspec.Struct, frozen=True):
+class PodmanContainer(msgspec.Struct, frozen=True):
     """A container that comes to a network, or leaves it."""
 
     container_id: str
     container_name: str
     network: PodmanNetwork
-    network_options: InNetwork
+    network_options: PerNetworkOptions
     port_mappings: tuple[PortMapping, ...] | None = None
 
     @property
@@ -130,7 +130,7 @@ def refuse_unfit(network: PodmanNetwork) -> None:
         )
 
 
-def spec_of(container: Container, namespace: str) -> AttachmentSpec:
+def spec_of(container: PodmanContainer, namespace: str) -> AttachmentSpec:
     """The endpoint that a container is to get in a network. Raises Invalid."""
     network, here = container.network.requested, container.network_options
     names = dict.fromkeys((container.container_name, *(here.aliases or ())))
@@ -146,7 +146,7 @@ def spec_of(container: Container, namespace: str) -> AttachmentSpec:
     return AttachmentSpec(port=port, project=network.project, link=link)
 
 
-def numbers_of(container: Container) -> list[PortNumber]:
+def numbers_of(container: PodmanContainer) -> list[PortNumber]:
     """Return all ports of the host to publish for a container. Raises Invalid."""
     return [number for mapping in container.port_mappings or () for number in _numbers(mapping)]
 
