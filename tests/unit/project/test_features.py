@@ -1,6 +1,8 @@
 """The list of features, and how little the rest of the source knows of them."""
 
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -79,3 +81,24 @@ def test_entries_for_one_place_of_a_table_keep_their_order() -> None:
     assert merged("abc", additions, str) == tuple("axybcz")
     with pytest.raises(ValueError, match="'d'"):
         merged("abc", [Placed("x", before="d")], str)
+
+
+FIRST_IMPORTS = """
+import os, sys
+import asyncio, click, msgspec, structlog
+for module in sys.argv[1:]:
+    if (child := os.fork()) == 0:
+        __import__(module)
+        os._exit(0)
+    assert os.waitpid(child, 0)[1] == 0, module
+"""
+
+
+@pytest.mark.slow
+def test_each_module_of_a_hook_can_be_imported_first() -> None:
+    """The core uses some hooks while it is imported, and no analysis of imports sees such a cycle."""
+    modules = {
+        f"plait.features.{each.name}.{hook.path.split(':')[0]}" for each in FEATURES for hook in each.hooks
+    }
+    done = subprocess.run([sys.executable, "-c", FIRST_IMPORTS, *modules], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
