@@ -91,7 +91,7 @@ def attributes(thing: object) -> Iterator[tuple[str, object]]:
 
 
 def _sends_packets(part: object) -> bool:
-    return type(part).__module__.startswith(("plait.agent.punts.", "plait.agent.direct."))
+    return type(part).__module__.startswith(("plait.agent.punts.", "plait.features.direct."))
 
 
 class Host:
@@ -119,9 +119,9 @@ class Host:
             engine,
             agent.presence,
             agent._hosts.living,
-            agent._intent,
+            agent.intent,
             agent.planes.plane,
-            agent._reach,
+            agent.reach,
             agent.reporting,
             *(part for part in agent.parts if isinstance(part, Exits) or _sends_packets(part)),
         )

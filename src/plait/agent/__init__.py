@@ -7,7 +7,6 @@ switch/  OVSDB: ports, peers --+    compiled into flows     +--> last_view.py  t
 part.py   the interface that all parts have; machine.py: those that only a local switch has
 wiring/   all parts joined: those that work from anywhere, and those that need the host's own machine
 punts/    packets that the switch hands over, and the agent's answers
-ask/      on-demand lookup: endpoints are read only when a packet needs them
 health/   checks of this host's backends
 api/      the agent's socket: what `plait status`, `plait flows` and others ask for
 options/  every option, with its default; preflight.py checks what they name

@@ -2,12 +2,9 @@
 
 from plait.apps import (
     App,
-    ask,
     assignment,
     balance,
     defaults,
-    direct,
-    direct_connections,
     dns_answers,
     exit,
     external,
@@ -34,7 +31,6 @@ from plait.apps import (
     remote_prefixes,
     resolve,
     restore,
-    restraints,
     route,
     rule_slots,
     rules,
@@ -71,12 +67,14 @@ DEFAULTS = App(22, "defaults", "policy", defaults.policy)
 SERVICES = App(32, "services", "service", balance.service)
 """Its flows count the packets to a service."""
 
-ASKED_SERVICES = App(122, "asked services", "backends", ask.backends)
-OPEN_QUESTIONS = App(124, "open questions", "question", ask.question)
-SPARING = (App(123, "asked endpoints", "station", ask.endpoint), OPEN_QUESTIONS)
+ASKED_SERVICES = App(122, "asked services", "backends", load("on_demand.flows:backends"))
+OPEN_QUESTIONS = App(124, "open questions", "question", load("on_demand.flows:question"))
+SPARING = (App(123, "asked endpoints", "station", load("on_demand.flows:endpoint")), OPEN_QUESTIONS)
 """Their flows spare packets a question that is answered, and count them. They follow from no intent."""
 
-DIRECT_CONNECTIONS = App(135, "direct connections", "direct connection", direct_connections.connection)
+DIRECT_CONNECTIONS = App(
+    135, "direct connections", "direct connection", load("direct.connection_flows:connection")
+)
 """Its flows count the packets by which idle connections are found."""
 
 APPS: tuple[App, ...] = (
@@ -134,18 +132,18 @@ APPS: tuple[App, ...] = (
     App(75, "subports", "station", subports.endpoint, is_local=True),
     App(150, "chains", _CHAIN, load("chains.flows:chain")),
     App(151, "ends of chains", "station", load("chains.flows:endpoint")),
-    App(120, "ask", "switch", ask.switch),
-    App(121, "asked networks", "network", ask.network),
+    App(120, "ask", "switch", load("on_demand.flows:switch")),
+    App(121, "asked networks", "network", load("on_demand.flows:network")),
     ASKED_SERVICES,
     *SPARING,
     App(125, "asked ends of chains", _CHAIN, load("chains.flows:lookups")),
-    App(130, "direct link", "switch", direct.switch),
-    App(131, "direct hosts", "host", direct.host),
-    App(132, "direct networks", "network", direct.network),
-    App(133, "direct endpoints", "station", direct.endpoint),
-    App(134, "hosts with numbered connections", "host", direct_connections.host),
+    App(130, "direct link", "switch", load("direct.flows:switch")),
+    App(131, "direct hosts", "host", load("direct.flows:host")),
+    App(132, "direct networks", "network", load("direct.flows:network")),
+    App(133, "direct endpoints", "station", load("direct.flows:endpoint")),
+    App(134, "hosts with numbered connections", "host", load("direct.connection_flows:host")),
     DIRECT_CONNECTIONS,
-    App(170, "restraints", "station", restraints.endpoint, is_local=True),
+    App(170, "restraints", "station", load("port_limits.flows:endpoint"), is_local=True),
     App(171, "meters of logs", "switch", verdicts.switch),
     App(110, "mirrored ports", "station", load("mirrors.flows:endpoint"), is_local=True),
     App(111, "mirrors", _MIRROR, load("mirrors.flows:mirror")),

@@ -149,6 +149,8 @@ FEATURES = (
         (Command("mirror", "Port mirroring to another port or a collector.", _ENDPOINTS, before="group"),),
     ),
     Feature("encryption", (PARTS,)),
+    Feature("direct", (PARTS,)),
+    Feature("on_demand", (PARTS,)),
     Feature("dns", (PARTS,)),
     Feature("fastpath", (PARTS,)),
     Feature("port_limits", (PARTS,)),

@@ -57,14 +57,15 @@ to NEIGHBOUR at once.
 L2 sends packets of a service chain to CHAIN, and on to a function's port. They return as new packets, which
 PORT_SECURITY sends to CHAIN again, or to CHAIN_END and L2.
 In networks with the transport `direct`, DIRECT_SENDER and DIRECT come before TRANSPORT, and DIRECT_FROM to
-DIRECT_JOINED come between CLASSIFY and L2 (`apps/direct.py`).
+DIRECT_JOINED come between CLASSIFY and L2 (`features/direct/flows.py`).
 A packet goes down only, so no loop is possible. Fragments alone come back, once each: to the table where
 they waited for their datagram, and to CLASSIFY or ENTER once their port is known. Gaps between the numbers
 are reserved for future tables.
 The tables from OBSERVE to MIRROR see only copies, and are empty unless the host is observed
 (`apps/observing.py`) or takes part in a mirror (`features/mirrors/flows.py`).
-Where endpoints are asked for, a packet may wait in ASK, and then meets its table once more (`apps/ask.py`).
-Packets for the agent pass SHARE, which is empty unless a port floods (`apps/restraints.py`).
+Where endpoints are asked for, a packet may wait in ASK, and then meets its table once more
+(`features/on_demand/flows.py`). Packets for the agent pass SHARE, which is empty unless a port floods
+(`features/port_limits/flows.py`).
 """
 
 from collections.abc import Mapping

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from plait.flows.flow import Meter
 from plait.flows.pipeline import Table
 from plait.flows.registers import PUNTED_FOR
+from plait.model.entities import MAX_VNI
 from plait.wire.openflow.actions import controller, resubmit
 from plait.wire.openflow.mods import MeterFlag, drop_band
 
@@ -61,6 +62,9 @@ def packets_per_s(id: int, rate: int, *, burst: int = 0) -> Meter:
     """Return a meter that lets so many packets a second through; as many at once, or `burst`."""
     return Meter(id, MeterFlag.PACKETS_PER_S | MeterFlag.BURST, drop_band(rate, burst=burst or rate))
 
+
+UNDERLAY = MAX_VNI + 1
+"""Stands for the network of packets that are in none: the agent takes no packet without one."""
 
 _USUAL_PACKETS_PER_S = 100
 _PACKETS_PER_S = {

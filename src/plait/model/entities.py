@@ -131,7 +131,7 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
 
     `is_internal`: no traffic leaves it, neither through a router nor as DNS queries for other names. While it
     is not `enabled`, neither is any of its ports. `is_direct`: `transport` carries only the packets that
-    can't cross the underlay as they are (`apps/direct.py`).
+    can't cross the underlay as they are (`features/direct/flows.py`).
     """
 
     kind: ClassVar[str] = "network"

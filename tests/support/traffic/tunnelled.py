@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import lru_cache
 
-from plait.apps.ask import HINT_HEADER
+from plait.features.on_demand.flows import HINT_HEADER
 from plait.lab.errors import LabError
 from plait.model.entities import Transport
 from plait.model.tunnels import DEFAULT_PORTS

@@ -32,7 +32,7 @@ class IntentFeed(Part):
     `on_store` gets "" when the store answers, or the reason of an outage. `living`: see `reach/hosts.py`;
     None: by leases. `reaches`: whether a host's encryption fits this one's. Other hosts count as
     dead, because packets to them would be lost, or leave unencrypted; `on_strangers` gets their names.
-    `asked` returns the networks whose endpoints are looked up on demand instead of being watched.
+    `unwatched` returns the networks whose endpoints are looked up on demand instead of being watched.
     `can_have_host_uplink`: the host uplink is followed, although the switch has no port to it yet.
     """
 
@@ -46,7 +46,6 @@ class IntentFeed(Part):
         living: Living | None = None,
         reaches: Callable[[LiveHost], bool] = lambda host: not host.encryption,
         on_strangers: Callable[[Set[str]], None] = lambda names: None,
-        asked: Callable[[], frozenset[str]] = frozenset,
         can_have_host_uplink: bool = False,
     ) -> None:
         self._living = living or partial(living_hosts, store, assumed_alive=tuple(engine.view.all(LiveHost)))
@@ -59,7 +58,7 @@ class IntentFeed(Part):
         self._on_strangers = on_strangers
         self._host_changes: list[Change] = []
         self._have_hosts_changed = asyncio.Event()
-        self._asked = asked
+        self.unwatched: Callable[[], frozenset[str]] = frozenset
         self._unplugged = (host_uplink.PHYSICAL,) if can_have_host_uplink else ()
         self._joined: frozenset[str] = frozenset()
         self._decoder = ReportingDecoder(engine.faults)
@@ -121,7 +120,7 @@ class IntentFeed(Part):
     def _follow_endpoints(self, joined: frozenset[str]) -> None:
         """Watch a network's endpoints only after its record is read, which may select on-demand lookup."""
         self._joined = joined
-        networks = frozenset(id for id in joined - self._asked() if self._engine.view.get(Network, id))
+        networks = frozenset(id for id in joined - self.unwatched() if self._engine.view.get(Network, id))
         self._engine.gate.wait_for(*map(reach_of, networks))
         self._interest.set(networks)
 

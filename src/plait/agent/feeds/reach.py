@@ -36,7 +36,7 @@ PORTION = 200
 class ReachFeed(Part):
     """Passes a plane's events to the engine. Endpoints stay while the plane is unavailable.
 
-    Endpoints of networks with on-demand lookup are left to `agent/ask`. `on_handover` is called when the
+    Endpoints of networks with on-demand lookup are left to that feature. `on_handover` is called when the
     view has a whole network from the plane, and when the plane has left one.
     """
 

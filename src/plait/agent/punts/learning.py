@@ -59,9 +59,9 @@ AskFirst = Callable[[Iterable[Question], Callable[[], object]], bool]
 class Learning(Part):
     """Learns the IPv6 addresses of this host's endpoints."""
 
-    def __init__(self, engine: Engine, ask_first: AskFirst | None = None) -> None:
+    def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._ask_first = ask_first
+        self.ask_first: AskFirst | None = None
         self._allowance = TokenBuckets(AT_ONCE, PAUSE_S)
         self._held: dict[tuple[str, str], tuple[str, str]] = {}
         """(network, address) -> (port, MAC)."""
@@ -119,8 +119,8 @@ class Learning(Part):
         """
         questions = Question(port.network, About.ADDRESS, address), Question(port.network, About.MAC, mac)
         learn = partial(self._learn_if_free, port.id, address, mac)
-        if self._ask_first is not None and self._may_have(port, address, mac):
-            return self._ask_first(questions, learn) or learn()
+        if self.ask_first is not None and self._may_have(port, address, mac):
+            return self.ask_first(questions, learn) or learn()
         return learn()
 
     def _learn_if_free(self, id: str, address: str, mac: str) -> bool:

@@ -19,7 +19,7 @@ from plait.agent.punts.endpoint_announcements import EndpointAnnouncements
 from plait.agent.punts.endpoint_queries import EndpointQueries
 from plait.agent.punts.fragments import Fragments
 from plait.agent.punts.icmp_errors import IcmpErrors
-from plait.agent.punts.learning import AskFirst, Learning
+from plait.agent.punts.learning import Learning
 from plait.agent.punts.membership_queries import MembershipQueries
 from plait.agent.punts.memberships import Memberships
 from plait.agent.punts.missed_flows import MissedFlows
@@ -41,10 +41,7 @@ from plait.wire.membership import INTERVAL_S
 
 
 class PacketServices(Part):
-    """The services for packets that flows can't answer, and the parts that send packets by themselves.
-
-    `ask_first`: see `Learning`.
-    """
+    """The services for packets that flows can't answer, and the parts that send packets by themselves."""
 
     def __init__(
         self,
@@ -52,13 +49,12 @@ class PacketServices(Part):
         switch: SwitchLink,
         *,
         query_interval_s: int = INTERVAL_S,
-        ask_first: AskFirst | None = None,
     ) -> None:
         self._engine = engine
         self._advertisements = RouterAdvertisements(engine, switch.put_out)
         self._querier = MembershipQueries(engine, switch, interval_s=query_interval_s)
         self._repeated_requests = RepeatedRequests(engine)
-        self._learning = Learning(engine, ask_first)
+        self._learning = Learning(engine)
         conflicts = AddressConflicts(engine, switch)
         self.subparts = (
             self._learning,

@@ -13,9 +13,6 @@ import structlog
 
 from plait import __version__
 from plait.agent.api.inspection import Inspection
-from plait.agent.ask.wiring import Ask
-from plait.agent.direct.connections import NumberedConnections
-from plait.agent.direct.link import LinkPresence
 from plait.agent.feeds.intent import IntentFeed
 from plait.agent.feeds.late_writes import LateWrites
 from plait.agent.feeds.reach import ReachFeed
@@ -78,11 +75,10 @@ class Driver:
                                                          +--> the last view
 
     PacketServices  answer packets that the switch hands to FlowProgramming
-    Ask             reads single endpoints when packets wait for them, in networks that are marked so
     Presence        keeps the host alive in the store, and shows the state of each part in `plait status`
     Machine         does all that takes more than OVSDB and OpenFlow
 
-    `machine` is called once `engine`, `store`, `presence` and `ask` exist. `boot`: see
+    `machine` is called once `engine`, `store` and `presence` exist. `boot`: see
     `RecalledView`. `tenure`: that of the controller that runs this driver.
     """
 
@@ -111,7 +107,7 @@ class Driver:
         self._leaves_by: tuple[Underlay, BridgeInfo] | None = None
         self._wire_view(store, last_view, boot=boot, tenure=tenure)
         self._wire_feeds(tenure)
-        self._wire_packets()
+        self.parts.add(PacketServices(self.engine, self.switch, query_interval_s=config.multicast_query_s))
         self.machine = machine(self)
         self._wire_switch(access)
         self._wire_reports()
@@ -170,9 +166,8 @@ class Driver:
             on_state=self._reach_state,
             on_gone=self._record_of_host.lose,
         )
-        self._reach = ReachFeed(self.planes.plane, self.engine, interest, has_last_view=self._has_last_view)
-        self.ask = Ask(self.engine, self.store, self._reach, self.config, self.switch)
-        self._intent = IntentFeed(
+        self.reach = ReachFeed(self.planes.plane, self.engine, interest, has_last_view=self._has_last_view)
+        self.intent = IntentFeed(
             self.store,
             self.engine,
             interest,
@@ -180,25 +175,9 @@ class Driver:
             living=self.planes.living,
             reaches=self.vtep.reaches,
             on_strangers=self._report_strangers,
-            asked=self.ask.networks.wanted,
             can_have_host_uplink=tenure is None,
         )
-        self.parts.add(
-            self._hosts, self._intent, ReachPlanes(self.engine, self.planes), self._reach, self.ask
-        )
-
-    def _wire_packets(self) -> None:
-        """The packets that flows can't answer."""
-        engine, switch, config = self.engine, self.switch, self.config
-        ask_first = self.ask.inquiries.ask_first
-        self.parts.add(
-            PacketServices(engine, switch, query_interval_s=config.multicast_query_s, ask_first=ask_first),
-            LinkPresence(engine, config.direct_link, switch.put_out),
-            NumberedConnections(
-                engine, switch.put_out, switch.flows_with, is_wanted=bool(config.direct_link)
-            ),
-        )
-        self.parts.punts.on_paused = self.ask.packets.hold
+        self.parts.add(self._hosts, self.intent, ReachPlanes(self.engine, self.planes), self.reach)
 
     def _wire_switch(self, access: SwitchAccess) -> None:
         """The switch's database and flows, and the connections that have to be flushed."""
@@ -232,7 +211,7 @@ class Driver:
         """The records that are written under this host's name."""
         engine, store, config = self.engine, self.store, self.config
         self.reporting = Reporting(
-            engine, store, self.planes.plane, self._database, self._intent.is_group_complete
+            engine, store, self.planes.plane, self._database, self.intent.is_group_complete
         )
         self.parts.add(
             BarrierReport(engine, self.switch, self.machine.rundir, on_confirmed=self.presence.confirm),
@@ -275,7 +254,7 @@ class Driver:
             self.store,
             self.engine,
             self.reporting,
-            self._reach,
+            self.reach,
             self._takes_offloads,
             host_uplink=self.machine.host_uplink,
         )
@@ -372,7 +351,6 @@ class Driver:
             version=__version__,
             fast_path="off",
             abilities=(*_ABILITIES, *(each for part in self.parts for each in part.abilities)),
-            direct=self.config.direct_link,
             uplinks=tuple(sorted({each.physical for each in self.config.bridge_mappings})),
         )
         for part in self.parts:

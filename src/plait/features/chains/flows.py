@@ -19,7 +19,6 @@ fast path, which would learn a path past an application's bridge.
 from collections.abc import Iterator
 from itertools import product
 
-from plait.apps.ask import asked_network, asking
 from plait.apps.filtering import ADMITTED_ETH_TYPES
 from plait.apps.fragments import FRAGMENT
 from plait.features.chains import members
@@ -32,6 +31,7 @@ from plait.features.chains.view import (
     networks_of_functions,
     number_of,
 )
+from plait.features.on_demand.flows import asked_network, asking
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Meter, flow
 from plait.flows.pipeline import ChainRefusal, Table

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from plait.agent.ask.inquiries import Inquiries
 from plait.agent.options.config import Config
 from plait.agent.part import Addition, Part
 from plait.agent.wiring.driver import Driver
@@ -14,6 +13,7 @@ from plait.features.dns.launcher import socket_of
 from plait.features.dns.resolver.protocol import Report
 from plait.features.dns.resolver.resolver import Settings
 from plait.features.dns.supervisor import ResolverSupervisor, end_resolver
+from plait.features.on_demand.inquiries import Inquiries
 from plait.net import host_dns
 
 

@@ -6,13 +6,13 @@ from ipaddress import ip_address
 from itertools import islice
 from time import monotonic
 
-from plait.agent.ask.inquiries import Inquiries
 from plait.agent.engine import Engine
 from plait.features.dns.resolver.entries import CLIENT, Entry, EntryChange, EntryKey
 from plait.features.dns.resolver.from_view import entry_of, key_of, source_of
 from plait.features.dns.resolver.held_queries import Ask
 from plait.features.dns.resolver.name_index import PLAIN_NAME
 from plait.features.dns.resolver.network_names import TASKS
+from plait.features.on_demand.inquiries import Inquiries
 from plait.model.asking import About, Question
 from plait.model.dns_names import names_of_service
 from plait.model.services import Service

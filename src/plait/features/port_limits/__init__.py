@@ -4,7 +4,8 @@ agent.py        the parts that a driver gets
 frames.py       rate limits of frames, by eBPF programs on the ports' devices
 connections.py  finds the ports that hold too much of the connection tracker
 throttling.py   finds the ports that flood the agent or the resolver, and puts throttled ports into the view
-fairness.py     the arithmetic of both (pure)
+flows.py        the flows and meters of throttled ports
+fairness.py     the arithmetic of these limits (pure)
 
 Ports within their limits have no flow or meter for this.
 """

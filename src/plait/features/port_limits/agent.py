@@ -8,13 +8,14 @@ from plait.features.dns.supervisor import ResolverSupervisor
 from plait.features.fastpath.agent import FastPath
 from plait.features.port_limits.connections import ConnectionLimits
 from plait.features.port_limits.frames import Guards
-from plait.features.port_limits.throttling import Floods, ThrottledPorts
+from plait.features.port_limits.throttling import Floods, ThrottledPorts, ThrottlingReport
 
 
 def parts(driver: Driver) -> Iterator[Part]:
     """Yield the limits, and connect them to the packets and queries that they count."""
     throttled = ThrottledPorts(driver.engine)
     yield (floods := Floods(driver.engine, throttled, driver.config.flood_percent / 100))
+    yield ThrottlingReport(driver.engine.view, driver.switch)
     driver.parts.punts.on_punt = floods.count
     for resolver in driver.parts.of_type(ResolverSupervisor):
         resolver.on_queries = floods.count_queries

@@ -11,7 +11,7 @@ packet with its copy, and the agent does not see a flood of such answers.
 import asyncio
 import math
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from itertools import count
 from time import monotonic
 from typing import Any
@@ -20,12 +20,16 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Addition, Part
+from plait.agent.switch.link import SwitchLink
 from plait.features.dns.resolver.limits import RATE_PER_S
 from plait.features.port_limits.fairness import Tenant, divided, flooders
+from plait.features.port_limits.flows import no_new_connections
 from plait.flows.punt import FIRST_OWN_METER, POOL_OF, RESOLVER, Pool, Punt
 from plait.model.entities import Port
-from plait.model.view.records import Change, OwnMeter, Restraint
+from plait.model.view.records import Attachment, Change, OwnMeter, Restraint
 from plait.model.view.view import View
+from plait.net.openflow import OpenFlowConnection
+from plait.wire.openflow.multipart import FlowStats, MeterStats
 
 log = structlog.get_logger("plait.shares")
 
@@ -37,6 +41,8 @@ THROTTLED_S = 60.0
 _Part = tuple[Pool, int]
 """One meter of a pool."""
 
+CROWDED, FLOODING = "too_many_connections", "too_many_requests"
+"""The reasons of dropped packets."""
 CONNECTIONS = "connections"
 """The resource of ports at their connection limit. The others are named after punt reasons."""
 
@@ -107,6 +113,27 @@ def exceeded_limits(view: View) -> dict[str, list[str]]:
     }
 
 
+class ThrottlingReport(Part):
+    """Adds the throttled ports, and their drops, to the answers of the agent's socket."""
+
+    def __init__(self, view: View, switch: SwitchLink) -> None:
+        self._view = view
+        self._switch = switch
+
+    def additions(self) -> Mapping[str, Addition]:
+        return {"status": self._add_ports, "drop_counters": self._add_drops}
+
+    async def _add_ports(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
+        answer["restrained"] = exceeded_limits(self._view)
+
+    async def _add_drops(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
+        port, connection = str(request.get("port")), self._switch.connection
+        restraint, attachment = self._view.get(Restraint, port), self._view.get(Attachment, port)
+        if answer["dropped"] is not None and restraint and attachment and connection is not None:
+            meters = await connection.dump_meter_stats()
+            answer["dropped"] |= await dropped_by_throttling(connection, restraint, attachment.ofport, meters)
+
+
 class Floods(Part):
     """`share` (0 to 1) is the fraction of a meter's rate for all flooding ports; 1 disables throttling."""
 
@@ -122,12 +149,6 @@ class Floods(Part):
         self._totals = Counter[_Part]()
         self._until: dict[tuple[_Part, Tenant], float] = {}
         self._has_throttled = asyncio.Event()
-
-    def additions(self) -> Mapping[str, Addition]:
-        return {"status": self._add_throttled}
-
-    async def _add_throttled(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
-        answer["restrained"] = exceeded_limits(self._engine.view)
 
     def count(self, reason: int, ofport: int) -> None:
         """Note a packet that the switch has handed over."""
@@ -203,3 +224,17 @@ class Floods(Part):
             for tenant, rate in divided(whole, tenants).items():
                 rates[tenant.port, int(pool.reason)] = rate, whole
         self._throttled.slow_down(rates)
+
+
+async def dropped_by_throttling(
+    connection: OpenFlowConnection, restraint: Restraint, ofport: int, meters: Sequence[MeterStats]
+) -> dict[str, int]:
+    """Return the packets that the current throttling of a port has dropped."""
+    flows: list[FlowStats] = []
+    for flow in no_new_connections(ofport) if restraint.is_crowded else ():
+        flows += await connection.dump_flows(table=flow.table, match=flow.match)
+    own = {each.id for each in restraint.meters}
+    return {
+        CROWDED: sum(each.n_packets for each in flows),
+        FLOODING: sum(each.n_dropped_packets for each in meters if each.meter_id in own),
+    }

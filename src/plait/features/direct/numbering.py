@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from plait.features.direct.messages import Accept, Message, Offer, Refuse
 from plait.model.direct import CONNECTION_NUMBERS, ConnectionEnds, DirectConnection, connection_id
-from plait.wire.direct import Accept, Message, Offer, Refuse
 
 MAX_CONNECTIONS = 16_384
 MAX_OF_PORT = 2_048

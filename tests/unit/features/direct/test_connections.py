@@ -7,9 +7,10 @@ import pytest
 from msgspec.structs import replace
 from tests.trace.scenes.direct_scene import link_of, with_host
 
-from plait.agent.direct.connections import NumberedConnections
 from plait.agent.engine import Engine
 from plait.agent.punts.punted import Punted
+from plait.features.direct.connections import NumberedConnections
+from plait.features.direct.messages import Accept, Message, Offer, decode_message, encode_message
 from plait.flows.address_numbers import packed
 from plait.flows.punt import Punt
 from plait.model.direct import MESSAGE_PORT, DirectConnection
@@ -17,7 +18,6 @@ from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.segments import DirectRange
 from plait.model.view.records import Attachment, Change, DirectHere, Uplinks
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
-from plait.wire.direct import Accept, Message, Offer, decode_message, encode_message
 
 OFFER = Offer(50001, "tcp", "red3", 1000, "red1", 80)
 

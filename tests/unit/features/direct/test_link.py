@@ -2,11 +2,11 @@
 
 import pytest
 
-from plait.agent.direct.link import LinkPresence
 from plait.agent.engine import Engine
 from plait.agent.last_view import from_disk, to_disk
 from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError
+from plait.features.direct.agent import LinkPresence
 from plait.model.view.records import Change, DirectHere
 
 USUAL = {"host": "h1", "bridge_mappings": "underlay:br-ex", "direct_ranges": "192.0.2.64/26"}

@@ -11,8 +11,6 @@ from msgspec.structs import replace
 from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running, until
 
-from plait.agent.ask import hints, inquiries
-from plait.agent.ask.wiring import Ask
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import IntentFeed
 from plait.agent.feeds.known_store import KnownStore
@@ -22,10 +20,12 @@ from plait.agent.options.cluster import ClusterOptions
 from plait.agent.punts.learning import Learning
 from plait.agent.punts.punted import Punted
 from plait.agent.switch.link import SwitchLink
-from plait.apps.ask import HINT_HEADER, hint_to
 from plait.features.dns.feed import NameLookups
 from plait.features.dns.resolver.held_queries import Ask as AskOfResolver
 from plait.features.mirrors.model import Mirroring, Tapped
+from plait.features.on_demand import hints, inquiries
+from plait.features.on_demand.agent import OnDemandLookup
+from plait.features.on_demand.flows import HINT_HEADER, hint_to
 from plait.intent import Intent, PortSpec
 from plait.intent.errors import IntentError
 from plait.model import codec
@@ -91,10 +91,10 @@ class Agent:
         self.sent: list[tuple[bytes, bytes]] = []
         switch = SwitchLink()
         switch.put_out = self._put_out
-        self.ask = Ask(self.engine, known, reach, options, switch)
+        self.ask = OnDemandLookup(self.engine, known, reach, options, switch)
         self.answer = self.ask.inquiries.answer
-        asked = self.ask.networks.wanted
-        intent = IntentFeed(self.store, self.engine, interest, lambda reason: None, asked=asked)
+        intent = IntentFeed(self.store, self.engine, interest, lambda reason: None)
+        intent.unwatched = self.ask.networks.wanted
         self.engine.gate.on_ready(self.engine.open_gate)
         self.parts = (self.engine, intent, reach, *self.ask.subparts)
 
@@ -331,7 +331,9 @@ async def test_learned_addresses_and_subscribers_are_found_by_their_host_s_listi
 async def test_an_endpoint_does_not_learn_the_address_of_an_unknown_one(world: World) -> None:
     async with agent(world) as h1:
         h1.plug(world.own)
-        learn = partial(Learning(h1.engine, h1.ask.inquiries.ask_first).learn, world.own, mac=world.own.mac)
+        learning = Learning(h1.engine)
+        learning.ask_first = h1.ask.inquiries.ask_first
+        learn = partial(learning.learn, world.own, mac=world.own.mac)
         learn(world.far[0].ips[0])
         learn("10.0.7.7")
         await until(lambda: "far0" in h1.known() and h1.view.count(LearnedAddresses) == 1)

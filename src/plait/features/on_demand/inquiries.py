@@ -13,18 +13,18 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from time import monotonic
+from typing import NamedTuple
 
 import structlog
 
-from plait.agent.ask.locations import Locations
-from plait.agent.ask.lookups import lookup_of
-from plait.agent.ask.standing import Standing
 from plait.agent.engine import Engine
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.part import Part
 from plait.apps.l2 import ways
 from plait.apps.resolve import answers
+from plait.features.on_demand.locations import Locations
+from plait.features.on_demand.lookups import lookup_of
 from plait.model.asking import About, Question
 from plait.model.entities import Network
 from plait.model.view.records import Change, Key
@@ -36,6 +36,13 @@ log = structlog.get_logger("plait.ask")
 
 MAX_OPEN = 512
 """The limit of open questions that match no endpoint. Further ones are answered and then forgotten."""
+
+
+class Standing(NamedTuple):
+    """Ports and questions that are followed whether packets use them or not."""
+
+    places: frozenset[Place] = frozenset()
+    questions: frozenset[Question] = frozenset()
 
 
 @dataclass(slots=True)

@@ -3,7 +3,7 @@
     a packet waits for an endpoint in groups --that is read--> a hint with the sender's port, to its host
     a hint from a tunnel --> the port is followed
 
-A hint is a frame to a reserved MAC (`apps/ask.py`), with a port's id. Only the port's record in
+A hint is a frame to a reserved MAC (`flows.py`), with a port's id. Only the port's record in
 `reach/` decides, so a hint that is lost costs time, and a forged one a watch.
 
 A hint with the whole record would save a read. But tunnels are not authenticated, so any machine on the
@@ -13,11 +13,11 @@ underlay could then forge an endpoint's location.
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 
-from plait.agent.ask.locations import Locations
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.punted import Punted, Service
-from plait.apps.ask import HINT_HEADER, hint_to
+from plait.features.on_demand.flows import HINT_HEADER, hint_to
+from plait.features.on_demand.locations import Locations
 from plait.flows.punt import Punt
 from plait.intent.lookup import names
 from plait.model.entities import Endpoint, LiveHost, Network

@@ -9,7 +9,7 @@ The ranges have a MAC of their own, because frames to the host's MAC reach its k
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 import structlog
 from msgspec.structs import replace
@@ -18,7 +18,9 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.punted import Punted, Service
 from plait.agent.punts.router_advertisements import Send
-from plait.apps.direct import Here, here_of
+from plait.agent.wiring.driver import Driver
+from plait.features.direct.connections import NumberedConnections
+from plait.features.direct.flows import Here, here_of
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost
 from plait.model.segments import DirectLink
@@ -38,18 +40,20 @@ RETRY_S = 1.0
 _RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"direct here", "direct link", "uplinks"})
 
 
+def parts(driver: Driver) -> Iterator[Part]:
+    """Yield the parts, also without a link: they then remove what the state cache has of a former one."""
+    engine, switch, link = driver.engine, driver.switch, driver.config.direct_link
+    yield LinkPresence(engine, link, switch.put_out)
+    yield NumberedConnections(engine, switch.put_out, switch.flows_with, is_wanted=link is not None)
+
+
 class LinkPresence(Part):
     """Announces this host on the link, and resolves its gateways.
 
     If `link` is None, this host takes no part, regardless of its state cache.
     """
 
-    def __init__(
-        self,
-        engine: Engine,
-        link: DirectLink | None,
-        send: Send,
-    ) -> None:
+    def __init__(self, engine: Engine, link: DirectLink | None, send: Send) -> None:
         self._engine = engine
         self._link = link
         self._send = send
@@ -74,6 +78,9 @@ class LinkPresence(Part):
             macs = dict(known.gateway_macs) | {answer.address: answer.mac}
             found = replace(known, gateway_macs=tuple(sorted(macs.items())))
             self._engine.change([Change(DirectHere, "", found)])
+
+    def describe(self, here: LiveHost) -> LiveHost:
+        return replace(here, direct=self._link)
 
     def switch_connected(self) -> None:
         """Announce again: the bridges of a new switch know no MAC."""

@@ -1,4 +1,4 @@
-"""Packets that wait in the switch's pipeline for an unknown endpoint (`apps/ask.py`).
+"""Packets that wait in the switch's pipeline for an unknown endpoint (`flows.py`).
 
     a paused packet --> its question --> the answer is in the view --> the switch has its flows --> resumed
 
@@ -19,12 +19,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from plait.agent.ask.hints import Hints
-from plait.agent.ask.inquiries import Inquiries
 from plait.agent.engine import Engine
 from plait.agent.part import Part, Turn
 from plait.agent.punts.punted import Punted
-from plait.apps.ask import origin_of
+from plait.features.on_demand.flows import origin_of
+from plait.features.on_demand.hints import Hints
+from plait.features.on_demand.inquiries import Inquiries
 from plait.flows.pipeline import Table
 from plait.model.asking import About, Question
 from plait.model.entities import MIN_MTU_BYTES, Endpoint, LiveHost, Network, Port

@@ -4,8 +4,8 @@ from typing import Literal
 
 import pytest
 
-from plait.model.direct import ConnectionEnds, DirectConnection
-from plait.protocols.direct_connections import (
+from plait.features.direct.messages import Accept, Offer, Refuse
+from plait.features.direct.numbering import (
     IDLE_SWEEPS,
     MAX_OF_PORT,
     MAX_WAITING,
@@ -16,7 +16,7 @@ from plait.protocols.direct_connections import (
     Store,
     Tell,
 )
-from plait.wire.direct import Accept, Offer, Refuse
+from plait.model.direct import ConnectionEnds, DirectConnection
 
 OTHER = {"h1": "h2", "h2": "h1"}
 

@@ -1,32 +1,93 @@
-"""Repeat the lookups that a switch has flows for, before its flows are compared with the desired ones.
-
-This keeps the host's connections alive when an agent starts without a state cache, or takes a switch over.
-"""
+"""The parts for on-demand lookup, joined with each other and with the driver."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Address, IPv6Address
+from typing import Any
 
-from plait.agent.ask.inquiries import Inquiries
+from plait.agent.api.calls import Handler
 from plait.agent.engine import Engine
+from plait.agent.feeds.known_store import KnownStore
+from plait.agent.feeds.reach import ReachFeed
+from plait.agent.options.cluster import ClusterOptions
+from plait.agent.part import Part
+from plait.agent.punts.learning import Learning
+from plait.agent.switch.link import SwitchLink
+from plait.agent.wiring.driver import Driver
 from plait.apps.catalogue import ASKED_SERVICES, OPEN_QUESTIONS, SERVICES
 from plait.compile import cookie, cookies_of
+from plait.features.on_demand.hints import Hints
+from plait.features.on_demand.idle import Idle
+from plait.features.on_demand.inquiries import Inquiries
+from plait.features.on_demand.lookups import Listing
+from plait.features.on_demand.networks import AskedNetworks
+from plait.features.on_demand.waiting import WaitingPackets
 from plait.flows.flow import flow_key
 from plait.flows.pipeline import Table
 from plait.flows.registers import ASKED, NETWORK
 from plait.model.asking import About, Asking, Question
-from plait.model.entities import Network
+from plait.model.entities import ASKS, Network
 from plait.model.services import Service
 from plait.model.view.records import Key
 from plait.net.openflow import OpenFlowConnection
+from plait.reach.opening import Plane
 from plait.wire.openflow.multipart import FlowStats
 from plait.wire.openflow.oxm import decode_match, match
 
 _IS_GROUP = 1 << 40
 
 
+def parts(driver: Driver) -> Iterator[Part]:
+    """Yield on-demand lookup, and connect it to the parts that depend on it."""
+    lookup = OnDemandLookup(driver.engine, driver.store, driver.reach, driver.config, driver.switch)
+    driver.intent.unwatched = lookup.networks.wanted
+    driver.parts.punts.on_paused = lookup.packets.hold
+    for learning in driver.parts.of_type(Learning):
+        learning.ask_first = lookup.inquiries.ask_first
+    yield lookup
+
+
+class OnDemandLookup(Part):
+    """Its `subparts` must start in their order."""
+
+    def __init__(
+        self, engine: Engine, store: KnownStore, reach: ReachFeed, options: ClusterOptions, switch: SwitchLink
+    ) -> None:
+        self._engine = engine
+        is_in_store = Plane.WATCH in options.reach
+        # The store has no endpoints that only BGP announces.
+        may_ask = is_in_store and Plane.EVPN not in options.reach
+        self.abilities = (ASKS,) if is_in_store else ()
+        self.inquiries = Inquiries(engine, store, reach)
+        self.networks = AskedNetworks(engine, self.inquiries, reach, may_ask=may_ask)
+        self.idle = Idle(engine, store, self.inquiries, switch=switch, idle_s=options.ask_idle_s)
+        self.hints = Hints(engine, self.inquiries.locations, switch.put_out)
+        self.packets = WaitingPackets(engine, self.inquiries, self.hints)
+        listing = Listing(engine, store, ttl_s=max(options.stopped_ttl_s, options.lease_ttl_s))
+        self.subparts = (self.inquiries, self.networks, self.idle, self.packets, self.hints, listing)
+
+    async def prepare(self, connection: OpenFlowConnection) -> None:
+        await recall(self._engine, self.inquiries, connection)
+
+    def handlers(self) -> Mapping[str, Handler]:
+        return {"asked": self._report}
+
+    async def _report(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Answer a call: how many ports are followed, questions are open, and packets have waited."""
+        return {
+            "ports": len(self.inquiries.locations.used_at),
+            "questions": len(self.inquiries.all),
+            "resumed": self.packets.resumed,
+            "dropped": self.packets.dropped,
+        }
+
+
 async def recall(engine: Engine, inquiries: Inquiries, switch: OpenFlowConnection) -> None:
-    """Return when the answers are compiled. Raises SwitchUnavailable, SwitchRefused."""
+    """Repeat the lookups that a switch has flows for, and return when their answers are compiled.
+
+    This keeps the host's connections alive when an agent starts without a state cache, or takes a switch
+    over. Raises SwitchUnavailable, SwitchRefused.
+    """
     view = engine.view
     networks = [each for asking in view.all(Asking) if (each := view.get(Network, asking.network))]
     known: list[Question] = []

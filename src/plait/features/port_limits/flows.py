@@ -1,4 +1,4 @@
-"""Flows for a port that exceeds a limit (`features/port_limits`). Other ports have none.
+"""Flows for a port that exceeds a limit. Other ports have none.
 
 tables behind a tracker  a new connection in the zones of a crowded port --> drop
 SHARE                    a packet of a flooding port, on its way to the agent --> a meter of the port's own
@@ -9,7 +9,7 @@ Queries for the resolver pass no SHARE: the port's own flows name its meter (`ho
 
 from collections.abc import Iterator
 
-from plait.apps.ask import WAIT
+from plait.features.on_demand.flows import WAIT
 from plait.flows.connection import State
 from plait.flows.flow import Flow, Meter, flow
 from plait.flows.pipeline import CROWDED_PRIORITY, Table

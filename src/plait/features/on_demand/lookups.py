@@ -9,20 +9,34 @@ These keys are hints. Only a port's record in `reach/` decides what the port has
 """
 
 import asyncio
+from collections.abc import Iterator
 from contextlib import aclosing
 from typing import NamedTuple, assert_never
 
+import structlog
+
+from plait.agent.engine import Engine
+from plait.agent.part import Part
 from plait.intent.lookup import names
 from plait.model.asking import About, Question
-from plait.model.entities import Network, Port, Subnet
+from plait.model.entities import Network, Port, ReachMode, Subnet
 from plait.model.services import Backend
 from plait.model.topology import span
-from plait.model.view.autoconfiguration import mac_of_link_local
+from plait.model.view.autoconfiguration import is_link_local, mac_of_link_local
+from plait.model.view.records import Key, ResolvedEndpoint
 from plait.model.view.view import View
 from plait.reach.api import Place
+from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import ABSENT, Revision, Store
-from plait.tasks import until_one_ends
+from plait.store.api import ABSENT, Delete, LeaseLost, Put, Revision, Store, StoreError
+from plait.store.lease import LeaseKeeper
+from plait.store.moving.records import commits
+from plait.tasks import until_one_ends, wait_at_most
+
+log = structlog.get_logger("plait.ask")
+
+_RENEWED_EVERY_S = 30.0
+"""The longest interval between renewals, because a store that has lost the lease has lost the keys."""
 
 
 class Found(NamedTuple):
@@ -114,3 +128,80 @@ def subnets_with(view: View, network: str, address: str) -> list[Subnet]:
     """Return the subnets of a network whose prefix has an address."""
     subnets = (each for each in view.members("subnets", network).values() if isinstance(each, Subnet))
     return [each for each in subnets if span(each.prefix).covers(span(address))]
+
+
+class Listing(Part):
+    """Lists this host's endpoints under the addresses and MACs that their ports do not claim.
+
+    Those are learned addresses, addresses of pairs, machines behind a bridge, and subscribers of multicast
+    groups. The keys are under a lease of `ttl_s`, which outlasts a stopped agent, so those of a dead host
+    expire. A key that is left over costs its readers a watch, and misleads none.
+    """
+
+    def __init__(self, engine: Engine, store: Store, *, ttl_s: float) -> None:
+        self._engine = engine
+        self._store = store
+        self._lease = LeaseKeeper(store, ttl_s, renewals=3)
+        self._written: set[str] = set()
+        self._wake = asyncio.Event()
+        engine.on_dirty(self._on_dirty, endpoints=False)
+
+    async def run(self) -> None:
+        """Run for ever."""
+        await self._engine.gate.opened()
+        while True:
+            async for retry in Retry():
+                self._wake.clear()
+                try:
+                    await self._write(listed_keys(self._engine.view))
+                    break
+                except LeaseLost:
+                    self._lease.forget()
+                    self._written = set()
+                    self._wake.set()
+                    break
+                except StoreError as error:
+                    log.log(retry.level, "addresses can't be listed, trying again", reason=str(error))
+            interval_s = min(self._lease.interval_s, _RENEWED_EVERY_S)
+            await wait_at_most(self._wake, interval_s if self._written else None)
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        has_work = self._written or self._engine.view.sets("reach")
+        if has_work and any(key.kind in ("plugged in", "reach", "subnets") for key in dirty):
+            self._wake.set()
+
+    async def _write(self, wanted: set[str]) -> None:
+        if not wanted and not self._written:
+            return
+        lease = await self._lease.ensure()
+        await self._lease.renew()
+        puts = [Put(key, b"", lease) for key in wanted - self._written]
+        for writes in commits([*puts, *map(Delete, self._written - wanted)]):
+            # A removal that fails may have been done: the key counts as missing from now on.
+            self._written -= {write.key for write in writes}
+            await self._store.commit([], writes)
+            self._written |= {write.key for write in writes} & wanted
+
+
+def listed_keys(view: View) -> set[str]:
+    """Return the keys that list this host's endpoints in networks with on-demand lookup."""
+    networks = view.members("reach", ReachMode.ASK)
+    endpoints = (each for network in networks for each in view.members("plugged in", network).values())
+    return {
+        f"{listed_prefix(question)}{endpoint.id}/{view.host}"
+        for endpoint in endpoints
+        if isinstance(endpoint, ResolvedEndpoint)
+        for question in _unclaimed(view, endpoint)
+    }
+
+
+def _unclaimed(view: View, endpoint: ResolvedEndpoint) -> Iterator[Question]:
+    """Yield the questions that an endpoint answers, and its port's claims do not."""
+    network, port = endpoint.network, view.get(Port, endpoint.id)
+    further = [each for each in endpoint.ips if port is not None and each not in port.ips]
+    yield from (Question(network, About.ADDRESS, address) for address in further)
+    yield from (Question(network, About.MAC, mac) for _, mac in endpoint.macs)
+    # Packets wait for rules only if their other side is in a subnet, or link-local.
+    is_outside = any(not is_link_local(each) and not subnets_with(view, network, each) for each in further)
+    if endpoint.multicast or is_outside:
+        yield Question(network, About.COMMON)

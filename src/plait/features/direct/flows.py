@@ -12,7 +12,7 @@ their endpoints (`model/segments.py`).
 
 Rule 1: the network keeps its tunnel, for all packets that the other host could not restore.
 Rule 2: rules, routers and services see the endpoints' own addresses only, on both hosts.
-Rule 3: where one of two hosts has a single address, DIRECT and DIRECT_FROM go by `direct_connections.py`.
+Rule 3: where one of two hosts has a single address, DIRECT and DIRECT_FROM go by `connection_flows.py`.
 
 Routed packets arrive with the MAC of the first router on the receiver's network, whichever router they
 passed. The fast path leaves direct packets to the switch, because it learns only from packets of which one
@@ -27,10 +27,10 @@ from plait.apps.resolve import REQUEST, SOLICITATION
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import Table
-from plait.flows.punt import Punt, punt
+from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OVERSIZE, RECEIVER_NUMBER, SENDER, SENDER_NUMBER
 from plait.flows.vtep import to_vtep, tunnel_to
-from plait.model.entities import MAX_VNI, Network
+from plait.model.entities import Network
 from plait.model.segments import DirectLink, DirectRange
 from plait.model.view.direct import direct_address
 from plait.model.view.lens import Lens
@@ -55,8 +55,6 @@ from plait.wire.openflow.actions import (
 )
 from plait.wire.openflow.oxm import Value, match
 
-UNDERLAY = MAX_VNI + 1
-"""Stands for the network of packets that are in none: the agent takes no packet without one."""
 ETH_TYPES = {4: ETH_IPV4, 6: ETH_IPV6}
 
 _LARGEST_CHECKED_BYTES = 0xFFFF

@@ -1,7 +1,7 @@
 """Connections with numbers: their first packets, the messages to other hosts, and their place in the view.
 
-    packets and messages from the switch --> `protocols/direct_connections.py` --> DirectConnection --> flows
-                                                          +--> messages and packets, once these are in force
+    packets and messages from the switch --> numbering.py --> DirectConnection --> flows
+                                                   +--> messages and packets, once these are in force
 
 Messages travel as packets of the switch, so the agent opens no socket.
 """
@@ -18,9 +18,11 @@ from plait.agent.part import Part
 from plait.agent.punts.punted import Punted, Service
 from plait.agent.punts.router_advertisements import Send
 from plait.apps.catalogue import DIRECT_CONNECTIONS
-from plait.apps.direct import here_of
-from plait.apps.direct_connections import ways_of
 from plait.compile import cookie, cookies_of
+from plait.features.direct.connection_flows import rewrites_of
+from plait.features.direct.flows import here_of
+from plait.features.direct.messages import Accept, Offer, Refuse, decode_message, encode_message
+from plait.features.direct.numbering import SWEEP_S, DirectConnections, Forward, Store, Tell
 from plait.flows.address_numbers import packed
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
@@ -30,11 +32,9 @@ from plait.model.direct import MESSAGE_PORT, ConnectionEnds, DirectConnection
 from plait.model.entities import LiveHost, Network
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, ResolvedEndpoint
-from plait.protocols.direct_connections import SWEEP_S, DirectConnections, Forward, Store, Tell
 from plait.tasks import wait_at_most
 from plait.wire.conversation import decode_conversation
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
-from plait.wire.direct import Accept, Offer, Refuse, decode_message, encode_message
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow.actions import output, resubmit
 from plait.wire.openflow.multipart import FlowStats
@@ -189,15 +189,15 @@ class NumberedConnections(Part):
     async def _forward(self, forward: Forward) -> None:
         """Apply its flow's actions to a packet, which has already passed all earlier tables."""
         view, connection = self._engine.view, forward.connection
-        ways, host = ways_of(Lens(view), connection), view.get(LiveHost, connection.host)
-        if ways is None or host is None:
+        rewrites, host = rewrites_of(Lens(view), connection), view.get(LiveHost, connection.host)
+        if rewrites is None or host is None:
             return
         if forward.is_inbound:
-            actions = ways.inbound.actions + resubmit(Table.DIRECT_JOINED)
+            actions = rewrites.inbound.actions + resubmit(Table.DIRECT_JOINED)
         elif connection.is_tunnelled:
-            actions = NETWORK.set(ways.far_vni) + tunnel_to(host.vtep) + resubmit(Table.TRANSPORT)
+            actions = NETWORK.set(rewrites.far_vni) + tunnel_to(host.vtep) + resubmit(Table.TRANSPORT)
         else:
-            actions = ways.outbound.actions
+            actions = rewrites.outbound.actions
         await self._send(forward.frame, actions)
 
     async def _sweep(self) -> None:

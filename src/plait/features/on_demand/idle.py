@@ -11,12 +11,12 @@ from collections import Counter
 from contextlib import suppress
 from time import monotonic
 
-from plait.agent.ask.inquiries import Inquiries
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.switch.link import SwitchLink
 from plait.apps.catalogue import SERVICES, SPARING
 from plait.compile import cookies_of
+from plait.features.on_demand.inquiries import Inquiries
 from plait.flows.flow import flow_key
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK

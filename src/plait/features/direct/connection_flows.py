@@ -5,18 +5,18 @@
     DIRECT        with a number --> rewritten, out; the first packets of TCP and UDP --> the agent
     DIRECT_FROM   with a number --> restored --> DIRECT_JOINED; messages, unknown numbers --> the agent
 
-The agents agree on numbers (`protocols/direct_connections.py`). Other protocols take the tunnel, and so does
+The agents agree on numbers (`numbering.py`). Other protocols take the tunnel, and so does
 a TCP connection that began without a number.
 """
 
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from plait.apps.direct import ETH_TYPES, UNDERLAY, here_of, set_address, shared_ranges
+from plait.features.direct.flows import ETH_TYPES, here_of, set_address, shared_ranges
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import Table
-from plait.flows.punt import Punt, punt
+from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, SENDER
 from plait.flows.vtep import to_vtep
 from plait.model.direct import CONNECTION_NUMBERS, MESSAGE_PORT, DirectConnection
@@ -36,18 +36,18 @@ _FIRST_PACKETS: tuple[dict[str, Value], ...] = (
 _ANY_NUMBER = CONNECTION_NUMBERS[0], 0x10000 - len(CONNECTION_NUMBERS)
 
 
-class Way(NamedTuple):
+class Rewrite(NamedTuple):
     """The packets of a connection in one direction, and the actions that rewrite them."""
 
     fields: dict[str, Value]
     actions: bytes
 
 
-class Ways(NamedTuple):
+class Rewrites(NamedTuple):
     """Both directions of a connection, as this host sees them, and the VNI of the far endpoint's network."""
 
-    outbound: Way
-    inbound: Way
+    outbound: Rewrite
+    inbound: Rewrite
     far_vni: int
 
 
@@ -85,10 +85,10 @@ def host(lens: Lens, id: str) -> Iterator[Flow]:
 def connection(lens: Lens, id: str) -> Iterator[Flow]:
     """One connection. The agent is shown its end, to forget it sooner."""
     known = lens.direct_connection(id)
-    ways = None if known is None or not known.has_flows else ways_of(lens, known)
-    if known is None or ways is None:
+    rewrites = None if known is None or not known.has_flows else rewrites_of(lens, known)
+    if known is None or rewrites is None:
         return
-    out, back = ways.outbound, ways.inbound
+    out, back = rewrites.outbound, rewrites.inbound
     if known.is_tunnelled:
         yield flow(Table.DIRECT, 200, match(**out.fields), goto(Table.TRANSPORT))
         return
@@ -104,7 +104,7 @@ def connection(lens: Lens, id: str) -> Iterator[Flow]:
         yield flow(Table.DIRECT_FROM, 220, reset, instructions(apply(back.actions, shown), onward))
 
 
-def ways_of(lens: Lens, connection: DirectConnection) -> Ways | None:
+def rewrites_of(lens: Lens, connection: DirectConnection) -> Rewrites | None:
     """Return the paths of a connection; None unless its endpoints and their hosts are as it began."""
     ends, version = connection.ends, connection.ends.version
     here, link = here_of(lens), lens.direct_link(connection.host)
@@ -129,9 +129,9 @@ def ways_of(lens: Lens, connection: DirectConnection) -> Ways | None:
         set_field("eth_dst", mac_number(own.endpoint.mac)),
         NETWORK.set(own.network.vni) + SENDER.set(far.network.vni) + FROM_TUNNEL.set(1),
     )
-    return Ways(
-        Way(sent, _written(ends.protocol, *outside) + leave),
-        Way(_between(ends.protocol, *reversed(outside)), b"".join(restored)),
+    return Rewrites(
+        Rewrite(sent, _written(ends.protocol, *outside) + leave),
+        Rewrite(_between(ends.protocol, *reversed(outside)), b"".join(restored)),
         far.network.vni,
     )
 

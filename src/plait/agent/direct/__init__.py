@@ -1,1 +1,0 @@
-"""The parts of the transport `direct` that flows alone can't do. They need only OpenFlow."""

@@ -1,0 +1,12 @@
+"""On-demand lookup (`reach = "ask"`): the host reads and watches only the endpoints that it talks to.
+
+waiting.py    a packet waits (flows.py) ----+                  +--> lookups.py    which ports may have it?
+features/dns  the resolver asks ------------+--> inquiries.py -+
+networks.py   needed without any packet ----+                  +--> locations.py  where they live --> the view
+agent.py      the switch has flows for it --+
+
+hints.py  lets the receiver's host ask at the same time as the sender's
+idle.py   expires unused endpoints
+
+The records `Asking` and `Question` are in `model/`, because the view and the reach feed read them.
+"""
