@@ -6,8 +6,17 @@ The answers are in `services`. These packets go to the agent only, even if it do
 
 from collections.abc import Iterator
 
+from plait.flows.actions import to_agent
 from plait.flows.address_numbers import ALL_NODES, ipv4_number, ipv6_number, mac_number
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import (
+    ADVERTISEMENT,
+    ANY_SOLICITATION,
+    ARP,
+    ROUTER_SOLICITATION,
+    TO_DHCP_SERVER,
+    Fields,
+)
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, punt
 from plait.flows.registers import NETWORK
@@ -16,14 +25,8 @@ from plait.model.view.lens import Lens
 from plait.wire.dhcp import MAX_MESSAGE_BYTES
 from plait.wire.internet import (
     ARP_REPLY,
-    ETH_ARP,
-    ETH_IPV4,
     ETH_IPV6,
     ETHERNET_HEADER_BYTES,
-    ND_NEIGHBOUR_ADVERTISEMENT,
-    ND_NEIGHBOUR_SOLICITATION,
-    ND_ROUTER_SOLICITATION,
-    PROTO_ICMPV6,
     PROTO_UDP,
 )
 from plait.wire.openflow.actions import apply, output
@@ -37,9 +40,7 @@ DATAGRAM_BYTES = ETHERNET_HEADER_BYTES + 60 + 8 + MAX_MESSAGE_BYTES
 DISCOVERY_BYTES = 256
 """The same of router solicitations and announcements."""
 
-_ND = {"eth_type": ETH_IPV6, "ip_proto": PROTO_ICMPV6}
-_DHCP = {"eth_type": ETH_IPV4, "ip_proto": PROTO_UDP, "udp_src": 68, "udp_dst": 67}
-DHCPV6 = {
+DHCPV6: Fields = {
     "eth_type": ETH_IPV6,
     "ip_proto": PROTO_UDP,
     "udp_src": 546,
@@ -57,17 +58,13 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     modes = {subnet.ipv6_mode for subnet in subnets if subnet.version == 6}
     here = NETWORK.is_(network.vni)
     if any(subnet.dhcp for subnet in subnets if subnet.version == 4):
-        yield flow(Table.RESOLVE, 60, match(**here, **_DHCP), apply(punt(Punt.DHCP, DATAGRAM_BYTES)))
+        yield flow(Table.RESOLVE, 60, match(**here, **TO_DHCP_SERVER), to_agent(Punt.DHCP, DATAGRAM_BYTES))
     if modes & {Ipv6Mode.STATEFUL, Ipv6Mode.STATELESS}:
-        yield flow(Table.RESOLVE, 60, match(**here, **DHCPV6), apply(punt(Punt.DHCPV6, DATAGRAM_BYTES)))
+        yield flow(Table.RESOLVE, 60, match(**here, **DHCPV6), to_agent(Punt.DHCPV6, DATAGRAM_BYTES))
     # On a physical network the routers there advertise themselves.
     if modes - {Ipv6Mode.OFF} and network.physical is None:
-        yield flow(
-            Table.RESOLVE,
-            60,
-            match(**here, **_ND, icmpv6_type=ND_ROUTER_SOLICITATION),
-            apply(punt(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES)),
-        )
+        asked = to_agent(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES)
+        yield flow(Table.RESOLVE, 60, match(**here, **ROUTER_SOLICITATION), asked)
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -85,15 +82,15 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         sender = {"in_port": endpoint.ofport, "eth_src": mac_number(mac)}
         if bits == "32":
             number = ipv4_number(address)
-            arp = {**sender, "eth_type": ETH_ARP, "arp_spa": number}
+            arp = {**sender, **ARP, "arp_spa": number}
             # RFC 5227, section 2.3: an announcement asks for the address that it comes from.
             yield flow(Table.RESOLVE, 120, match(**arp, arp_tpa=number), claim)
             # Section 2.1.1: a probe comes from no address, and that is answered.
             yield flow(Table.RESOLVE, 120, match(**arp, arp_op=ARP_REPLY, arp_tpa=0), claim)
         elif bits == "128":
             number = ipv6_number(address)
-            advertised = {**_ND, "nd_target": number, "icmpv6_type": ND_NEIGHBOUR_ADVERTISEMENT}
+            advertised = {**ADVERTISEMENT, "nd_target": number}
             yield flow(Table.RESOLVE, 120, match(**sender, **advertised, ipv6_dst=ALL_NODES), claim)
             # Drop the probe: if the present owner answered it, the endpoint would not take over the address.
-            probed = {**_ND, "nd_target": number, "icmpv6_type": ND_NEIGHBOUR_SOLICITATION}
+            probed = {**ANY_SOLICITATION, "nd_target": number}
             yield flow(Table.RESOLVE, 120, match(**sender, **probed, ipv6_src=0), b"")

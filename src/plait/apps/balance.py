@@ -23,19 +23,21 @@ from functools import lru_cache
 from itertools import cycle
 from typing import Literal, NamedTuple
 
-from plait.apps.fragments import FRAGMENT, WHOLE, link_of
-from plait.apps.service_rules import KNOWN_PRIORITY, NEW, NEW_PRIORITY, TURNED
+from plait.apps.fragments import link_of
+from plait.apps.service_rules import KNOWN_PRIORITY, NEW_PRIORITY, TURNED
 from plait.apps.tracking import ZONE_OF_TRANSLATED
+from plait.flows.actions import to_agent
 from plait.flows.address_numbers import packed, prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, version_of
 from plait.flows.pipeline import Table
-from plait.flows.punt import Punt, punt
+from plait.flows.punt import Punt
 from plait.flows.registers import LINK, NETWORK, SERVICE
 from plait.model.policy import Protocol
 from plait.model.services import Affinity, Backend, Service, ServicePort
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETH_IPV4, ETH_IPV6, PROTO_UDP
-from plait.wire.openflow.actions import WHOLE_PACKET, apply, ct, goto, instructions, multipath, nat
+from plait.wire.internet import PROTO_UDP
+from plait.wire.openflow.actions import apply, ct, goto, instructions, multipath, nat
 from plait.wire.openflow.oxm import match
 
 OF_ITS_FIRST_PORT = 1 << 24
@@ -162,7 +164,7 @@ def _chosen(service: Service, numbered: _Numbered, by_slot: list[str | None], ad
     if not by_slot:
         return
     port, number = numbered
-    ip = {"eth_type": ETH_IPV6 if ":" in address else ETH_IPV4}
+    ip = {"eth_type": ETH_TYPES[version_of(address)]}
     choose = hashed(service, len(by_slot), basis=0)
     new = instructions(apply(choose), goto(Table.SLOT))
     yield flow(Table.BACKEND, NEW_PRIORITY, match(**ip, **NEW, **SERVICE.is_(number)), new)
@@ -198,7 +200,7 @@ def _in_fragments(
         choose = hashed(service, len(by_slot), basis=0)
         return instructions(apply(SERVICE.set(number), choose), goto(Table.SLOT))
 
-    eth_type = ETH_IPV6 if ":" in address else ETH_IPV4
+    eth_type = ETH_TYPES[version_of(address)]
     new = {"eth_type": eth_type, **NEW, **SERVICE.is_(ports[0].number | OF_ITS_FIRST_PORT)}
     for port, number in of_udp:
         put_together = match(**new, **WHOLE, **_to_port(port.protocol, port.number))
@@ -207,7 +209,7 @@ def _in_fragments(
     if _is_certain(ports):
         yield flow(Table.BACKEND, NEW_PRIORITY, match(**fragment), known(of_udp[0].number))
     else:
-        asked = apply(punt(Punt.FRAGMENT, WHOLE_PACKET))
+        asked = to_agent(Punt.FRAGMENT)
         yield flow(Table.BACKEND, NEW_PRIORITY, match(**fragment, **LINK.is_(0)), asked)
 
 

@@ -8,12 +8,12 @@ from collections.abc import Iterator, Sequence
 
 from plait.apps.verdicts import is_stateful, logs, to_log, verdicts
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import IP_TYPES
 from plait.flows.pipeline import Table
 from plait.flows.policy_match import DEFAULT_PRIORITY, of_policy, sides
 from plait.model.policy import Action, Direction, Group
 from plait.model.verdict import default_of
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import apply, ct_clear, goto, instructions
 from plait.wire.openflow.oxm import match
 
@@ -28,7 +28,7 @@ def policy(lens: Lens, id: str) -> Iterator[Flow]:
     knows_first = is_stateful(lens, ids)
     if not knows_first:
         alone = instructions(apply(ct_clear()), goto(Table.EGRESS_RULES))
-        for eth_type in (ETH_IPV4, ETH_IPV6):
+        for eth_type in IP_TYPES:
             yield flow(Table.EGRESS, 60, match(**of_policy(number), eth_type=eth_type), alone)
     for direction in Direction:
         action, decider = decision(groups, direction)

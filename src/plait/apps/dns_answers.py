@@ -11,6 +11,7 @@ directions as usual. An answer that is too large for the resolver's link goes st
 from collections.abc import Iterator
 
 from plait.apps.host_services import aliases, meter_of_names, to_endpoint, to_services
+from plait.flows.actions import check_mtu
 from plait.flows.address_numbers import prefix_match
 from plait.flows.alias import DNS_ANSWERS_PORT, SERVICES_MTU_BYTES
 from plait.flows.flow import Flow, flow
@@ -19,14 +20,14 @@ from plait.flows.registers import OUT_PORT, OVERSIZE
 from plait.model.entities import OtherNames
 from plait.model.view.lens import Lens
 from plait.wire import dns
-from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_UDP
-from plait.wire.openflow.actions import apply, check_pkt_larger, goto, instructions, meter, move, set_field
+from plait.wire.internet import PROTO_UDP
+from plait.wire.openflow.actions import apply, goto, instructions, meter, move, set_field
 from plait.wire.openflow.oxm import match
 
 _PRIORITY = 90
 """In RESTORE: below the flows for fragments and for a service's backends."""
 _MEASURED = instructions(
-    apply(check_pkt_larger(SERVICES_MTU_BYTES + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset)),
+    apply(check_mtu(SERVICES_MTU_BYTES)),
     goto(Table.DNS_ANSWER),
 )
 

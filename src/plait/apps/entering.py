@@ -9,19 +9,18 @@ The sender is in no domain: a machine outside with the address of a group's memb
 from typing import NamedTuple
 
 from plait.apps.filtering import UNFILTERED, Filter, filter_of, receiver, way_into
+from plait.flows.actions import check_mtu
 from plait.flows.address_numbers import mac_number
 from plait.flows.pipeline import Table
-from plait.flows.registers import NETWORK, OVERSIZE
+from plait.flows.registers import NETWORK
 from plait.flows.zones import LAST_PORT, nat_zone
 from plait.model.entities import Network
 from plait.model.routers import RouterInterface
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
-from plait.wire.internet import ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import (
     apply,
-    check_pkt_larger,
     ct,
     dec_ttl,
     goto,
@@ -75,7 +74,7 @@ def going_into(lens: Lens, network: Network, *, at_most_bytes: int | None = None
     sizes = [size for size in (lens.mtu_bytes(network), at_most_bytes) if size is not None]
     actions = NETWORK.set(network.vni)
     if sizes:
-        actions += check_pkt_larger(min(sizes) + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset)
+        actions += check_mtu(min(sizes))
     return actions
 
 

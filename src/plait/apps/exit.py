@@ -13,21 +13,19 @@ from collections.abc import Iterator
 
 from plait.apps import echoes, fragments, icmp_mtu
 from plait.apps.external import from_beside, here_too, smallest_mtu_bytes
-from plait.apps.resolve import resolve_v4, resolve_v6, watch_sender
-from plait.apps.way_out import echo_request, of_address, outside
-from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
-from plait.flows.connection import State
+from plait.apps.resolve import answering, watch_sender
+from plait.apps.way_out import outside
+from plait.flows.actions import answer_with, check_mtu, to_agent
+from plait.flows.address_numbers import ipv4_number, mac_number, prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ANSWERING, ECHO_REQUESTS, ICMP_ERRORS, INVALID, version_of
 from plait.flows.pipeline import Table
-from plait.flows.punt import Punt, punt
-from plait.flows.registers import NETWORK, OVERSIZE
+from plait.flows.punt import Punt
+from plait.flows.registers import NETWORK
 from plait.model.entities import Network
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_ICMP, PROTO_ICMPV6
 from plait.wire.openflow.actions import (
-    WHOLE_PACKET,
     apply,
-    check_pkt_larger,
     ct,
     dec_ttl,
     goto,
@@ -36,14 +34,6 @@ from plait.wire.openflow.actions import (
     set_field,
 )
 from plait.wire.openflow.oxm import Value, match
-
-_UNKNOWN = {"ct_state": (State.TRACKED | State.INVALID, State.TRACKED | State.INVALID)}
-_ERRORS: dict[int, list[dict[str, Value]]] = {
-    4: [{"ip_proto": PROTO_ICMP, "icmpv4_type": each} for each in (3, 11, 12)],
-    6: [{"ip_proto": PROTO_ICMPV6, "icmpv6_type": each} for each in (1, 2, 3, 4)],
-}
-"""Unreachable, time exceeded, parameter problem; the same and too big (RFC 792; RFC 4443, section 2.1)."""
-ANSWERING = {"ct_state": (State.TRACKED | State.REPLY, State.TRACKED | State.REPLY)}
 
 
 def exit(lens: Lens, id: str) -> Iterator[Flow]:
@@ -57,37 +47,33 @@ def exit(lens: Lens, id: str) -> Iterator[Flow]:
         yield from answered(external.vni, each.address, mac)
         yield from shared(lens, external, each.address, mac, zone)
         if zone is not None:
-            yield from echoes.of_exit(external, 6 if ":" in each.address else 4)
+            yield from echoes.of_exit(external, version_of(each.address))
 
 
 def shared(lens: Lens, external: Network, address: str, mac: int, zone: int | None) -> Iterator[Flow]:
     """An external address that many endpoints share: connections enter by `zone` or published ports."""
     mtu_bytes = smallest_mtu_bytes(lens, external)
-    fits = _check(mtu_bytes)
-    to = {**NETWORK.is_(external.vni), "eth_dst": mac, **of_address(address, "dst")}
-    source = {**NETWORK.is_(external.vni), **of_address(address, "src")}
-    yield here_too(external, of_address(address, "dst"), mac)
-    yield from from_beside(lens, external, of_address(address, "dst"), mac)
-    version = 6 if ":" in address else 4
-    yield flow(Table.ENTER, 150, match(**to, **echo_request(version)), goto(Table.LOCAL))
+    fits = check_mtu(mtu_bytes)
+    to = {**NETWORK.is_(external.vni), "eth_dst": mac, **prefix_match(address, "dst")}
+    source = {**NETWORK.is_(external.vni), **prefix_match(address, "src")}
+    yield here_too(external, prefix_match(address, "dst"), mac)
+    yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
+    version = version_of(address)
+    yield flow(Table.ENTER, 150, match(**to | ECHO_REQUESTS[version]), goto(Table.LOCAL))
     yield flow(Table.ENTER, 100, match(**to), instructions(apply(fits), goto(Table.ENTER_FIT)))
     if zone is not None:
         yield from icmp_mtu.entering(to, zone, fits)
         # Their network is known only with their port, and then it is too late for an ICMP error.
-        fits_anywhere = _check(min(mtu_bytes, lens.tunnel_mtu_bytes(external) or mtu_bytes))
+        fits_anywhere = check_mtu(min(mtu_bytes, lens.tunnel_mtu_bytes(external) or mtu_bytes))
         yield from fragments.entering(to, fits_anywhere, is_published=lens.publishes(external.id))
         known = apply(dec_ttl(), ct(nat(), zone=zone, table=Table.ENTER_BACKEND))
         yield flow(Table.ENTER_FIT, 100, match(**to), known)
-        for error in _ERRORS[version]:
+        for error in ICMP_ERRORS[version]:
             # It may be about what a published port answered.
-            unknown = match(**to, **error, **_UNKNOWN)
-            yield flow(Table.ENTER_BACKEND, 50, unknown, apply(punt(Punt.PUBLISHED_ERROR, WHOLE_PACKET)))
+            unknown = match(**to | error, **INVALID)
+            yield flow(Table.ENTER_BACKEND, 50, unknown, to_agent(Punt.PUBLISHED_ERROR))
     yield flow(Table.EXIT_NEW, 200, match(**source, **ANSWERING), goto(Table.LEAVE))
     yield leaving(source, mac)
-
-
-def _check(mtu_bytes: int) -> bytes:
-    return check_pkt_larger(mtu_bytes + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset)
 
 
 def leaving(source: dict[str, Value], mac: int, *, bounded: bytes = b"") -> Flow:
@@ -98,9 +84,6 @@ def leaving(source: dict[str, Value], mac: int, *, bounded: bytes = b"") -> Flow
 
 def answered(vni: int, address: str, mac: int) -> Iterator[Flow]:
     """Answer ARP requests and solicitations from an external network for an address of this host."""
-    answer = instructions(apply(set_field("eth_dst", mac)), goto(Table.ANSWER))
-    if ":" in address:
-        yield from resolve_v6(vni, ipv6_number(address), mac, answer, here=False)
-    else:
-        yield from resolve_v4(vni, ipv4_number(address), mac, answer, here=False)
+    yield answering(vni, address, answer_with(mac))
+    if ":" not in address:
         yield watch_sender(vni, ipv4_number(address))

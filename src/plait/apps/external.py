@@ -12,16 +12,16 @@ from collections.abc import Iterator
 from plait.apps.router_rules import QUOTED_BYTES
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.apps.way_out import GATEWAY_PRIORITY, outside_priority
-from plait.flows.address_numbers import ipv4_number, ipv6_number, prefix_match
+from plait.flows.actions import TO_DESTINATION, set_next_hop, to_agent
+from plait.flows.address_numbers import prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ADVERTISEMENT, ANY_SOLICITATION, ARP, ETH_TYPES, IP_TYPES
 from plait.flows.pipeline import Table
-from plait.flows.punt import Punt, punt
+from plait.flows.punt import Punt
 from plait.flows.registers import (
     FROM_TUNNEL,
     LINK,
     NETWORK,
-    NEXT_HOP,
-    NEXT_HOP_V6,
     OVERSIZE,
     TO_OURS,
     UNJUDGED,
@@ -30,14 +30,6 @@ from plait.model.entities import LiveHost, Network, Subnet
 from plait.model.external import ours, uplink_mtu_bytes
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.wire.internet import (
-    ETH_ARP,
-    ETH_IPV4,
-    ETH_IPV6,
-    ND_NEIGHBOUR_ADVERTISEMENT,
-    ND_NEIGHBOUR_SOLICITATION,
-    PROTO_ICMPV6,
-)
 from plait.wire.openflow.actions import apply, ct, ct_clear, goto, instructions, move, nat, set_field
 from plait.wire.openflow.oxm import Value, match
 
@@ -109,7 +101,7 @@ def _exit(external: Network) -> Iterator[Flow]:
         answer = match(**from_tunnel, eth_type=eth_type, eth_dst=ANSWERED_MAC)
         yield flow(Table.EXIT, 200, answer, goto(Table.LEAVE))
         too_big = match(**of_network, **OVERSIZE.is_(1), eth_type=eth_type)
-        yield flow(Table.EXIT, 300, too_big, apply(punt(Punt.TOO_BIG, quoted_bytes)))
+        yield flow(Table.EXIT, 300, too_big, to_agent(Punt.TOO_BIG, quoted_bytes))
 
 
 def _to_ours(external: Network, subnet: Subnet) -> Iterator[Flow]:
@@ -136,15 +128,9 @@ def _back(external: Network, here: LiveHost) -> Flow:
 def _from_uplink(external: Network, uplink: int) -> Iterator[Flow]:
     into = instructions(apply(NETWORK.set(external.vni)), goto(Table.PORT_SECURITY))
     yield flow(Table.CLASSIFY, 100, match(in_port=uplink, vlan_vid=0), into)
-    nd = {"eth_type": ETH_IPV6, "ip_proto": PROTO_ICMPV6}
-    solicited, advertised = ND_NEIGHBOUR_SOLICITATION, ND_NEIGHBOUR_ADVERTISEMENT
-    for question in (
-        {"eth_type": ETH_ARP},
-        {**nd, "icmpv6_type": solicited},
-        {**nd, "icmpv6_type": advertised},
-    ):
+    for question in (ARP, ANY_SOLICITATION, ADVERTISEMENT):
         yield flow(Table.PORT_SECURITY, 310, match(in_port=uplink, **question), goto(Table.RESOLVE))
-    for eth_type in (ETH_IPV4, ETH_IPV6):
+    for eth_type in IP_TYPES:
         yield flow(Table.PORT_SECURITY, 300, match(in_port=uplink, eth_type=eth_type), goto(Table.ENTER))
     # No endpoint here has the address that is asked for, and what was not asked for goes no further.
     yield flow(Table.RESOLVE, 45, match(in_port=uplink), b"")
@@ -152,19 +138,14 @@ def _from_uplink(external: Network, uplink: int) -> Iterator[Flow]:
 
 def _outside(external: Network, subnet: Subnet) -> Iterator[Flow]:
     of_network = NETWORK.is_(external.vni)
-    is_v6 = subnet.version == 6
-    receiver = move("ipv6_dst", NEXT_HOP_V6.field, 128) if is_v6 else move("ipv4_dst", NEXT_HOP.field, 32)
+    receiver = TO_DESTINATION[subnet.version]
     on_link = match(**of_network, **prefix_match(subnet.prefix, "dst"))
     priority = outside_priority(span(subnet.prefix).bits)
     yield flow(Table.OUTSIDE, priority, on_link, instructions(apply(receiver), goto(Table.UPLINK)))
-    if subnet.gateway is None:
-        return
-    if is_v6:
-        gateway = NEXT_HOP_V6.set(ipv6_number(subnet.gateway))
-    else:
-        gateway = NEXT_HOP.set(ipv4_number(subnet.gateway))
-    anything = match(**of_network, eth_type=ETH_IPV6 if is_v6 else ETH_IPV4)
-    yield flow(Table.OUTSIDE, GATEWAY_PRIORITY, anything, instructions(apply(gateway), goto(Table.UPLINK)))
+    if subnet.gateway is not None:
+        anything = match(**of_network, eth_type=ETH_TYPES[subnet.version])
+        to_gateway = instructions(apply(set_next_hop(subnet.gateway)), goto(Table.UPLINK))
+        yield flow(Table.OUTSIDE, GATEWAY_PRIORITY, anything, to_gateway)
 
 
 def smallest_mtu_bytes(lens: Lens, external: Network) -> int:

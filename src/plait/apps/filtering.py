@@ -11,7 +11,6 @@ from plait.flows.registers import DOMAIN, NAT_ZONE, OUT_PORT, POLICY
 from plait.flows.zones import nat_zone
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
-from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import ct, resubmit
 
 
@@ -55,7 +54,3 @@ def way_into(ofport: int, of: Filter) -> bytes:
     policy."""
     tracked = ct(zone=ZONE_OF_RECEIVER, table=Table.INGRESS_RULES)
     return of.marks + receiver(ofport) + (tracked if of.is_stateful else resubmit(Table.UNTRACKED))
-
-
-ADMITTED_ETH_TYPES = (ETH_IPV4, ETH_IPV6)
-"""The only Ethernet types that reach a filtered port: ARP is answered on the sender's host."""

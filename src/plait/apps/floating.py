@@ -8,7 +8,6 @@ EXIT_NEW   a new connection of the endpoint's --> from it, in the same zone --> 
 """
 
 from collections.abc import Iterator
-from ipaddress import ip_address
 from typing import NamedTuple
 
 from plait.apps import icmp_mtu
@@ -16,9 +15,9 @@ from plait.apps.entering import Inside, delivered, entered, going_into, inside
 from plait.apps.exit import answered, leaving
 from plait.apps.external import from_beside, here_too
 from plait.apps.qos import through
-from plait.apps.way_out import NEW, of_address
-from plait.flows.address_numbers import mac_number
+from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import NEW
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.flows.zones import nat_zone
@@ -69,25 +68,23 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
     mac = mac_number(floating.mac)
     of_network, zone = NETWORK.is_(external.vni), nat_zone(to.ofport)
     yield from answered(external.vni, floating.address, mac)
-    yield here_too(external, of_address(floating.address, "dst"), mac)
-    yield from from_beside(lens, external, of_address(floating.address, "dst"), mac)
-    receiver = {"eth_dst": mac, **of_address(floating.address, "dst")}
+    yield here_too(external, prefix_match(floating.address, "dst"), mac)
+    yield from from_beside(lens, external, prefix_match(floating.address, "dst"), mac)
+    receiver = {"eth_dst": mac, **prefix_match(floating.address, "dst")}
     yield flow(Table.ENTER, 200, match(**of_network, **receiver), entered(lens, to.network))
     yield from icmp_mtu.entering({**of_network, **receiver}, zone, going_into(lens, to.network))
-    there = nat("dst", first=ip_address(own).packed)
+    there = nat("dst", first=packed(own))
     of_inside = NETWORK.is_(to.network.vni)
     way_in = through(lens, id, Way.INGRESS) + delivered(to, there)
     yield flow(Table.ENTER_FIT, 200, match(**of_inside, **receiver), way_in)
     if _is_routed(lens, to, own):
         # Track connections to its own address, or their answers would be translated as new connections.
-        to_own = match(**of_inside, **of_address(own, "dst"))
+        to_own = match(**of_inside, **prefix_match(own, "dst"))
         yield flow(Table.ENTER_FIT, 105, to_own, delivered(to, b""))
     port = {**of_network, "in_port": to.ofport}
-    new = match(**port, **of_address(own, "src"), **NEW)
-    as_floating = ct(
-        nat("src", first=ip_address(floating.address).packed), commit=True, zone=zone, table=Table.LEAVE
-    )
+    new = match(**port, **prefix_match(own, "src"), **NEW)
+    as_floating = ct(nat("src", first=packed(floating.address)), commit=True, zone=zone, table=Table.LEAVE)
     yield flow(Table.EXIT_NEW, 120, new, apply(as_floating))
-    sender = {**port, **of_address(floating.address, "src")}
+    sender = {**port, **prefix_match(floating.address, "src")}
     yield flow(Table.EXIT_NEW, 200, match(**sender), goto(Table.LEAVE))
     yield leaving(sender, mac, bounded=through(lens, id, Way.EGRESS))

@@ -10,17 +10,16 @@ ENTER_BACKEND  an answer              --> the endpoint that asked
 
 from collections.abc import Iterator, Mapping
 
-from plait.apps.way_out import NEW
+from plait.flows.actions import to_agent
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import FRAGMENT, NEW, WHOLE
 from plait.flows.pipeline import Table
-from plait.flows.punt import Punt, punt
+from plait.flows.punt import Punt
 from plait.flows.registers import LINK
 from plait.wire.internet import ETH_IPV4, PROTO_ICMP, PROTO_ICMPV6
-from plait.wire.openflow.actions import WHOLE_PACKET, apply, goto, instructions, resubmit
+from plait.wire.openflow.actions import apply, goto, instructions, resubmit
 from plait.wire.openflow.oxm import Value, match
 
-WHOLE: dict[str, Value] = {"ip_frag": 0}
-FRAGMENT: dict[str, Value] = {"ip_frag": (1, 1)}
 _IS_WAITING = 1
 """In LINK, where nothing or a port stands otherwise: it came as a fragment, and its port is not known."""
 
@@ -43,5 +42,5 @@ def entering(to: Mapping[str, Value], fits: bytes, *, is_published: bool = False
     if is_published:
         again = apply(LINK.set(0), resubmit(Table.ENTER))
         yield flow(Table.ENTER_BACKEND, 70, match(**request, **WHOLE), again)
-        asked = apply(punt(Punt.FRAGMENT, WHOLE_PACKET))
+        asked = to_agent(Punt.FRAGMENT)
         yield flow(Table.ENTER_BACKEND, 70, match(**request, **FRAGMENT), asked)

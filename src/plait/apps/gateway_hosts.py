@@ -20,32 +20,28 @@ come back knows nothing of what began meanwhile, and is where the outside sends 
 """
 
 from collections.abc import Iterator
-from ipaddress import ip_address
 
 from plait.apps import echoes, fragments, icmp_mtu
 from plait.apps.exit import answered, leaving
 from plait.apps.external import CAME_BACK_IN, from_beside, here_too
-from plait.apps.way_out import echo_request, of_address
-from plait.flows.address_numbers import mac_number, prefix_match
+from plait.flows.actions import LARGEST_MTU_BYTES, TO_DESTINATION, check_mtu, tunnel_to
+from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, Group, flow
+from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES
 from plait.flows.pipeline import Table
-from plait.flows.registers import FROM_TUNNEL, NETWORK, NEXT_HOP, NEXT_HOP_V6, OVERSIZE, ROUTER
-from plait.flows.vtep import tunnel_to
+from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
 from plait.model.entities import Network
 from plait.model.external import RouterGateway, V6Way
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.lens import Lens
 from plait.model.view.router_peers import first_living, in_order
-from plait.wire.internet import ETH_IPV4, ETH_IPV6, ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import (
     apply,
-    check_pkt_larger,
     ct,
     dec_ttl,
     goto,
     group,
     instructions,
-    move,
     nat,
     output,
     set_field,
@@ -56,7 +52,6 @@ from plait.wire.openflow.oxm import Value, match
 _GROUPS = {4: 0x80000000, 6: 0x81000000}
 _GROUPS_OF_OTHERS = {4: 0x82000000, 6: 0x83000000}
 """Ids of the groups: these and the router's VNI; those of multicast are below."""
-_ETH_TYPES = {4: ETH_IPV4, 6: ETH_IPV6}
 
 
 def router(lens: Lens, id: str) -> Iterator[Flow | Group]:
@@ -111,7 +106,7 @@ def _to_a_host(
     number = _GROUPS[version] | router.vni
     yield Group(number, GroupType.FAST_FAILOVER, b"".join(buckets))
     # Don't match the connection's state in the port's own zone: the packet was not translated there.
-    leaving = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), "eth_type": _ETH_TYPES[version]}
+    leaving = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), "eth_type": ETH_TYPES[version]}
     yield flow(Table.EXIT_NEW, 90, match(**leaving), apply(group(number)))
 
 
@@ -141,7 +136,7 @@ def _as_router(lens: Lens, router: Router, gateway: RouterGateway, version: int)
         return None
     # Without a range a port that is free stays as it is: the next host comes to the same, and what has begun
     # goes on there. Nothing is published at these addresses.
-    as_address = nat("src", first=ip_address(address).packed)
+    as_address = nat("src", first=packed(address))
     # Where no port is free the packet comes there untranslated, and is dropped.
     return ct(as_address, commit=True, zone=zone, table=Table.LEAVE)
 
@@ -161,7 +156,7 @@ def _here(
     as_router = _as_router(lens, router, gateway, version)
     if address is None or zone is None or as_router is None or gateway.mac is None:
         return
-    mac, eth_type = mac_number(gateway.mac), _ETH_TYPES[version]
+    mac, eth_type = mac_number(gateway.mac), ETH_TYPES[version]
     of_external = NETWORK.is_(external.vni)
     # From here on it is this host's packet, which may come in again and go to another host.
     came = {**of_external, **ROUTER.is_(router.vni), **FROM_TUNNEL.is_(1)}
@@ -169,16 +164,14 @@ def _here(
     yield flow(Table.EXIT, 400, match(**came, eth_type=eth_type), out)
     if version == 6:
         yield icmp_mtu.exiting(came)
-    yield leaving({**of_external, **of_address(address, "src")}, mac)
-    yield here_too(external, of_address(address, "dst"), mac)
+    yield leaving({**of_external, **prefix_match(address, "src")}, mac)
+    yield here_too(external, prefix_match(address, "dst"), mac)
     if answers(lens, gateway, external):
         yield from answered(external.vni, address, mac)
-        yield from from_beside(lens, external, of_address(address, "dst"), mac)
-    to = {**of_external, "eth_dst": mac, **of_address(address, "dst")}
-    yield flow(Table.ENTER, 150, match(**to, **echo_request(version)), goto(Table.LOCAL))
-    fits = check_pkt_larger(
-        _smallest_mtu_bytes(lens, router, external) + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset
-    )
+        yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
+    to = {**of_external, "eth_dst": mac, **prefix_match(address, "dst")}
+    yield flow(Table.ENTER, 150, match(**to | ECHO_REQUESTS[version]), goto(Table.LOCAL))
+    fits = check_mtu(_smallest_mtu_bytes(lens, router, external))
     yield flow(Table.ENTER, 100, match(**to), instructions(apply(fits), goto(Table.ENTER_FIT)))
     yield from icmp_mtu.entering(to, zone, fits)
     yield from echoes.of_router(external, router, version)
@@ -213,17 +206,9 @@ def _back_into(lens: Lens, router: Router, external: Network, interface: RouterI
     network = lens.network(interface.network)
     if network is None:
         return
-    if interface.version == 6:
-        next_hop = move("ipv6_dst", NEXT_HOP_V6.field, 128)
-    else:
-        next_hop = move("ipv4_dst", NEXT_HOP.field, 32)
     inside = {**ROUTER.is_(router.vni), **prefix_match(interface.prefix, "dst")}
-    into = (
-        next_hop
-        + FROM_TUNNEL.set(0)
-        + NETWORK.set(network.vni)
-        + set_field("eth_src", mac_number(interface.mac))
-    )
+    into = TO_DESTINATION[interface.version] + FROM_TUNNEL.set(0) + NETWORK.set(network.vni)
+    into += set_field("eth_src", mac_number(interface.mac))
     back = instructions(apply(into), goto(Table.NEIGHBOUR))
     yield flow(Table.ENTER_BACKEND, 100, match(**NETWORK.is_(external.vni), **inside), back)
 
@@ -232,7 +217,7 @@ def _smallest_mtu_bytes(lens: Lens, router: Router, external: Network) -> int:
     """Return the smallest MTU of the router's networks and the external one."""
     networks = [lens.network(each.network) for each in lens.answers_for(router.id)]
     known = [each for each in (*networks, external) if each is not None]
-    return min(size for each in known if (size := lens.mtu_bytes(each) or 0xFFFF - ETHERNET_HEADER_BYTES))
+    return min(size for each in known if (size := lens.mtu_bytes(each) or LARGEST_MTU_BYTES))
 
 
 def _address(gateway: RouterGateway, version: int) -> str | None:

@@ -13,10 +13,12 @@ are they subject.
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from plait.apps.resolve import HOST_PRIORITY, resolve_v4, resolve_v6
-from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
+from plait.apps.resolve import HOST_PRIORITY, answering
+from plait.flows.actions import answer_with, set_address
+from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import CHECK_PORTS, LINK_LOCAL, alias_v4, alias_v6
 from plait.flows.flow import Flow, Meter, flow
+from plait.flows.matches import ECHO_REQUESTS, ICMPV4, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import CHECK_METERS, NAMES_METER, Punt, meter_of_reader, packets_per_s, punt
 from plait.flows.registers import NETWORK, OUT_PORT
@@ -25,9 +27,6 @@ from plait.model.services import Check, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import HostServices, ResolvedEndpoint
 from plait.wire.internet import (
-    ECHO_REQUEST_V6,
-    ETH_IPV4,
-    ETH_IPV6,
     PROTO_ICMP,
     PROTO_ICMPV6,
     PROTO_TCP,
@@ -39,7 +38,6 @@ from plait.wire.openflow.actions import apply, goto, instructions, meter, set_fi
 from plait.wire.openflow.oxm import match
 
 _TO_DELIVER = goto(Table.DELIVER)
-_TO_ANSWER = goto(Table.ANSWER)
 _TO_LOCAL = goto(Table.LOCAL)
 _BY_UDP = {"ip_proto": PROTO_UDP, "udp_dst": 53}
 _BY_TCP = {"ip_proto": PROTO_TCP, "tcp_dst": 53}
@@ -72,19 +70,12 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     addresses = {found for subnet in subnets if (found := resolver_of(network, subnet)) is not None}
     addresses |= {link_local(version=each.version) for each in subnets if resolver_of(network, each) is None}
     mac = mac_number(services.mac)
-    answer = instructions(apply(set_field("eth_dst", mac)), _TO_ANSWER)
     for address in sorted(addresses):
-        here: dict[str, Any] = {**NETWORK.is_(network.vni), "eth_dst": mac}
-        if ":" in address:
-            number = ipv6_number(address)
-            yield from resolve_v6(network.vni, number, mac, answer, here=False, priority=HOST_PRIORITY)
-            here |= {"eth_type": ETH_IPV6, "ipv6_dst": number}
-            here |= {"ip_proto": PROTO_ICMPV6, "icmpv6_type": ECHO_REQUEST_V6}
-        else:
-            number = ipv4_number(address)
-            yield from resolve_v4(network.vni, number, mac, answer, here=False, priority=HOST_PRIORITY)
-            here |= {"eth_type": ETH_IPV4, "ipv4_dst": number, "ip_proto": PROTO_ICMP}
-        yield flow(Table.RESOLVE, _PING_PRIORITY, match(**here), _TO_LOCAL)
+        yield answering(network.vni, address, answer_with(mac), HOST_PRIORITY)
+        ping = prefix_match(address, "dst") | (ECHO_REQUESTS[6] if ":" in address else ICMPV4)
+        yield flow(
+            Table.RESOLVE, _PING_PRIORITY, match(**NETWORK.is_(network.vni), eth_dst=mac, **ping), _TO_LOCAL
+        )
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -140,7 +131,7 @@ def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
             if address in backend.ips
         }
         for source, check in sorted(checked):
-            answer = {**_sent(endpoint.ofport, address), **_match(source, "dst")}
+            answer = {**_sent(endpoint.ofport, address), **prefix_match(source, "dst")}
             for part in _answers(check, is_v6=":" in address):
                 yield flow(Table.RESOLVE, _TO_SERVICES_PRIORITY, match(**answer, **part), way)
 
@@ -156,24 +147,24 @@ def aliases(endpoint: ResolvedEndpoint) -> Iterator[tuple[str, str]]:
 
 def to_services(services: HostServices, alias: str) -> bytes:
     """Send a packet to the services as coming from `alias`: the actions before DELIVER."""
-    to_services = set_field("eth_dst", mac_number(services.mac)) + set_field(*_source(alias))
+    to_services = set_field("eth_dst", mac_number(services.mac)) + set_address("src", alias)
     return to_services + OUT_PORT.set(services.ofport)
 
 
 def _sent(ofport: int, address: str) -> dict[str, Any]:
-    return {"in_port": ofport, **_match(address, "src")}
+    return {"in_port": ofport, **prefix_match(address, "src")}
 
 
 def to_endpoint(endpoint: ResolvedEndpoint, ofport: int, address: str) -> bytes:
     """Send a packet of the services to an endpoint's own address: the actions before DELIVER."""
     mac = mac_number(endpoint.mac_of(address))
-    return set_field(*_destination(address)) + set_field("eth_dst", mac) + OUT_PORT.set(ofport)
+    return set_address("dst", address) + set_field("eth_dst", mac) + OUT_PORT.set(ofport)
 
 
 def from_services(endpoint: ResolvedEndpoint, ofport: int, address: str, alias: str) -> Flow:
     """The flow by which packets to `alias` reach an endpoint at its own address."""
     way = apply(to_endpoint(endpoint, ofport, address))
-    return flow(Table.HOST, 100, match(**_match(alias, "dst")), instructions(way, _TO_DELIVER))
+    return flow(Table.HOST, 100, match(**prefix_match(alias, "dst")), instructions(way, _TO_DELIVER))
 
 
 def _names(
@@ -185,8 +176,8 @@ def _names(
     network = lens.network(endpoint.network)
     found = [] if network is None else [resolver_of(network, each) for each in lens.subnets(network.id)]
     found += (link_local(version=6), *RESOLVERS)
-    for resolver in sorted({each for each in found if each is not None and _are_alike(each, address)}):
-        asked = {**_sent(endpoint.ofport, address), **_match(resolver, "dst")}
+    for resolver in sorted({each for each in found if each and version_of(each) == version_of(address)}):
+        asked = {**_sent(endpoint.ofport, address), **prefix_match(resolver, "dst")}
         for protocol in protocols:
             yield flow(Table.RESOLVE, _TO_SERVICES_PRIORITY, match(**asked, **protocol), way)
 
@@ -205,21 +196,3 @@ def _answers(check: Check, *, is_v6: bool) -> Iterable[dict[str, Any]]:
         else {"ip_proto": PROTO_ICMP, "icmpv4_type": UNREACHABLE}
     )
     return {"ip_proto": PROTO_UDP, "udp_dst": CHECK_PORTS}, refused
-
-
-def _match(address: str, end: str) -> dict[str, Any]:
-    if ":" in address:
-        return {"eth_type": ETH_IPV6, f"ipv6_{end}": ipv6_number(address)}
-    return {"eth_type": ETH_IPV4, f"ipv4_{end}": ipv4_number(address)}
-
-
-def _source(address: str) -> tuple[str, int]:
-    return ("ipv6_src", ipv6_number(address)) if ":" in address else ("ipv4_src", ipv4_number(address))
-
-
-def _destination(address: str) -> tuple[str, int]:
-    return ("ipv6_dst", ipv6_number(address)) if ":" in address else ("ipv4_dst", ipv4_number(address))
-
-
-def _are_alike(one: str, other: str) -> bool:
-    return (":" in one) == (":" in other)

@@ -6,14 +6,14 @@ UPLINK     everything else --> the host's end of the link, whose MAC is fixed
 
 from collections.abc import Iterator
 
-from plait.apps.way_out import NEW, of_address
-from plait.flows.address_numbers import mac_number
+from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import IP_TYPES, NEW
 from plait.flows.pipeline import GUARD_PRIORITY, Table
 from plait.flows.registers import NETWORK
 from plait.model.host_uplink import GATEWAY_MAC, is_host_uplink, tunnel_ports
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETH_IPV4, ETH_IPV6, PROTO_GRE, PROTO_UDP
+from plait.wire.internet import PROTO_GRE, PROTO_UDP
 from plait.wire.openflow.actions import apply, output, set_field
 from plait.wire.openflow.oxm import Value, match
 
@@ -37,11 +37,11 @@ def _forbidden(lens: Lens, id: str) -> Iterator[dict[str, Value]]:
     another program removes that table.
     """
     here = lens.here()
-    for eth_type in (ETH_IPV4, ETH_IPV6):
+    for eth_type in IP_TYPES:
         yield {"eth_type": eth_type, "ip_proto": PROTO_GRE}
         for port in tunnel_ports(() if here is None else (here,)):
             yield {"eth_type": eth_type, "ip_proto": PROTO_UDP, "udp_dst": port}
     # At these addresses an endpoint would reach ports that are published for loopback alone.
     exit = lens.exit(id)
     for each in () if exit is None else exit.addresses:
-        yield of_address(each.address, "dst")
+        yield prefix_match(each.address, "dst")

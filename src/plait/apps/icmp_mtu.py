@@ -16,31 +16,27 @@ Errors about TCP, the most frequent ones, don't pass through the agent on ingres
 
 from collections.abc import Iterator, Mapping
 
-from plait.flows.connection import State
+from plait.flows.actions import to_agent
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ICMPV6, RELATED
 from plait.flows.pipeline import Table
-from plait.flows.punt import Punt, punt
+from plait.flows.punt import Punt
 from plait.flows.registers import FROM_TUNNEL, HAS_ICMP_MTU, ICMP_MTU
-from plait.wire.internet import ETH_IPV4, ETH_IPV6, PROTO_ICMPV6, PROTO_UDP, TOO_BIG_V6
-from plait.wire.openflow.actions import WHOLE_PACKET, apply, ct
+from plait.wire.internet import ETH_IPV4, PROTO_UDP, TOO_BIG_V6
+from plait.wire.openflow.actions import apply, ct
 from plait.wire.openflow.oxm import Value, match
 
 _PRIORITY = 500
 """Above everything that a table does with other packets."""
-_RELATED = State.TRACKED | State.RELATED
-_TOO_BIG: dict[str, Value] = {"eth_type": ETH_IPV6, "ip_proto": PROTO_ICMPV6, "icmpv6_type": TOO_BIG_V6}
-_NOTE = apply(punt(Punt.MTU_NOTE, WHOLE_PACKET))
+_TOO_BIG = ICMPV6 | {"icmpv6_type": TOO_BIG_V6}
+_NOTE = to_agent(Punt.MTU_NOTE)
 
 
 def flows() -> Iterator[Flow]:
     """Yield the flows that every host has."""
-    is_known: dict[str, Value] = {
-        "ct_state": (_RELATED, _RELATED),
-        "ct_nw_proto": PROTO_UDP,
-    }
-    yield flow(Table.ENTER_FIT, _PRIORITY, match(**_TOO_BIG, **is_known), _NOTE)
+    yield flow(Table.ENTER_FIT, _PRIORITY, match(**_TOO_BIG, **RELATED, ct_nw_proto=PROTO_UDP), _NOTE)
     yield exiting(FROM_TUNNEL.is_(0))
-    put_back = apply(punt(Punt.MTU_RESTORE, WHOLE_PACKET))
+    put_back = to_agent(Punt.MTU_RESTORE)
     for table in (Table.OUTSIDE, Table.NEIGHBOUR, Table.DELIVER):
         yield flow(table, _PRIORITY, match(metadata=(HAS_ICMP_MTU, HAS_ICMP_MTU)), put_back)
 

@@ -7,18 +7,17 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from itertools import product
 
-from plait.apps.filtering import ADMITTED_ETH_TYPES, UNFILTERED, filter_of, receiver, way_into
+from plait.apps.filtering import UNFILTERED, filter_of, receiver, way_into
+from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number
 from plait.flows.flow import Flow, flow, flow_key
+from plait.flows.matches import IP_TYPES, UNICAST
 from plait.flows.pipeline import COUNTED_PRIORITY, Table
 from plait.flows.registers import NETWORK
-from plait.flows.vtep import tunnel_to
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, goto, instructions
 from plait.wire.openflow.oxm import match, match_by
 
-_IS_GROUP = 1 << 40
-"""The bit of a MAC that marks multicast and broadcast."""
 _TO_RESTORE = goto(Table.RESTORE)
 _TO_TRANSPORT = goto(Table.TRANSPORT)
 
@@ -49,8 +48,9 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         yield from (flow(Table.L2, 100, match(**each), way) for each in destinations)
     elif filter is not None:
         # Above the flow of a port that is not filtered, which may stand for a moment beside it.
+        # Only IP reaches a filtered port: ARP is answered on the sender's host.
         way = apply(way_into(endpoint.ofport, filter))
-        for each, eth_type in product(destinations, ADMITTED_ETH_TYPES):
+        for each, eth_type in product(destinations, IP_TYPES):
             yield flow(Table.L2, 110, match(**each, eth_type=eth_type), way)
 
 
@@ -69,10 +69,10 @@ def _way_to(vtep: str) -> bytes:
 def ways(vni: int, mac: str) -> tuple[bytes, ...]:
     """The keys of all flows that could forward to a MAC of a network, wherever that lives."""
     destination = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
-    filtered = (flow_key(Table.L2, 110, match(**destination, eth_type=each)) for each in ADMITTED_ETH_TYPES)
+    filtered = (flow_key(Table.L2, 110, match(**destination, eth_type=each)) for each in IP_TYPES)
     return flow_key(Table.L2, 100, match(**destination)), *filtered
 
 
 def unknown_destination(port: int) -> Flow:
     """Unicast of a port to an unknown MAC: dropped and counted."""
-    return flow(Table.L2, COUNTED_PRIORITY, match(in_port=port, eth_dst=(0, _IS_GROUP)), b"")
+    return flow(Table.L2, COUNTED_PRIORITY, match(in_port=port, **UNICAST), b"")

@@ -11,17 +11,17 @@ the external subnet's pool.
 """
 
 from collections.abc import Iterator, Mapping
-from ipaddress import ip_address
 from itertools import chain
 
 from plait.apps.entering import Inside, delivered, entered, inside
 from plait.apps.exit import answered, leaving
 from plait.apps.external import from_beside, here_too
-from plait.apps.way_out import NEW, Outside, Way, of_address, outside, way_out
-from plait.flows.address_numbers import mac_number, prefix_match
+from plait.apps.way_out import Outside, Way, outside, way_out
+from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ETH_TYPES, NEW
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, ROUTER, TO_OURS
 from plait.flows.zones import nat_zone
@@ -29,7 +29,6 @@ from plait.model.external import V6Way, ours
 from plait.model.routers import Router
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import apply, ct, goto, nat
 from plait.wire.openflow.oxm import Value, match
 
@@ -77,7 +76,7 @@ def _translated(
     alias = (alias_v6 if version == 6 else alias_v4)(to.ofport, TRANSLATED)
     first_port, last_port = lens.snat_ports(here.network.id)
     as_host = ct(
-        nat("src", first=ip_address(address).packed, first_port=first_port, last_port=last_port),
+        nat("src", first=packed(address), first_port=first_port, last_port=last_port),
         commit=True,
         zone=zone,
         # Where no port is free the packet comes there untranslated, and is dropped.
@@ -85,12 +84,12 @@ def _translated(
     )
     as_alias = ct(nat("src", first=alias.packed), commit=True, zone=nat_zone(to.ofport))
     external, port = NETWORK.is_(here.network.vni), {"in_port": to.ofport}
-    eth_type = ETH_IPV6 if version == 6 else ETH_IPV4
+    eth_type = ETH_TYPES[version]
     new = match(**ROUTER.is_(router.vni), **port, **NEW, **only, eth_type=eth_type)
     yield flow(Table.EXIT_NEW, 110 if only else 100, new, apply(as_alias, as_host))
-    known = match(**external, **port, **of_address(str(alias), "src"))
+    known = match(**external, **port, **prefix_match(str(alias), "src"))
     yield flow(Table.EXIT_NEW, 150, known, apply(as_host))
-    back = match(**external, **of_address(str(alias), "dst"))
+    back = match(**external, **prefix_match(str(alias), "dst"))
     # Its hops were counted when it came in.
     yield flow(Table.ENTER_BACKEND, 100, back, delivered(to, nat(), commit=False, dec=False))
 
@@ -99,9 +98,9 @@ def _routed(lens: Lens, here: Outside, to: Inside, address: str, only_by: Router
     """`only_by`: this router, if another one on the subnet has a gateway too, and may translate."""
     external, mac = here.network, mac_number(here.exit.mac)
     yield from answered(external.vni, address, mac)
-    yield here_too(external, of_address(address, "dst"), mac)
-    yield from from_beside(lens, external, of_address(address, "dst"), mac)
-    receiver = {"eth_dst": mac, **of_address(address, "dst")}
+    yield here_too(external, prefix_match(address, "dst"), mac)
+    yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
+    receiver = {"eth_dst": mac, **prefix_match(address, "dst")}
     yield flow(Table.ENTER, 100, match(**NETWORK.is_(external.vni), **receiver), entered(lens, to.network))
     inside = {**NETWORK.is_(to.network.vni), **receiver}
     yield flow(
@@ -112,7 +111,7 @@ def _routed(lens: Lens, here: Outside, to: Inside, address: str, only_by: Router
     for prefix in chain.from_iterable(map(ours, outside_v6)):
         from_ours = match(**{**inside, **prefix_match(prefix, "src")})
         yield flow(Table.ENTER_FIT, 110, from_ours, delivered(to, b""))
-    sender = {**NETWORK.is_(external.vni), "in_port": to.ofport, **of_address(address, "src")}
+    sender = {**NETWORK.is_(external.vni), "in_port": to.ofport, **prefix_match(address, "src")}
     for which in ({},) if only_by is None else (ROUTER.is_(only_by.vni), _KNOWN):
         yield flow(Table.EXIT_NEW, 100, match(**sender, **which), goto(Table.LEAVE))
     yield leaving(sender, mac)

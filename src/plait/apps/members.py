@@ -13,8 +13,9 @@ from collections.abc import Iterable, Iterator
 from plait.flows.address_numbers import mac_number
 from plait.flows.clauses import apart, in_parts
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import Fields
 from plait.flows.pipeline import Table
-from plait.flows.policy_match import Fields, from_or_to, in_domain, priority_of
+from plait.flows.policy_match import from_or_to, in_domain, priority_of
 from plait.flows.registers import NETWORK, POLICY
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import conjunction

@@ -22,17 +22,16 @@ from plait import features
 from plait.apps.filtering import Filter, filter_of, way_into
 from plait.apps.qos import is_limited
 from plait.apps.tracking import ZONE_OF_RECEIVER
-from plait.flows.address_numbers import ipv4_number, ipv6_number, multicast_mac
+from plait.flows.actions import tunnel_to
+from plait.flows.address_numbers import multicast_mac, prefix_match
 from plait.flows.flow import Flow, Group, flow
 from plait.flows.fork import FORK, forked
 from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, NETWORK, OUT_PORT
-from plait.flows.vtep import tunnel_to
 from plait.model.entities import Network
 from plait.model.qos import Way
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
-from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import apply, clone, ct, group, output, resubmit
 from plait.wire.openflow.mods import GroupType, bucket
 from plait.wire.openflow.oxm import Value, match
@@ -61,7 +60,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow | Group]:
         number = lens.group_number(id, address)
         if number is None:
             continue
-        destination = {**NETWORK.is_(network.vni), **to_group(address)}
+        destination = {**NETWORK.is_(network.vni), **prefix_match(address, "dst")}
         at_once, parts = in_parts(copies_to(lens, network, members), destination, 100)
         yield from parts
         yield Group(number, GroupType.ALL, b"".join(bucket(copy.actions) for copy in at_once))
@@ -82,13 +81,6 @@ def in_parts(
         flow(Table.COPIES, priority, match(**destination, **LINK.is_(number)), apply(*map(apart, part)))
         for number, part in enumerate(parts)
     ]
-
-
-def to_group(address: str) -> dict[str, int]:
-    """Return the keywords of `match` for packets to a group."""
-    if ":" in address:
-        return {"eth_type": ETH_IPV6, "ipv6_dst": ipv6_number(address)}
-    return {"eth_type": ETH_IPV4, "ipv4_dst": ipv4_number(address)}
 
 
 def copies_to(lens: Lens, network: Network, members: Iterable[str]) -> Iterator[Copy]:

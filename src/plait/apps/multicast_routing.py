@@ -14,22 +14,22 @@ Rule 3: a packet is routed only if it fits into all of these networks. The switc
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from plait.apps.multicast import Copy, apart, copies_to, in_parts, to_group
+from plait.apps.multicast import Copy, apart, copies_to, in_parts
+from plait.flows.actions import check_mtu
 from plait.flows.address_numbers import mac_number, multicast_mac, prefix_match
 from plait.flows.flow import Flow, Group, flow
 from plait.flows.fork import fork_of
+from plait.flows.matches import MULTICAST
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, OVERSIZE, ROUTER
 from plait.model.addresses import is_routable_group
 from plait.model.entities import Network
 from plait.model.routers import RouterInterface
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETHERNET_HEADER_BYTES
-from plait.wire.openflow.actions import apply, check_pkt_larger, dec_ttl, goto, instructions, set_field
+from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, set_field
 from plait.wire.openflow.oxm import Value, match
 
 _GROUPS = {4: "224.0.0.0/4", 6: "ff00::/8"}
-_IS_GROUP = 1 << 40, 1 << 40
 _PRIORITY = 105
 """Above the flows for the subscribers of the sender's network alone."""
 _TO_L2 = goto(Table.L2)
@@ -75,12 +75,12 @@ def _size_check(lens: Lens, network: Network, links: Sequence[_Link]) -> bytes:
     smallest_bytes = min(lens.mtu_bytes(each.network) or own_bytes for each in links)
     if smallest_bytes >= own_bytes:
         return b""
-    return check_pkt_larger(smallest_bytes + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset)
+    return check_mtu(smallest_bytes)
 
 
 def _to_router(sent: dict[str, Value], version: int, marked: bytes) -> Iterator[Flow]:
     """A packet without hops left stays in its network, and causes no error (RFC 1812, 5.3.1)."""
-    to_groups = {**sent, **prefix_match(_GROUPS[version], "dst"), "eth_dst": _IS_GROUP}
+    to_groups = {**sent, **prefix_match(_GROUPS[version], "dst"), **MULTICAST}
     yield flow(Table.GATEWAY, 90, match(**to_groups), instructions(apply(marked), _TO_L2))
     for ttl in (0, 1):
         yield flow(Table.GATEWAY, 91, match(**to_groups, nw_ttl=ttl), _TO_L2)
@@ -101,7 +101,7 @@ def _copied(
                 )
     near, fork = dict(lens.subscribers(network.id)), fork_of(network.vni)
     for address, routed_copies in far.items():
-        destination = {**routed, **to_group(address)}
+        destination = {**routed, **prefix_match(address, "dst")}
         everyone = (*copies_to(lens, network, near.get(address, ())), *routed_copies)
         at_once, parts = in_parts(everyone, destination, _PRIORITY, fork)
         if parts:

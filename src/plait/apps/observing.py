@@ -20,8 +20,9 @@ from plait.apps.verdicts import LOGGED_BYTES
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, Meter, flow
+from plait.flows.matches import ANSWERING, ARP, MULTICAST, Fields, version_of
 from plait.flows.pipeline import Table
-from plait.flows.policy_match import BACK, FIRST, Fields
+from plait.flows.policy_match import FIRST
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import DOMAIN, NETWORK, OBSERVATION, OUT_PORT, TAP
 from plait.model.entities import Endpoint, Port
@@ -32,7 +33,6 @@ from plait.model.view.lens import Lens
 from plait.model.view.records import Key, Observed
 from plait.model.view.view import View
 from plait.wire.internet import (
-    ETH_ARP,
     ETH_IPV4,
     ETH_IPV6,
     ND_NEIGHBOUR_SOLICITATION,
@@ -109,7 +109,7 @@ def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     yield flow(Table.OBSERVE, 10, match(), to_each)
     # Taps on hundreds of copies would exceed the switch's bounds for one packet. Behind a receiver's
     # connection tracker, a copy is a packet of its own.
-    yield flow(Table.OBSERVE, 20, match(**_has(Tap.COPIED), eth_dst=(1 << 40, 1 << 40)), b"")
+    yield flow(Table.OBSERVE, 20, match(**_has(Tap.COPIED), **MULTICAST), b"")
     tracked = match(**TAP.is_(Table.INGRESS_RULES, 0xFF), ct_state=(State.TRACKED, State.TRACKED))
     yield flow(Table.OBSERVE, 30, tracked, to_each)
     for observed in everything:
@@ -214,7 +214,7 @@ def _addresses(prefixes: Iterable[str], sides: Iterable[Side]) -> Iterator[Field
         fields: Fields = {**prefix_match(prefix, side)}
         yield fields
         if (v4 := fields.get(f"ipv4_{side}")) is not None:
-            yield {"eth_type": ETH_ARP, "arp_spa" if side == "src" else "arp_tpa": v4}
+            yield {**ARP, "arp_spa" if side == "src" else "arp_tpa": v4}
         elif (v6 := fields.get("ipv6_dst")) is not None:
             yield _protocol(6, Protocol.ICMP) | {"icmpv6_type": ND_NEIGHBOUR_SOLICITATION, "nd_target": v6}
 
@@ -246,7 +246,7 @@ def _traffic(filter: Filter) -> Iterator[Fields]:
 
 def _like(probe: LiveProbe) -> Iterator[Fields]:
     """Match the probe and its answer loosely, as one end may be translated; the agent checks the token."""
-    family = 6 if ":" in probe.source else 4
+    family = version_of(probe.source)
     for side in _SIDES:
         for address in (probe.source, probe.destination):
             yield {**_protocol(family, Protocol.ICMP), **prefix_match(address, side)}
@@ -290,7 +290,7 @@ def _connections(of: Observation) -> Iterator[Flow | Meter]:
     allowed = _has(Tap.ALLOW)
     tcp: list[Fields] = [allowed | {"eth_type": each, "ip_proto": PROTO_TCP} for each in _ETH_TYPES.values()]
     opening: list[Fields] = [each | {"tcp_flags": (TCP_SYN, TCP_SYN | TCP_ACK)} for each in tcp]
-    yield _flow(of, Table.SAMPLE, 50, allowed | BACK)
+    yield _flow(of, Table.SAMPLE, 50, allowed | ANSWERING)
     yield from _sampling(of, Lane.OPENING, 40, opening)
     yield from _sampling(of, Lane.STREAM, 30, tcp)
     yield from _sampling(of, Lane.OPENING, 20, [allowed | FIRST])

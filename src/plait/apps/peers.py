@@ -12,9 +12,10 @@ A gateway host whose uplinks have no carrier counts as dead, too.
 
 from collections.abc import Iterator
 
+from plait.flows.actions import tunnel_to
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import from_vtep
 from plait.flows.pipeline import Table
-from plait.flows.vtep import from_vtep, tunnel_to
 from plait.model.entities import Transport
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, goto, output, set_field

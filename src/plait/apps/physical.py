@@ -13,11 +13,25 @@ for them. DHCP servers there are ignored where Plait answers itself.
 from collections.abc import Iterator
 
 from plait.apps.external import here_too
-from plait.apps.resolve import REQUEST, SOLICITATION, watch_sender
+from plait.apps.resolve import watch_sender
 from plait.apps.tracking import ZONE_OF_TRANSLATED
-from plait.apps.way_out import of_address
-from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
+from plait.flows.address_numbers import ipv4_number, mac_number, prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import (
+    ADVERTISEMENT,
+    ANY_SOLICITATION,
+    ARP,
+    FROM_DHCP_SERVER,
+    ICMPV6,
+    IGMP,
+    IP_TYPES,
+    MEMBERSHIP_REPORTS,
+    MULTICAST,
+    REPLY,
+    ROUTER_ADVERTISEMENT,
+    ROUTER_SOLICITATION,
+    request_for,
+)
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, UNJUDGED
@@ -25,37 +39,10 @@ from plait.model.addresses import mac_of
 from plait.model.entities import Ipv6Mode, Network
 from plait.model.view.lens import Lens
 from plait.wire.internet import (
-    ARP_REPLY,
-    ETH_ARP,
-    ETH_IPV4,
-    ETH_IPV6,
-    MLD_DONE,
     MLD_QUERY,
-    MLD_REPORT,
-    MLD_V2_REPORT,
-    ND_NEIGHBOUR_ADVERTISEMENT,
-    ND_NEIGHBOUR_SOLICITATION,
-    ND_ROUTER_ADVERTISEMENT,
-    ND_ROUTER_SOLICITATION,
-    PROTO_ICMPV6,
-    PROTO_IGMP,
-    PROTO_UDP,
 )
 from plait.wire.openflow.actions import WHOLE_PACKET, apply, ct, goto, output, set_field
 from plait.wire.openflow.oxm import Value, match
-
-_ND: dict[str, Value] = {"eth_type": ETH_IPV6, "ip_proto": PROTO_ICMPV6}
-_TO_ALL: dict[str, Value] = {"eth_dst": (1 << 40, 1 << 40)}
-_REPORTS: tuple[dict[str, Value], ...] = (
-    {"eth_type": ETH_IPV4, "ip_proto": PROTO_IGMP},
-    *({**_ND, "icmpv6_type": each} for each in (MLD_REPORT, MLD_DONE, MLD_V2_REPORT)),
-)
-_FROM_DHCP_SERVER: dict[str, Value] = {
-    "eth_type": ETH_IPV4,
-    "ip_proto": PROTO_UDP,
-    "udp_src": 67,
-    "udp_dst": 68,
-}
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow]:
@@ -77,14 +64,14 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         return
     mac = mac_number(endpoint.mac)
     answered = {**NETWORK.is_(network.vni), "in_port": uplink, "eth_dst": mac}
-    for answer in ({"eth_type": ETH_ARP}, {**_ND, "icmpv6_type": ND_NEIGHBOUR_ADVERTISEMENT}):
+    for answer in (ARP, ADVERTISEMENT):
         yield flow(Table.RESOLVE, 210, match(**answered, **answer), apply(output(endpoint.ofport)))
     for address in endpoint.ips:
         if ":" not in address:
             yield watch_sender(network.vni, ipv4_number(address), in_port=uplink)
     if lens.gateways_to(network.id):
         for address in endpoint.ips:
-            yield here_too(network, of_address(address, "dst"), mac_number(endpoint.mac_of(address)))
+            yield here_too(network, prefix_match(address, "dst"), mac_number(endpoint.mac_of(address)))
         # The answer of a published port may have come by a tunnel.
         for own in dict.fromkeys(map(endpoint.mac_of, endpoint.ips)):
             came_back = match(**NETWORK.is_(network.vni), eth_dst=mac_number(own))
@@ -103,11 +90,7 @@ def interface(lens: Lens, id: str) -> Iterator[Flow]:
     routed = match(**of_network, eth_src=mac_number(interface.mac))
     own = mac_number(mac_of(f"{lens.here_is()}/{network.id}"))
     yield flow(Table.L2, 60, routed, apply(set_field("eth_src", own), output(uplink)))
-    if interface.version == 4:
-        asked = {**REQUEST, "arp_tpa": ipv4_number(interface.address)}
-    else:
-        asked = {**SOLICITATION, "nd_target": ipv6_number(interface.address)}
-    yield flow(Table.RESOLVE, 130, match(**of_network, in_port=uplink, **asked), b"")
+    yield flow(Table.RESOLVE, 130, match(**of_network, in_port=uplink, **request_for(interface.address)), b"")
 
 
 def to_all(lens: Lens, network: Network) -> bytes:
@@ -117,15 +100,15 @@ def to_all(lens: Lens, network: Network) -> bytes:
 
 def _out(network: Network, uplink: int) -> Iterator[Flow]:
     of_network, out = NETWORK.is_(network.vni), output(uplink)
-    for question in ({"eth_type": ETH_ARP}, {**_ND, "icmpv6_type": ND_NEIGHBOUR_SOLICITATION}):
+    for question in (ARP, ANY_SOLICITATION):
         yield flow(Table.RESOLVE, 56, match(**of_network, **question), apply(out))
-    solicitation = match(**of_network, **_ND, icmpv6_type=ND_ROUTER_SOLICITATION)
+    solicitation = match(**of_network, **ROUTER_SOLICITATION)
     yield flow(Table.RESOLVE, 61, solicitation, apply(out))
-    for report in _REPORTS:
+    for report in MEMBERSHIP_REPORTS:
         noted = apply(punt(Punt.MEMBERSHIP, WHOLE_PACKET), out)
         yield flow(Table.RESOLVE, 61, match(**of_network, **report), noted)
     yield flow(Table.L2, 50, match(**of_network), apply(out))
-    for eth_type in (ETH_IPV4, ETH_IPV6):
+    for eth_type in IP_TYPES:
         # As before a tunnel: fragments that no filter could judge wait for the others (`tracking.py`).
         hold = apply(UNJUDGED.set(0), ct(zone=ZONE_OF_TRANSLATED, table=Table.L2))
         unjudged = match(**of_network, **UNJUDGED.is_(1), eth_type=eth_type)
@@ -137,23 +120,20 @@ def _in(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
     from_wire: dict[str, Value] = {"in_port": uplink}
     own = match(**of_network, **FROM_TUNNEL.is_(0))
     yield flow(Table.ENTER, 10, own, goto(Table.L2))
-    for question in ({"eth_type": ETH_ARP}, {**_ND, "icmpv6_type": ND_NEIGHBOUR_SOLICITATION}):
+    for question in (ARP, ANY_SOLICITATION):
         yield flow(Table.RESOLVE, 57, match(**of_network, **from_wire, **question), to_endpoints)
     heard = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), to_all(lens, network))
-    for answer in (
-        {"eth_type": ETH_ARP, "arp_op": ARP_REPLY},
-        {**_ND, "icmpv6_type": ND_NEIGHBOUR_ADVERTISEMENT},
-    ):
-        yield flow(Table.RESOLVE, 205, match(**of_network, **from_wire, **_TO_ALL, **answer), heard)
-    for query in ({"eth_type": ETH_IPV4, "ip_proto": PROTO_IGMP}, {**_ND, "icmpv6_type": MLD_QUERY}):
+    for answer in (REPLY, ADVERTISEMENT):
+        yield flow(Table.RESOLVE, 205, match(**of_network, **from_wire, **MULTICAST, **answer), heard)
+    for query in (IGMP, {**ICMPV6, "icmpv6_type": MLD_QUERY}):
         yield flow(Table.PORT_SECURITY, 310, match(**from_wire, **query), to_endpoints)
     subnets = lens.subnets(network.id)
-    advertised = match(**from_wire, **_ND, icmpv6_type=ND_ROUTER_ADVERTISEMENT)
+    advertised = match(**from_wire, **ROUTER_ADVERTISEMENT)
     is_asked_for = any(each.version == 6 and each.ipv6_mode is not Ipv6Mode.OFF for each in subnets)
     yield flow(Table.PORT_SECURITY, 310, advertised, to_endpoints if is_asked_for else b"")
     if any(each.version == 4 and each.dhcp for each in subnets):
-        yield flow(Table.PORT_SECURITY, 310, match(**from_wire, **_FROM_DHCP_SERVER), b"")
+        yield flow(Table.PORT_SECURITY, 310, match(**from_wire, **FROM_DHCP_SERVER), b"")
     else:
         # Many servers answer to all, because the client has no address yet.
-        offered = match(**from_wire, **_TO_ALL, **_FROM_DHCP_SERVER)
+        offered = match(**from_wire, **MULTICAST, **FROM_DHCP_SERVER)
         yield flow(Table.PORT_SECURITY, 310, offered, to_endpoints)

@@ -23,6 +23,15 @@ from plait.flows.address_numbers import (
     mac_number,
 )
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import (
+    ADVERTISEMENT,
+    ANY_SOLICITATION,
+    ARP,
+    ICMPV6,
+    IP_TYPES,
+    ROUTER_SOLICITATION,
+    TO_DHCP_SERVER,
+)
 from plait.flows.pipeline import COUNTED_PRIORITY, Table
 from plait.flows.punt import Punt, meter_of_asker, punt
 from plait.flows.registers import NAT_ZONE, NETWORK
@@ -35,18 +44,12 @@ from plait.wire.internet import (
     ETH_IPV6,
     ETHERNET_HEADER_BYTES,
     MLD_V2_REPORT,
-    ND_NEIGHBOUR_ADVERTISEMENT,
-    ND_NEIGHBOUR_SOLICITATION,
-    ND_ROUTER_SOLICITATION,
-    PROTO_ICMPV6,
-    PROTO_UDP,
 )
 from plait.wire.openflow.actions import apply, goto, instructions, set_field
-from plait.wire.openflow.oxm import match
+from plait.wire.openflow.oxm import Value, match
 
 _TO_SECURITY = goto(Table.PORT_SECURITY)
 _TO_RESOLVE = goto(Table.RESOLVE)
-_ND = {"eth_type": ETH_IPV6, "ip_proto": PROTO_ICMPV6}
 _ANY_LINK_LOCAL = LINK_LOCAL, (1 << 64) - 1 << 64
 _SHOWN_BYTES = ETHERNET_HEADER_BYTES + 40
 """The part of a refused packet that identifies its sender."""
@@ -69,7 +72,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     yield flow(Table.CLASSIFY, 100, match(**untagged), instructions(bounded, apply(sent), _TO_SECURITY))
     if (dscp := qos.dscp(lens, endpoint)) is not None:
         marked = instructions(bounded, apply(sent, set_field("ip_dscp", dscp)), _TO_SECURITY)
-        for eth_type in (ETH_IPV4, ETH_IPV6):
+        for eth_type in IP_TYPES:
             yield flow(Table.CLASSIFY, 110, match(**untagged, eth_type=eth_type), marked)
     if not endpoint.security:
         yield flow(Table.PORT_SECURITY, 300, match(in_port=port), _TO_RESOLVE)
@@ -80,16 +83,16 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     for address in endpoint.ips:
         if ":" in address:
             speaks_v6 = True
-            yield _admit_v6(port, mac, ipv6_number(address))
+            yield _admit(port, mac, eth_type=ETH_IPV6, ipv6_src=ipv6_number(address))
         else:
             speaks_v4 = True
             yield from _admit_v4(port, mac, ipv4_number(address))
     if speaks_v6:
-        yield _admit_v6(port, mac, link_local_number(mac))
-        yield from _admit_questions(port, mac)
+        yield from _admit_link_local(port, mac)
     asks = any(subnet.dhcp and subnet.version == 4 for subnet in lens.subnets(endpoint.network))
     if speaks_v4 and (asks or network.physical is not None):
-        yield _admit_dhcp(port, mac)
+        # A client asks from no address, or from a former one. Its question goes no further than the agent.
+        yield _admit(port, mac, **TO_DHCP_SERVER)
     for prefix, pair_mac in endpoint.pairs:
         yield from _admit_pair(port, mac_number(pair_mac), prefix, on_wire=network.physical is not None)
         if pair_mac != endpoint.mac and prefix.partition("/")[0] not in endpoint.ips:
@@ -111,55 +114,30 @@ def without_ipv6(port: int) -> Flow:
     return flow(Table.PORT_SECURITY, COUNTED_PRIORITY + 1, match(in_port=port, eth_type=ETH_IPV6), b"")
 
 
+def _admit(port: int, mac: int, priority: int = 100, /, **fields: Value) -> Flow:
+    """Return the flow that admits these packets of a port from one MAC."""
+    return flow(Table.PORT_SECURITY, priority, match(in_port=port, eth_src=mac, **fields), _TO_RESOLVE)
+
+
 def _admit_v4(port: int, mac: int, address: int) -> Iterator[Flow]:
     """IPv4 and ARP with the port's own addresses; also probes, which ask as 0.0.0.0 (RFC 5227, 2.1.1)."""
-    yield flow(
-        Table.PORT_SECURITY,
-        100,
-        match(in_port=port, eth_src=mac, eth_type=ETH_IPV4, ipv4_src=address),
-        _TO_RESOLVE,
-    )
+    yield _admit(port, mac, eth_type=ETH_IPV4, ipv4_src=address)
     for sender in (address, 0):
-        yield flow(
-            Table.PORT_SECURITY,
-            100,
-            match(in_port=port, eth_src=mac, eth_type=ETH_ARP, arp_spa=sender, arp_sha=mac),
-            _TO_RESOLVE,
-        )
+        yield _admit(port, mac, eth_type=ETH_ARP, arp_spa=sender, arp_sha=mac)
 
 
-def _admit_v6(port: int, mac: int, address: int) -> Flow:
-    """IPv6 from one of the port's own addresses."""
-    return flow(
-        Table.PORT_SECURITY,
-        100,
-        match(in_port=port, eth_src=mac, eth_type=ETH_IPV6, ipv6_src=address),
-        _TO_RESOLVE,
-    )
+def _admit_link_local(port: int, mac: int) -> Iterator[Flow]:
+    """Admit IPv6 from a MAC's link-local address, and questions from :: or from any link-local address.
 
-
-def _admit_questions(port: int, mac: int) -> Iterator[Flow]:
-    """Questions from :: before there is an address, and from any link-local one: duplicate address detection
-    (RFC 4862, 5.4.2), router solicitations (RFC 4861, 4.1), DHCPv6 (RFC 8415, 18.2). The answers come back
-    to the port. So do those to MLD reports (RFC 3810, 5.2.13), which ask for packets."""
-    asked = {"in_port": port, "eth_src": mac}
+    These are duplicate address detection (RFC 4862, 5.4.2), router solicitations (RFC 4861, 4.1), DHCPv6 (RFC
+    8415, 18.2) and MLD reports (RFC 3810, 5.2.13). All that they ask for comes back to the port.
+    """
+    yield _admit(port, mac, eth_type=ETH_IPV6, ipv6_src=link_local_number(mac))
     for source in (0, _ANY_LINK_LOCAL):
-        for icmpv6_type in (ND_NEIGHBOUR_SOLICITATION, ND_ROUTER_SOLICITATION):
-            question = match(**asked, **_ND, ipv6_src=source, icmpv6_type=icmpv6_type)
-            yield flow(Table.PORT_SECURITY, 100, question, _TO_RESOLVE)
-    for fields in (DHCPV6, {**_ND, "icmpv6_type": MLD_V2_REPORT}):
-        question = match(**asked, **fields, ipv6_src=_ANY_LINK_LOCAL)
-        yield flow(Table.PORT_SECURITY, 100, question, _TO_RESOLVE)
-
-
-def _admit_dhcp(port: int, mac: int) -> Flow:
-    """A client's question, from no address or one that it has no more: it goes no further than the agent."""
-    return flow(
-        Table.PORT_SECURITY,
-        100,
-        match(in_port=port, eth_src=mac, eth_type=ETH_IPV4, ip_proto=PROTO_UDP, udp_src=68, udp_dst=67),
-        _TO_RESOLVE,
-    )
+        for question in (ANY_SOLICITATION, ROUTER_SOLICITATION):
+            yield _admit(port, mac, **question, ipv6_src=source)
+    for question in (DHCPV6, ICMPV6 | {"icmpv6_type": MLD_V2_REPORT}):
+        yield _admit(port, mac, **question, ipv6_src=_ANY_LINK_LOCAL)
 
 
 def _admit_pair(port: int, mac: int, prefix: str, *, on_wire: bool) -> Iterator[Flow]:
@@ -170,22 +148,16 @@ def _admit_pair(port: int, mac: int, prefix: str, *, on_wire: bool) -> Iterator[
     """
     network = ipaddress.ip_network(prefix)
     addresses = int(network.network_address), int(network.netmask)
-    sent = {"in_port": port, "eth_src": mac}
     is_silent = on_wire and network.num_addresses > 1
     priority = 90 if network.num_addresses > 1 else 92
     if network.version == 4:
-        yield flow(
-            Table.PORT_SECURITY, priority, match(**sent, eth_type=ETH_IPV4, ipv4_src=addresses), _TO_RESOLVE
-        )
+        yield _admit(port, mac, priority, eth_type=ETH_IPV4, ipv4_src=addresses)
         for sender in () if is_silent else (addresses, (0, 0xFFFFFFFF)):
-            asked = match(**sent, eth_type=ETH_ARP, arp_spa=sender, arp_sha=mac)
-            yield flow(Table.PORT_SECURITY, priority, asked, _TO_RESOLVE)
+            yield _admit(port, mac, priority, **ARP, arp_spa=sender, arp_sha=mac)
         return
-    yield flow(
-        Table.PORT_SECURITY, priority, match(**sent, eth_type=ETH_IPV6, ipv6_src=addresses), _TO_RESOLVE
-    )
+    yield _admit(port, mac, priority, eth_type=ETH_IPV6, ipv6_src=addresses)
     if is_silent:
-        asked = match(**sent, **_ND, icmpv6_type=ND_NEIGHBOUR_SOLICITATION, ipv6_src=addresses)
+        asked = match(in_port=port, eth_src=mac, **ANY_SOLICITATION, ipv6_src=addresses)
         yield flow(Table.PORT_SECURITY, 91, asked, b"")
 
 
@@ -194,10 +166,9 @@ def _note_sender(port: int, mac: int, prefix: str) -> Iterator[Flow]:
     another endpoint has it. Machines behind a bridge seldom announce themselves."""
     address, _, bits = prefix.partition("/")
     if bits == "32":
-        asked = match(in_port=port, eth_src=mac, eth_type=ETH_ARP, arp_spa=ipv4_number(address), arp_sha=mac)
+        asked = match(in_port=port, eth_src=mac, **ARP, arp_spa=ipv4_number(address), arp_sha=mac)
     elif bits == "128":
-        fields = {**_ND, "ipv6_src": ipv6_number(address), "icmpv6_type": ND_NEIGHBOUR_SOLICITATION}
-        asked = match(in_port=port, eth_src=mac, **fields)
+        asked = match(in_port=port, eth_src=mac, **ANY_SOLICITATION, ipv6_src=ipv6_number(address))
     else:
         return
     yield flow(Table.PORT_SECURITY, 95, asked, _noted(port))
@@ -205,15 +176,14 @@ def _note_sender(port: int, mac: int, prefix: str) -> Iterator[Flow]:
 
 def _note_senders(endpoint: ResolvedEndpoint, port: int) -> Iterator[Flow]:
     """Without port security: all questions, but those from addresses that are known."""
-    solicitation = {**_ND, "icmpv6_type": ND_NEIGHBOUR_SOLICITATION}
-    for question in ({"eth_type": ETH_ARP}, solicitation):
+    for question in (ARP, ANY_SOLICITATION):
         yield flow(Table.PORT_SECURITY, 310, match(in_port=port, **question), _noted(port))
     for address in endpoint.ips:
         sent = {"in_port": port, "eth_src": mac_number(endpoint.mac_of(address))}
         if ":" in address:
-            known = match(**sent, **solicitation, ipv6_src=ipv6_number(address))
+            known = match(**sent, **ANY_SOLICITATION, ipv6_src=ipv6_number(address))
         else:
-            known = match(**sent, eth_type=ETH_ARP, arp_spa=ipv4_number(address))
+            known = match(**sent, **ARP, arp_spa=ipv4_number(address))
         yield flow(Table.PORT_SECURITY, 320, known, _TO_RESOLVE)
 
 
@@ -226,20 +196,8 @@ def _admit_pairs_of_v6(endpoint: ResolvedEndpoint, port: int) -> Iterator[Flow]:
     """Admit the packets that IPv6 address pairs need: from their MACs' link-local addresses, solicitations
     from ::, and unsolicited advertisements of single addresses to all nodes (RFC 4861, 7.2.6)."""
     for mac in sorted({mac_number(mac) for prefix, mac in endpoint.pairs if ":" in prefix}):
-        yield _admit_v6(port, mac, link_local_number(mac))
-        yield from _admit_questions(port, mac)
+        yield from _admit_link_local(port, mac)
     for prefix, pair_mac in endpoint.pairs:
         if prefix.endswith("/128"):
-            yield flow(
-                Table.PORT_SECURITY,
-                210,
-                match(
-                    in_port=port,
-                    eth_src=mac_number(pair_mac),
-                    ipv6_dst=ALL_NODES,
-                    icmpv6_type=ND_NEIGHBOUR_ADVERTISEMENT,
-                    nd_target=ipv6_number(prefix.removesuffix("/128")),
-                    **_ND,
-                ),
-                _TO_RESOLVE,
-            )
+            announced = {"ipv6_dst": ALL_NODES, "nd_target": ipv6_number(prefix.removesuffix("/128"))}
+            yield _admit(port, mac_number(pair_mac), 210, **ADVERTISEMENT, **announced)

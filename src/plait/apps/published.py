@@ -14,26 +14,25 @@ answers is sent to a host's address. Only the quoted packet identifies the endpo
 
 from collections.abc import Iterator
 from hashlib import blake2b
-from ipaddress import ip_address
 
 from plait.apps import icmp_mtu
 from plait.apps.entering import Inside, delivered, going_into, inside
 from plait.apps.external import CAME_BY_TUNNEL
 from plait.apps.fragments import link_of
 from plait.apps.fronts import front_of
-from plait.apps.way_out import of_address
-from plait.flows.address_numbers import mac_number
+from plait.flows.actions import tunnel_to
+from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ETH_TYPES, ICMP, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK
-from plait.flows.vtep import tunnel_to
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost, Network
 from plait.model.external import Publication
 from plait.model.policy import Protocol
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
-from plait.wire.internet import ETH_IPV4, ETH_IPV6, PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP
+from plait.wire.internet import PROTO_TCP, PROTO_UDP
 from plait.wire.openflow.actions import apply, goto, instructions, move, nat, set_field
 from plait.wire.openflow.oxm import Value, match
 
@@ -77,14 +76,14 @@ def asked(publication: Publication) -> tuple[dict[str, Value], dict[str, Value]]
 
 def forwarded(external: Network, mark: int, version: int) -> dict[str, Value]:
     """Return the keywords of `match` for packets from another host, with the mark of their receiver."""
-    eth_type = ETH_IPV6 if version == 6 else ETH_IPV4
+    eth_type = ETH_TYPES[version]
     return {**NETWORK.is_(external.vni), **FROM_TUNNEL.is_(1), "eth_src": mark, "eth_type": eth_type}
 
 
 def _at_this_host(
     lens: Lens, publication: Publication, external: Network, endpoint: ResolvedEndpoint, target: str
 ) -> Iterator[Flow]:
-    front = front_of(lens, publication, 6 if ":" in target else 4)
+    front = front_of(lens, publication, version_of(target))
     network = lens.network(endpoint.network)
     if front is None or network is None:
         return
@@ -92,7 +91,7 @@ def _at_this_host(
         to = inside(lens, endpoint, target, external)
         if to is None:
             return
-        translated = nat("dst", first=ip_address(target).packed, first_port=publication.target_port)
+        translated = nat("dst", first=packed(target), first_port=publication.target_port)
         fits, way = going_into(lens, network), delivered(to, translated)
     else:
         host = lens.host(endpoint.host or "")
@@ -106,7 +105,7 @@ def _at_this_host(
             tunnel_to(host.vtep),
         )
         way = instructions(there, goto(Table.TRANSPORT))
-    to_host = {"eth_dst": mac_number(front.mac), **of_address(front.address, "dst")}
+    to_host = {"eth_dst": mac_number(front.mac), **prefix_match(front.address, "dst")}
     for to_port in asked(publication):
         entering = match(**NETWORK.is_(external.vni), **to_host, **to_port)
         yield flow(Table.ENTER, 200, entering, instructions(apply(fits), goto(Table.ENTER_FIT)))
@@ -122,7 +121,7 @@ def _from_another(
     if to is None or here is None:
         return
     if publication.host != here.name:
-        translated = nat("dst", first=ip_address(target).packed, first_port=publication.target_port)
+        translated = nat("dst", first=packed(target), first_port=publication.target_port)
         came = match(**forwarded(external, mark_of(publication.id), to.gateway.version))
         yield flow(Table.ENTER, 290, came, goto(Table.ENTER_FIT))
         yield flow(Table.ENTER_FIT, 290, came, delivered(to, translated, came_by_tunnel(here)))
@@ -131,12 +130,10 @@ def _from_another(
 
 def errors(external: Network, to: Inside, mark: int, protocol: Protocol) -> Iterator[Flow]:
     """Deliver errors about answers of an endpoint here, which the host that received them has found."""
-    is_v6 = to.gateway.version == 6
-    icmp = {"eth_type": ETH_IPV6 if is_v6 else ETH_IPV4, "ip_proto": PROTO_ICMPV6 if is_v6 else PROTO_ICMP}
     of_port = {**NETWORK.is_(external.vni), "eth_src": mark}
-    error = match(**of_port, **icmp)
+    error = match(**of_port, **ICMP[to.gateway.version])
     yield flow(Table.ENTER, 300, error, goto(Table.ENTER_FIT))
-    if is_v6 and protocol is Protocol.UDP:
+    if to.gateway.version == 6 and protocol is Protocol.UDP:
         yield from icmp_mtu.entering(of_port, nat_zone(to.ofport), is_published=True)
     # A Linux kernel translates an error about answers only with `commit`. No connection comes of an error.
     yield flow(Table.ENTER_FIT, 300, error, delivered(to, nat()))

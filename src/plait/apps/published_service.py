@@ -17,31 +17,26 @@ Answers pass the same zone, because a tracker that sees only one side gives up a
 """
 
 from collections.abc import Iterator, Mapping
-from ipaddress import ip_address
 from typing import NamedTuple
 
 from plait.apps.balance import dealt, hashed, is_living, second_choice, taking_of
 from plait.apps.entering import delivered, going_into, inside
-from plait.apps.exit import ANSWERING
 from plait.apps.external import ANSWERED_MAC
-from plait.apps.fragments import FRAGMENT
 from plait.apps.fronts import front_of
 from plait.apps.published import PROTOCOLS, asked, came_by_tunnel, errors, forwarded, mark_of
 from plait.apps.refusals import BALANCED, MARK_ACCEPTED, SYN_ACK
-from plait.apps.router_rules import QUOTED_BYTES
-from plait.apps.way_out import NEW, of_address
-from plait.flows.address_numbers import mac_number
+from plait.apps.router_rules import NO_PORT
+from plait.flows.actions import tunnel_to
+from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ANSWERING, ETH_TYPES, FRAGMENT, NEW, version_of
 from plait.flows.pipeline import Table
-from plait.flows.punt import Punt, punt
 from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, SERVICE
-from plait.flows.vtep import tunnel_to
 from plait.model.entities import Network
 from plait.model.external import Publication
 from plait.model.policy import Protocol
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import apply, clone, ct, goto, instructions, move, nat, set_field
 from plait.wire.openflow.oxm import Value, match
 
@@ -78,7 +73,7 @@ def publication(lens: Lens, id: str) -> Iterator[Flow]:
     if port is None or number is None:
         return
     published = _Published(publication, service, external, number, port.target)
-    for version in sorted({6 if ":" in address else 4 for address in service.ips}):
+    for version in sorted({version_of(address) for address in service.ips}):
         yield from _at_this_host(lens, published, version)
         yield from _from_another(lens, published, version)
 
@@ -94,7 +89,7 @@ def _at_this_host(lens: Lens, published: _Published, version: int) -> Iterator[F
     of_external = NETWORK.is_(external.vni)
     fits = going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external))
     look_up = apply(SERVICE.set(number), LINK.set(0), ct(zone=zone, table=Table.ENTER_BACKEND))
-    to_host = {"eth_dst": mac_number(front.mac), **of_address(front.address, "dst")}
+    to_host = {"eth_dst": mac_number(front.mac), **prefix_match(front.address, "dst")}
     for to_port in asked(publication):
         entering = match(**of_external, **to_host, **to_port)
         yield flow(Table.ENTER, 200, entering, instructions(apply(fits), goto(Table.ENTER_FIT)))
@@ -109,7 +104,7 @@ def _at_this_host(lens: Lens, published: _Published, version: int) -> Iterator[F
         accepted = apply(ct(MARK_ACCEPTED, commit=True, zone=zone, table=Table.LEAVE))
         answers.append((211, port | SYN_ACK, accepted))
     for priority, which, looked_up in answers:
-        back = {**of_address(front.address, "src"), **which}
+        back = {**prefix_match(front.address, "src"), **which}
         yield flow(Table.EXIT, priority, match(**from_tunnel, **back), looked_up)
         yield flow(Table.EXIT_NEW, priority, match(**of_external, **ANSWERING, **back), looked_up)
     yield from _chosen(lens, published, backends, front.address, zone)
@@ -125,14 +120,13 @@ def _narrowest(lens: Lens, backends: tuple[Backend, ...]) -> Network | None:
 def _chosen(
     lens: Lens, published: _Published, backends: tuple[Backend, ...], address: str, zone: int
 ) -> Iterator[Flow]:
-    eth_type = ETH_IPV6 if ":" in address else ETH_IPV4
+    eth_type = ETH_TYPES[version_of(address)]
     of_port: dict[str, Value] = {"eth_type": eth_type, **SERVICE.is_(published.number)}
     by_mark = instructions(apply(move("ct_mark", LINK.field, 16)), goto(Table.ENTER_SLOT))
     yield flow(Table.ENTER_BACKEND, 300, match(**of_port, **_CHOSEN), by_mark)
     by_slot = dealt(backends, taking_of(lens, published.service, backends), address)
     if not by_slot:
-        refused = apply(punt(Punt.NO_PORT, max(QUOTED_BYTES.values())))
-        yield flow(Table.ENTER_BACKEND, 200, match(**of_port, **NEW), refused)
+        yield flow(Table.ENTER_BACKEND, 200, match(**of_port, **NEW), NO_PORT)
     else:
         for priority, which, choice in _choices(published.service, len(by_slot), basis=0):
             by_hash = instructions(apply(choice), goto(Table.ENTER_SLOT))
@@ -186,7 +180,7 @@ def _way(lens: Lens, published: _Published, backend: Backend, target: str, commi
         to = inside(lens, endpoint, target, published.external)
         if to is None:
             return None
-        translated = nat("dst", first=ip_address(target).packed, first_port=published.target)
+        translated = nat("dst", first=packed(target), first_port=published.target)
         return delivered(to, translated, before=commit)
     host = lens.host(endpoint.host or "")
     if host is None:
@@ -210,7 +204,7 @@ def _from_another(lens: Lens, published: _Published, version: int) -> Iterator[F
         to = None if endpoint is None else inside(lens, endpoint, target, published.external)
         if to is None or here is None:
             continue
-        translated = nat("dst", first=ip_address(target).packed, first_port=published.target)
+        translated = nat("dst", first=packed(target), first_port=published.target)
         came = match(**forwarded(published.external, published.mark(backend), version))
         yield flow(Table.ENTER, 290, came, goto(Table.ENTER_FIT))
         yield flow(Table.ENTER_FIT, 290, came, delivered(to, translated, came_by_tunnel(here)))

@@ -15,13 +15,15 @@ from collections.abc import Iterator
 
 from plait.apps.service_rules import RESTORED
 from plait.apps.tracking import ZONE_OF_TRANSLATED
+from plait.flows.actions import to_agent
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import IP_TYPES, in_state
 from plait.flows.pipeline import Table
-from plait.flows.punt import Punt, punt
+from plait.flows.punt import Punt
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETH_IPV4, ETH_IPV6, PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN
-from plait.wire.openflow.actions import WHOLE_PACKET, apply, ct, nat, set_field
+from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN
+from plait.wire.openflow.actions import apply, ct, nat, set_field
 from plait.wire.openflow.oxm import Value, match
 
 BALANCED = 1 << 16
@@ -33,19 +35,18 @@ MARK_ACCEPTED = set_field("ct_mark", _ACCEPTED, _ACCEPTED)
 _FLAGS = TCP_SYN | TCP_RST | TCP_ACK
 SYN_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_SYN | TCP_ACK, _FLAGS)}
 _RST_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_RST | TCP_ACK, _FLAGS)}
-_FROM_SERVICE = State.TRACKED | State.REPLY | State.SOURCE_TRANSLATED
 
 
 def switch(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that are the same on every host."""
     accepted = apply(ct(MARK_ACCEPTED, nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
     look_up = apply(ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.REFUSAL))
-    to_agent = apply(punt(Punt.BACKEND_REFUSAL, WHOLE_PACKET))
-    for eth_type in (ETH_IPV4, ETH_IPV6):
+    refusal = to_agent(Punt.BACKEND_REFUSAL)
+    for eth_type in IP_TYPES:
         yield flow(Table.HANDSHAKE, 100, match(eth_type=eth_type, **SYN_ACK), accepted)
         yield flow(Table.HANDSHAKE, 100, match(eth_type=eth_type, **_RST_ACK), look_up)
         yield flow(Table.HANDSHAKE, 50, match(eth_type=eth_type), RESTORED)
         published = match(eth_type=eth_type, **_RST_ACK, ct_mark=(BALANCED, BALANCED | _ACCEPTED))
-        yield flow(Table.LEAVE, 500, published, to_agent)
-    refused = match(ct_state=(_FROM_SERVICE, _FROM_SERVICE), ct_mark=(0, _ACCEPTED))
-    yield flow(Table.REFUSAL, 100, refused, to_agent)
+        yield flow(Table.LEAVE, 500, published, refusal)
+    refused = match(**in_state(State.REPLY | State.SOURCE_TRANSLATED), ct_mark=(0, _ACCEPTED))
+    yield flow(Table.REFUSAL, 100, refused, refusal)

@@ -17,15 +17,15 @@ from collections.abc import Iterator
 from plait.apps.route import by_links
 from plait.apps.router_rules import route_priority
 from plait.apps.transport import into_tunnel
+from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import IP_TYPES
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
-from plait.flows.vtep import tunnel_to
 from plait.model.routers import router_mac, segment_between
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import apply, goto, instructions, move, set_field
 from plait.wire.openflow.oxm import match
 
@@ -48,7 +48,7 @@ def router(lens: Lens, id: str) -> Iterator[Flow]:
     names = NETWORK.set(router.vni) + ROUTER.set(router.vni) + FROM_TUNNEL.set(1)
     arrived = instructions(apply(names, back), _TO_ROUTE)
     for each in lens.tunnels_in(segment.transport):
-        for eth_type in (ETH_IPV4, ETH_IPV6):
+        for eth_type in IP_TYPES:
             yield flow(Table.CLASSIFY, 100, match(in_port=each, **came, eth_type=eth_type), arrived)
     yield from into_tunnel(lens, segment, tunnel)
 

@@ -10,27 +10,18 @@ Addresses are half of a host's flows.
 
 from collections.abc import Callable, Iterator
 from functools import lru_cache
-from typing import Any
 
+from plait.flows.actions import to_agent
 from plait.flows.address_numbers import ipv4_number, ipv6_number, link_local_number, mac_number
 from plait.flows.flow import Flow, flow, flow_key
+from plait.flows.matches import REQUEST, SOLICITATION, request_for
 from plait.flows.pipeline import Table
-from plait.flows.punt import Punt, punt
+from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
 from plait.model.view.lens import Lens
-from plait.wire.internet import ARP_REQUEST, ETH_ARP, ETH_IPV6, ND_NEIGHBOUR_SOLICITATION, PROTO_ICMPV6
-from plait.wire.openflow.actions import WHOLE_PACKET, apply, goto, set_field
+from plait.wire.openflow.actions import apply, goto, set_field
 from plait.wire.openflow.oxm import match, match_by
 
-REQUEST: dict[str, Any] = {"eth_type": ETH_ARP, "arp_op": ARP_REQUEST}
-SOLICITATION: dict[str, Any] = {
-    "eth_type": ETH_IPV6,
-    "ip_proto": PROTO_ICMPV6,
-    "icmpv6_type": ND_NEIGHBOUR_SOLICITATION,
-    "icmpv6_code": 0,
-    # RFC 4861, 7.1.1: a solicitation with another hop limit came from off the link and MUST be ignored.
-    "nw_ttl": 255,
-}
 OWNER_PRIORITY, HOST_PRIORITY = 100, 95
 """Priorities of answers in RESOLVE: an endpoint with the address comes before the host's own services."""
 _WATCH_PRIORITY = 90
@@ -56,33 +47,34 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         if ":" in address:
             macs.add(mac)
             known.add(number := ipv6_number(address))
-            yield from resolve_v6(network.vni, number, mac, answer, here=here)
+            yield from _resolve_v6(network.vni, number, mac, answer, here=here)
         else:
-            yield from resolve_v4(network.vni, ipv4_number(address), mac, answer, here=here)
+            yield from _resolve_v4(network.vni, ipv4_number(address), mac, answer, here=here)
     for mac in sorted(macs):
         if (number := link_local_number(mac)) not in known:
             answer = apply(set_field("eth_dst", mac)) + _TO_ANSWER
-            yield from resolve_v6(network.vni, number, mac, answer, here=here)
+            yield from _resolve_v6(network.vni, number, mac, answer, here=here)
 
 
-def resolve_v4(
-    vni: int, address: int, mac: int, answer: bytes, *, here: bool, priority: int = OWNER_PRIORITY
-) -> Iterator[Flow]:
+def _resolve_v4(vni: int, address: int, mac: int, answer: bytes, *, here: bool) -> Iterator[Flow]:
     """Requests for `address` (RFC 826) get `answer`, but not those of its owner, if that is `here`."""
-    yield flow(Table.RESOLVE, priority, _requests(vni)(address), answer)
+    yield flow(Table.RESOLVE, OWNER_PRIORITY, _requests(vni)(address), answer)
     if here:
         probe = match(**NETWORK.is_(vni), **REQUEST, arp_tpa=address, arp_sha=mac)
         yield flow(Table.RESOLVE, 110, probe, b"")
 
 
-def resolve_v6(
-    vni: int, address: int, mac: int, answer: bytes, *, here: bool, priority: int = OWNER_PRIORITY
-) -> Iterator[Flow]:
+def _resolve_v6(vni: int, address: int, mac: int, answer: bytes, *, here: bool) -> Iterator[Flow]:
     """The same for solicitations (RFC 4861, 7.2.4)."""
-    yield flow(Table.RESOLVE, priority, _solicitations(vni)(address), answer)
+    yield flow(Table.RESOLVE, OWNER_PRIORITY, _solicitations(vni)(address), answer)
     if here:
         probe = match(**NETWORK.is_(vni), **SOLICITATION, nd_target=address, eth_src=mac)
         yield flow(Table.RESOLVE, 110, probe, b"")
+
+
+def answering(vni: int, address: str, answer: bytes, priority: int = OWNER_PRIORITY) -> Flow:
+    """Return the flow that answers for an address which is no endpoint's, such as a router's."""
+    return flow(Table.RESOLVE, priority, match(**NETWORK.is_(vni), **request_for(address)), answer)
 
 
 def watch_sender(vni: int, address: int, **more: int) -> Flow:
@@ -91,7 +83,7 @@ def watch_sender(vni: int, address: int, **more: int) -> Flow:
     Another machine has that address then (RFC 5227, section 2.4).
     """
     sent = match(**NETWORK.is_(vni), **REQUEST, arp_spa=address, **more)
-    return flow(Table.RESOLVE, _WATCH_PRIORITY, sent, apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET)))
+    return flow(Table.RESOLVE, _WATCH_PRIORITY, sent, to_agent(Punt.NEIGHBOUR))
 
 
 def answers(vni: int, address: str) -> tuple[bytes, ...]:

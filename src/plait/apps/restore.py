@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from plait.apps.service_rules import RESTORED
 from plait.flows.address_numbers import prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import FRAGMENT
 from plait.flows.pipeline import Table
 from plait.model.policy import Protocol
 from plait.model.view.lens import Lens
@@ -35,4 +36,4 @@ def port(lens: Lens, id: str) -> Iterator[Flow]:
             number = {"ip_proto": protocol.number, f"{protocol}_src": target}
             onward = goto(Table.HANDSHAKE) if protocol is Protocol.TCP else RESTORED
             yield flow(Table.RESTORE, 100, match(**source, **number), onward)
-        yield flow(Table.RESTORE, 110, match(**source, ip_frag=(1, 1)), RESTORED)
+        yield flow(Table.RESTORE, 110, match(**source, **FRAGMENT), RESTORED)

@@ -16,22 +16,20 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from plait.apps import way_out
 from plait.apps.router_rules import NO_HOST, NO_ROUTE, OWN_ADDRESS_PRIORITY, route_priority
-from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number, prefix_match
+from plait.flows.actions import TO_DESTINATION, check_mtu, set_next_hop
+from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import Table
-from plait.flows.registers import LINK, NETWORK, NEXT_HOP, NEXT_HOP_V6, OVERSIZE, ROUTER
+from plait.flows.registers import LINK, NETWORK, ROUTER
 from plait.model.entities import Network
 from plait.model.routers import segment_between
 from plait.model.topology import Hop, Route
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import (
     apply,
-    check_pkt_larger,
     dec_ttl,
     goto,
     instructions,
-    move,
     multipath,
     set_field,
 )
@@ -120,18 +118,10 @@ def _dealt(ways: list[bytes | None], usable: list[bytes]) -> list[bytes]:
 
 def _way(lens: Lens, hop: Hop, network: Network, largest_bytes: int) -> bytes:
     """The actions that take a packet into the hop's network."""
-    is_v6 = hop.interface.version == 6
-    if hop.address is not None:
-        next_hop = (
-            NEXT_HOP_V6.set(ipv6_number(hop.address)) if is_v6 else NEXT_HOP.set(ipv4_number(hop.address))
-        )
-    elif is_v6:
-        next_hop = move("ipv6_dst", NEXT_HOP_V6.field, 128)
-    else:
-        next_hop = move("ipv4_dst", NEXT_HOP.field, 32)
+    next_hop = TO_DESTINATION[hop.interface.version] if hop.address is None else set_next_hop(hop.address)
     actions = next_hop + NETWORK.set(network.vni) + set_field("eth_src", mac_number(hop.interface.mac))
     mtu_bytes = lens.mtu_bytes(network)
     # Looking at the size costs the switch a second pass through the tables: only where it can matter.
     if mtu_bytes is not None and mtu_bytes < largest_bytes:
-        actions += check_pkt_larger(mtu_bytes + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset)
+        actions += check_mtu(mtu_bytes)
     return actions

@@ -15,37 +15,33 @@ The agent decides whether an error may be sent, and sets its sender and receiver
 
 from collections.abc import Iterator
 
+from plait.flows.actions import SWAP_MACS, check_mtu, to_agent
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ECHO_REQUESTS, ICMP, LATER_FRAGMENT, WHOLE, in_state
 from plait.flows.pipeline import Table
-from plait.flows.punt import Punt, punt
-from plait.flows.registers import NEXT_HOP_V6, OVERSIZE, SCRATCH, SCRATCH_MAC
+from plait.flows.punt import Punt
+from plait.flows.registers import NEXT_HOP_V6, OVERSIZE, SCRATCH
 from plait.wire.icmp import QUOTED_V4_BYTES, QUOTED_V6_BYTES
 from plait.wire.internet import (
     ECHO_REPLY,
     ECHO_REPLY_V6,
-    ECHO_REQUEST,
-    ECHO_REQUEST_V6,
     ETH_IPV4,
     ETH_IPV6,
     ETHERNET_HEADER_BYTES,
     PROTO_FRAGMENT,
-    PROTO_ICMP,
-    PROTO_ICMPV6,
 )
 from plait.wire.openflow.actions import (
     IN_PORT,
-    WHOLE_PACKET,
     apply,
-    check_pkt_larger,
     goto,
     instructions,
     move,
     output,
     set_field,
 )
-from plait.wire.openflow.oxm import Value, match
+from plait.wire.openflow.oxm import match
 
 OWN_ADDRESS_PRIORITY = 1000
 """In ROUTE: a packet that has arrived needs no TTL any more, and may come from a link-local address."""
@@ -75,7 +71,6 @@ _NOT_ROUTED = (
 _ECHO_TTL = 64
 _FITS_BYTES = 1280
 """A packet that fits into every network with IPv6 (RFC 8200, section 5)."""
-LATER_FRAGMENT = (2, 2)
 
 
 def route_priority(bits: int, *, is_learned: bool = False) -> int:
@@ -83,29 +78,18 @@ def route_priority(bits: int, *, is_learned: bool = False) -> int:
     return _LOWEST_ROUTE_PRIORITY + 2 * bits + (not is_learned)
 
 
-def _to_agent(reason: Punt) -> bytes:
-    return apply(punt(reason, max(QUOTED_BYTES.values())))
-
-
-MISSES: dict[int, bytes] = {
-    Table.ROUTE: _to_agent(Punt.NO_ROUTE),
-    Table.NEIGHBOUR: _to_agent(Punt.NO_HOST),
-    Table.LOCAL: _to_agent(Punt.NO_PORT),
-}
-"""By table, what becomes of a packet that no flow of a router takes."""
-
-NO_HOST = _to_agent(Punt.NO_HOST)
-"""For a route none of whose next hops is there."""
-NO_ROUTE = _to_agent(Punt.NO_ROUTE)
-"""For a route to a joined router that has no onward route."""
+NO_ROUTE, NO_HOST, NO_PORT = (
+    to_agent(reason, max(QUOTED_BYTES.values())) for reason in (Punt.NO_ROUTE, Punt.NO_HOST, Punt.NO_PORT)
+)
+"""The instructions by which the sender gets an ICMP error: for the route, its next hop, or a closed port."""
 
 
 def flows() -> Iterator[Flow]:
     """All of it, for the switch to have once."""
     yield from _not_routed()
     yield from _errors_to_senders()
-    yield from _echo_v4()
-    yield from _echo_v6()
+    yield from _echo(4)
+    yield from _echo(6)
 
 
 def _not_routed() -> Iterator[Flow]:
@@ -116,64 +100,37 @@ def _not_routed() -> Iterator[Flow]:
 
 def _errors_to_senders() -> Iterator[Flow]:
     for eth_type, quoted_bytes in QUOTED_BYTES.items():
-        expired = apply(punt(Punt.TTL_EXPIRED, quoted_bytes))
+        expired = to_agent(Punt.TTL_EXPIRED, quoted_bytes)
         for ttl in (0, 1):
             yield flow(Table.ROUTE, _TTL_PRIORITY, match(eth_type=eth_type, nw_ttl=ttl), expired)
             yield flow(Table.ENTER_FIT, _TTL_PRIORITY, match(eth_type=eth_type, nw_ttl=ttl), expired)
         oversize = match(**OVERSIZE.is_(1), eth_type=eth_type)
-        too_big = apply(punt(Punt.TOO_BIG, quoted_bytes))
+        too_big = to_agent(Punt.TOO_BIG, quoted_bytes)
         yield flow(Table.NEIGHBOUR, 200, oversize, too_big)
         yield flow(Table.ENTER_FIT, 700, oversize, too_big)
 
 
-def _echo_v4() -> Iterator[Flow]:
-    """A later fragment has no type to be seen, and to be changed: it follows its first one."""
-    icmp = {"eth_type": ETH_IPV4, "ip_proto": PROTO_ICMP}
-    turn_around = (
-        *_ETHERNET_AROUND,
-        move("ipv4_src", SCRATCH.field, 32),
-        move("ipv4_dst", "ipv4_src", 32),
-        move(SCRATCH.field, "ipv4_dst", 32),
-        set_field("nw_ttl", _ECHO_TTL),
-    )
-    answer = apply(*turn_around, set_field("icmpv4_type", ECHO_REPLY), output(IN_PORT))
-    yield from _echo({**icmp, "icmpv4_type": ECHO_REQUEST}, answer)
-    yield flow(Table.LOCAL, 110, match(**icmp, ip_frag=LATER_FRAGMENT), apply(*turn_around, output(IN_PORT)))
-    yield flow(Table.LOCAL, 50, match(**icmp), b"")
-
-
-def _echo_v6() -> Iterator[Flow]:
-    icmp = {"eth_type": ETH_IPV6, "ip_proto": PROTO_ICMPV6}
-    turn_around = (
-        *_ETHERNET_AROUND,
-        # It goes to no next hop, so the register is free.
-        move("ipv6_src", NEXT_HOP_V6.field, 128),
-        move("ipv6_dst", "ipv6_src", 128),
-        move(NEXT_HOP_V6.field, "ipv6_dst", 128),
-        set_field("nw_ttl", _ECHO_TTL),
-    )
-    answer = apply(*turn_around, set_field("icmpv6_type", ECHO_REPLY_V6), output(IN_PORT))
-    yield from _echo({**icmp, "icmpv6_type": ECHO_REQUEST_V6}, answer)
-    # Open vSwitch does not see the protocol of a later fragment: its next header is the fragment header.
-    later = match(eth_type=ETH_IPV6, ip_proto=PROTO_FRAGMENT, ip_frag=LATER_FRAGMENT)
-    yield flow(Table.LOCAL, 110, later, apply(*turn_around, output(IN_PORT)))
-    yield flow(Table.LOCAL, 50, match(**icmp), b"")
-
-
-def _echo(request: dict[str, Value], answer: bytes) -> Iterator[Flow]:
+def _echo(version: int) -> Iterator[Flow]:
     """Answer a ping. Check its size only behind a tracker, and only if it is not a fragment."""
+    icmp, request = ICMP[version], ECHO_REQUESTS[version]
+    source, destination = f"ipv{version}_src", f"ipv{version}_dst"
+    # The packet goes to no next hop, so that register is free.
+    spare, bits, reply = (SCRATCH, 32, ECHO_REPLY) if version == 4 else (NEXT_HOP_V6, 128, ECHO_REPLY_V6)
+    turn_around = (
+        SWAP_MACS,
+        move(source, spare.field, bits),
+        move(destination, source, bits),
+        move(spare.field, destination, bits),
+        set_field("nw_ttl", _ECHO_TTL),
+    )
+    answer = apply(*turn_around, set_field(f"icmpv{version}_type", reply), output(IN_PORT))
     yield flow(Table.LOCAL, 100, match(**request), answer)
-    tracked = match(**request, ip_frag=0, ct_state=(State.TRACKED, State.TRACKED))
-    size = check_pkt_larger(_FITS_BYTES + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset)
-    yield flow(Table.LOCAL, 105, tracked, instructions(apply(size), goto(Table.LARGE_ECHO)))
-    family = {"eth_type": request["eth_type"], "ip_proto": request["ip_proto"]}
-    yield flow(Table.LARGE_ECHO, 50, match(**family), answer)
-    punted = apply(punt(Punt.LARGE_ECHO, WHOLE_PACKET))
-    yield flow(Table.LARGE_ECHO, 100, match(**family, **OVERSIZE.is_(1)), punted)
-
-
-_ETHERNET_AROUND = (
-    move("eth_src", SCRATCH_MAC.field, 48),
-    move("eth_dst", "eth_src", 48),
-    move(SCRATCH_MAC.field, "eth_dst", 48),
-)
+    tracked = match(**request, **WHOLE, **in_state(State.TRACKED))
+    yield flow(Table.LOCAL, 105, tracked, instructions(apply(check_mtu(_FITS_BYTES)), goto(Table.LARGE_ECHO)))
+    yield flow(Table.LARGE_ECHO, 50, match(**icmp), answer)
+    yield flow(Table.LARGE_ECHO, 100, match(**icmp, **OVERSIZE.is_(1)), to_agent(Punt.LARGE_ECHO))
+    # A later fragment has no type to be changed: it follows its first one. In IPv6, Open vSwitch does not
+    # even see its protocol, because its next header is the fragment header.
+    later = icmp | LATER_FRAGMENT | ({"ip_proto": PROTO_FRAGMENT} if version == 6 else {})
+    yield flow(Table.LOCAL, 110, match(**later), apply(*turn_around, output(IN_PORT)))
+    yield flow(Table.LOCAL, 50, match(**icmp), b"")

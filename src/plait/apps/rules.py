@@ -11,15 +11,8 @@ from collections.abc import Iterator
 
 from plait.apps.verdicts import is_stateful, logs, to_log, verdicts
 from plait.flows.flow import Flow, flow
-from plait.flows.policy_match import (
-    Fields,
-    Side,
-    from_or_to,
-    of_policy,
-    priority_of,
-    sides,
-    traffic,
-)
+from plait.flows.matches import Fields
+from plait.flows.policy_match import Side, from_or_to, of_policy, priority_of, sides, traffic
 from plait.model.policy import Rule
 from plait.model.slots import Slot, other_side, slots_of
 from plait.model.view.lens import Lens, Policy

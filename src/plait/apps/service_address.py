@@ -10,23 +10,19 @@ itself.
 
 from collections.abc import Iterator
 
-from plait.apps.resolve import resolve_v4, resolve_v6
-from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number, prefix_match
+from plait.apps.resolve import answering
+from plait.flows.actions import TO_DESTINATION, answer_with
+from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import version_of
 from plait.flows.pipeline import Table
-from plait.flows.registers import NETWORK, NEXT_HOP, NEXT_HOP_V6, ROUTER
+from plait.flows.registers import NETWORK, ROUTER
 from plait.model.routers import Router
 from plait.model.services import Service
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.wire.openflow.actions import apply, goto, instructions, move, set_field
+from plait.wire.openflow.actions import apply, goto, instructions
 from plait.wire.openflow.oxm import Value, match
-
-_TO_ANSWER = goto(Table.ANSWER)
-_TO_NEXT_HOP = {
-    4: instructions(apply(move("ipv4_dst", NEXT_HOP.field, 32)), goto(Table.NEIGHBOUR)),
-    6: instructions(apply(move("ipv6_dst", NEXT_HOP_V6.field, 128)), goto(Table.NEIGHBOUR)),
-}
 
 
 def service(lens: Lens, id: str) -> Iterator[Flow]:
@@ -38,21 +34,15 @@ def service(lens: Lens, id: str) -> Iterator[Flow]:
     if network is None:
         return
     mac = mac_number(service.mac)
-    answer = instructions(apply(set_field("eth_dst", mac)), _TO_ANSWER)
-    versions = set()
-    for address in service.ips:
-        if ":" in address:
-            versions.add(6)
-            yield from resolve_v6(network.vni, ipv6_number(address), mac, answer, here=False)
-        else:
-            versions.add(4)
-            yield from resolve_v4(network.vni, ipv4_number(address), mac, answer, here=False)
+    versions = set(map(version_of, service.ips))
+    yield from (answering(network.vni, address, answer_with(mac)) for address in service.ips)
     to_mac: dict[str, Value] = {**NETWORK.is_(network.vni), "eth_dst": mac}
     on_link = {subnet.prefix for subnet in lens.subnets(service.network)}
     for prefix in sorted(on_link):
         if (version := span(prefix).version) in versions:
             inside = match(**to_mac, **prefix_match(prefix, "dst"))
-            yield flow(Table.GATEWAY, 100 + span(prefix).bits, inside, _TO_NEXT_HOP[version])
+            onward = instructions(apply(TO_DESTINATION[version]), goto(Table.NEIGHBOUR))
+            yield flow(Table.GATEWAY, 100 + span(prefix).bits, inside, onward)
     for prefix, router in _ways(lens, service).items():
         if prefix not in on_link and span(prefix).version in versions:
             route = instructions(apply(ROUTER.set(router.vni)), goto(Table.ROUTE))

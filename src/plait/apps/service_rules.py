@@ -10,12 +10,13 @@ RESTORE   an error about a packet to a backend         --> about the one that th
 from collections.abc import Iterator
 
 from plait.apps.tracking import ZONE_OF_TRANSLATED
+from plait.flows.actions import SWAP_MACS
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ANSWERING, ICMP_ERRORS, IP_TYPES, NEW, in_state
 from plait.flows.pipeline import Table
-from plait.flows.registers import OUT_PORT, SCRATCH_MAC
+from plait.flows.registers import OUT_PORT
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETH_IPV4, ETH_IPV6, PROTO_ICMP, PROTO_ICMPV6
 from plait.wire.openflow.actions import apply, ct, ct_clear, goto, load, move, nat
 from plait.wire.openflow.oxm import match
 
@@ -23,25 +24,18 @@ KNOWN_PRIORITY = 200
 NEW_PRIORITY = 100
 _NEW_TO_NOBODY_PRIORITY = 50
 
-NEW = {"ct_state": (State.TRACKED | State.NEW, State.TRACKED | State.NEW)}
 _KNOWN = (
-    State.TRACKED | State.ESTABLISHED,
-    State.TRACKED | State.RELATED,
+    State.ESTABLISHED,
+    State.RELATED,
     # Committed by an earlier packet that has no answer yet.
-    State.TRACKED | State.DESTINATION_TRANSLATED,
+    State.DESTINATION_TRANSLATED,
 )
 _TRANSLATED = State.SOURCE_TRANSLATED | State.DESTINATION_TRANSLATED
 _UNTRANSLATED = State.TRACKED | State.RELATED, State.TRACKED | State.RELATED | State.REPLY | _TRANSLATED
 """An error about an answer, as a Linux kernel leaves it without `commit`."""
-_ERRORS = {
-    "icmpv4_type": (ETH_IPV4, PROTO_ICMP, (3, 11, 12)),
-    "icmpv6_type": (ETH_IPV6, PROTO_ICMPV6, (1, 2, 3, 4)),
-}
 
 TURNED: tuple[bytes, ...] = (
-    move("eth_src", SCRATCH_MAC.field, 48),
-    move("eth_dst", "eth_src", 48),
-    move(SCRATCH_MAC.field, "eth_dst", 48),
+    SWAP_MACS,
     move("in_port", OUT_PORT.field, 16),
     # A switch sends no packet back out of its in_port, so clear that.
     load("in_port", 0, 16, 0),
@@ -59,21 +53,17 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _flows() -> Iterator[Flow]:
-    answer = State.TRACKED | State.REPLY
     itself = apply(*TURNED, ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
-    for eth_type in (ETH_IPV4, ETH_IPV6):
+    for eth_type in IP_TYPES:
         ip = {"eth_type": eth_type}
-        yield flow(Table.BACKEND, KNOWN_PRIORITY + 10, match(**ip, ct_state=(answer, answer)), itself)
+        yield flow(Table.BACKEND, KNOWN_PRIORITY + 10, match(**ip, **ANSWERING), itself)
         translated = apply(ct(nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
         yield flow(Table.BACKEND, KNOWN_PRIORITY + 5, match(**ip, ct_state=_UNTRANSLATED), translated)
         for state in _KNOWN:
-            known = match(**ip, ct_state=(state, state))
-            yield flow(Table.BACKEND, KNOWN_PRIORITY, known, goto(Table.HAIRPIN))
+            yield flow(Table.BACKEND, KNOWN_PRIORITY, match(**ip, **in_state(state)), goto(Table.HAIRPIN))
         yield flow(Table.BACKEND, _NEW_TO_NOBODY_PRIORITY, match(**ip, **NEW), goto(Table.LOCAL))
-    for name, (eth_type, protocol, types) in _ERRORS.items():
-        for icmp_type in types:
-            error = match(eth_type=eth_type, ip_proto=protocol, **{name: icmp_type})
-            yield flow(Table.RESTORE, 100, error, RESTORED)
+    for error in (*ICMP_ERRORS[4], *ICMP_ERRORS[6]):
+        yield flow(Table.RESTORE, 100, match(**error), RESTORED)
 
 
 _FLOWS: tuple[Flow, ...] = tuple(_flows())

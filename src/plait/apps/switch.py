@@ -7,10 +7,24 @@ from collections.abc import Iterator
 
 from plait.apps import icmp_mtu, router_rules
 from plait.apps.assignment import DISCOVERY_BYTES
-from plait.apps.resolve import REQUEST, SOLICITATION
+from plait.flows.actions import SWAP_MACS, to_agent
 from plait.flows.address_numbers import ALL_NODES, ALL_NODES_MAC
 from plait.flows.flow import Flow, Group, Meter, flow
 from plait.flows.fork import FORK
+from plait.flows.matches import (
+    ADVERTISEMENT,
+    ANY_SOLICITATION,
+    ARP,
+    FROM_DHCP_SERVER,
+    ICMPV4,
+    ICMPV6,
+    MEMBERSHIP_REPORTS,
+    REQUEST,
+    ROUTER_ADVERTISEMENT,
+    ROUTER_SOLICITATION,
+    SOLICITATION,
+    Fields,
+)
 from plait.flows.pipeline import Table
 from plait.flows.punt import METERS, METERS_OF_ASKERS, Punt, punt
 from plait.flows.registers import (
@@ -20,33 +34,20 @@ from plait.flows.registers import (
     OVERSIZE,
     ROUTER,
     SCRATCH,
-    SCRATCH_MAC,
     TUNNEL_PORT,
 )
 from plait.flows.zones import nat_zone
 from plait.model.view.lens import Lens
 from plait.wire.internet import (
     ARP_REPLY,
-    ETH_ARP,
-    ETH_IPV4,
     ETH_IPV6,
-    MLD_DONE,
-    MLD_REPORT,
-    MLD_V2_REPORT,
     ND_NEIGHBOUR_ADVERTISEMENT,
-    ND_NEIGHBOUR_SOLICITATION,
     ND_REDIRECT,
-    ND_ROUTER_ADVERTISEMENT,
-    ND_ROUTER_SOLICITATION,
-    PROTO_ICMP,
-    PROTO_ICMPV6,
-    PROTO_IGMP,
     PROTO_UDP,
     REDIRECT,
 )
 from plait.wire.openflow.actions import (
     IN_PORT,
-    WHOLE_PACKET,
     apply,
     ct_clear,
     goto,
@@ -58,8 +59,6 @@ from plait.wire.openflow.actions import (
 )
 from plait.wire.openflow.oxm import match
 
-_ND = {"eth_type": ETH_IPV6, "ip_proto": PROTO_ICMPV6}
-_ICMP = {"eth_type": ETH_IPV4, "ip_proto": PROTO_ICMP}
 _FROM_ROUTER, _SOLICITED, _OVERRIDE = 0x80000000, 0x40000000, 0x20000000
 _TARGET_LINK_LAYER_ADDRESS = 2
 
@@ -74,7 +73,9 @@ def switch(lens: Lens, id: str) -> Iterator[Flow | Group | Meter]:
 def _misses() -> Iterator[Flow]:
     """Explicit, so that drops are counted by table."""
     leads_on = {
-        **router_rules.MISSES,
+        Table.ROUTE: router_rules.NO_ROUTE,
+        Table.NEIGHBOUR: router_rules.NO_HOST,
+        Table.LOCAL: router_rules.NO_PORT,
         Table.RESOLVE: goto(Table.SERVICE),
         Table.SERVICE: goto(Table.EGRESS),
         Table.HAIRPIN: goto(Table.EGRESS),
@@ -87,7 +88,7 @@ def _misses() -> Iterator[Flow]:
         Table.DNS_ANSWER: goto(Table.DELIVER),
         Table.DIRECT_SENDER: goto(Table.TRANSPORT),
         Table.DIRECT: goto(Table.TRANSPORT),
-        Table.UPLINK: apply(punt(Punt.UPLINK, WHOLE_PACKET)),
+        Table.UPLINK: to_agent(Punt.UPLINK),
         Table.ENCAPSULATE: apply(output_reg(TUNNEL_PORT.field, 0, 16)),
         Table.DELIVER: apply(output_reg(OUT_PORT.field, 0, 16)),
     }
@@ -103,13 +104,10 @@ def _refused_of_endpoints() -> Iterator[Flow]:
     An address pair may cover the gateway, whose ICMP redirects other endpoints would follow (RFC 1122,
     3.3.1.2). Source: RFC 6105 (RA guard), RFC 7610 (DHCPv6 shield).
     """
-    yield flow(Table.PORT_SECURITY, 200, match(**_ICMP, icmpv4_type=REDIRECT), b"")
-    for icmpv6_type in (ND_ROUTER_ADVERTISEMENT, ND_REDIRECT, ND_NEIGHBOUR_ADVERTISEMENT):
-        yield flow(Table.PORT_SECURITY, 200, match(**_ND, icmpv6_type=icmpv6_type), b"")
-    dhcp = {"eth_type": ETH_IPV4, "ip_proto": PROTO_UDP, "udp_src": 67, "udp_dst": 68}
-    dhcpv6 = {"eth_type": ETH_IPV6, "ip_proto": PROTO_UDP, "udp_src": 547, "udp_dst": 546}
-    yield flow(Table.PORT_SECURITY, 200, match(**dhcp), b"")
-    yield flow(Table.PORT_SECURITY, 200, match(**dhcpv6), b"")
+    redirects = ICMPV4 | {"icmpv4_type": REDIRECT}, ICMPV6 | {"icmpv6_type": ND_REDIRECT}
+    dhcpv6: Fields = {"eth_type": ETH_IPV6, "ip_proto": PROTO_UDP, "udp_src": 547, "udp_dst": 546}
+    for refused in (*redirects, ROUTER_ADVERTISEMENT, ADVERTISEMENT, FROM_DHCP_SERVER, dhcpv6):
+        yield flow(Table.PORT_SECURITY, 200, match(**refused), b"")
 
 
 def _unanswered() -> Iterator[Flow]:
@@ -124,32 +122,16 @@ def _unanswered() -> Iterator[Flow]:
         ask_again = apply(punt(Punt.UNANSWERED, DISCOVERY_BYTES, meter=meter))
         for question in (REQUEST, SOLICITATION):
             yield flow(Table.RESOLVE, 55, match(**asker, **question), ask_again)
-    yield flow(Table.RESOLVE, 50, match(eth_type=ETH_ARP), b"")
-    for icmpv6_type in (ND_NEIGHBOUR_SOLICITATION, ND_ROUTER_SOLICITATION):
-        yield flow(Table.RESOLVE, 50, match(**_ND, icmpv6_type=icmpv6_type), b"")
-
-
-def _memberships() -> Iterator[Flow]:
-    """Send multicast memberships to the agent (IGMP; RFC 2710 and RFC 3810 for MLD)."""
-    to_agent = apply(punt(Punt.MEMBERSHIP, WHOLE_PACKET))
-    yield flow(Table.RESOLVE, 60, match(eth_type=ETH_IPV4, ip_proto=PROTO_IGMP), to_agent)
-    for icmpv6_type in (MLD_REPORT, MLD_DONE, MLD_V2_REPORT):
-        yield flow(Table.RESOLVE, 60, match(**_ND, icmpv6_type=icmpv6_type), to_agent)
-
-
-def _answers() -> Iterator[Flow]:
-    """Turn a request around. RESOLVE has put the MAC asked for into eth_dst."""
-    yield _arp_reply()
-    yield from _solicitations_turned()
-    yield from _advertisements()
+    for question in (ARP, ANY_SOLICITATION, ROUTER_SOLICITATION):
+        yield flow(Table.RESOLVE, 50, match(**question), b"")
 
 
 def _arp_reply() -> Flow:
-    """Source: RFC 826."""
+    """Turn a request around (RFC 826). RESOLVE has put the MAC asked for into eth_dst."""
     return flow(
         Table.ANSWER,
         100,
-        match(eth_type=ETH_ARP),
+        match(**ARP),
         apply(
             move("arp_sha", "arp_tha", 48),
             move("eth_dst", "arp_sha", 48),
@@ -170,16 +152,13 @@ def _solicitations_turned() -> Iterator[Flow]:
         move("nd_target", "ipv6_src", 128),
         set_field("icmpv6_type", ND_NEIGHBOUR_ADVERTISEMENT),
     )
-    solicitation = {**_ND, "icmpv6_type": ND_NEIGHBOUR_SOLICITATION}
     yield flow(
         Table.ANSWER,
         100,
-        match(**solicitation),
+        match(**ANY_SOLICITATION),
         instructions(
             apply(
-                move("eth_src", SCRATCH_MAC.field, 48),
-                move("eth_dst", "eth_src", 48),
-                move(SCRATCH_MAC.field, "eth_dst", 48),
+                SWAP_MACS,
                 move("ipv6_src", "ipv6_dst", 128),
                 *become_advertisement,
             ),
@@ -189,7 +168,7 @@ def _solicitations_turned() -> Iterator[Flow]:
     yield flow(
         Table.ANSWER,
         110,
-        match(**solicitation, ipv6_src=0),
+        match(**ANY_SOLICITATION, ipv6_src=0),
         instructions(
             apply(
                 move("eth_dst", "eth_src", 48),
@@ -204,7 +183,6 @@ def _solicitations_turned() -> Iterator[Flow]:
 
 def _advertisements() -> Iterator[Flow]:
     """Set the flags of an advertisement; one to all nodes is unsolicited (RFC 4861, 7.2.4)."""
-    advertisement = {**_ND, "icmpv6_type": ND_NEIGHBOUR_ADVERTISEMENT}
     not_a_router = ROUTER.is_(0)
     # Without the router flag, neighbours remove the router from their default routers (RFC 4861, 7.2.5).
     for priority, more, flags in (
@@ -216,7 +194,7 @@ def _advertisements() -> Iterator[Flow]:
         yield flow(
             Table.ANSWER_ND,
             priority,
-            match(**advertisement, **more),
+            match(**ADVERTISEMENT, **more),
             apply(
                 *_written("nd_reserved", 32, flags),
                 *_written("nd_options_type", 8, _TARGET_LINK_LAYER_ADDRESS),
@@ -243,20 +221,18 @@ def _no_way_out() -> Iterator[Flow]:
     yield flow(Table.TRANSPORT, 200, match(**FROM_TUNNEL.is_(1)), b"")
     yield flow(Table.ENCAPSULATE, 100, match(**OVERSIZE.is_(1)), b"")
     for eth_type, quoted_bytes in router_rules.QUOTED_BYTES.items():
-        yield flow(
-            Table.ENCAPSULATE,
-            110,
-            match(**OVERSIZE.is_(1), eth_type=eth_type),
-            apply(punt(Punt.TOO_BIG, quoted_bytes)),
-        )
+        oversize = match(**OVERSIZE.is_(1), eth_type=eth_type)
+        yield flow(Table.ENCAPSULATE, 110, oversize, to_agent(Punt.TOO_BIG, quoted_bytes))
 
 
 _FLOWS: tuple[Flow, ...] = (
     *_misses(),
     *_refused_of_endpoints(),
     *_unanswered(),
-    *_memberships(),
-    *_answers(),
+    *(flow(Table.RESOLVE, 60, match(**each), to_agent(Punt.MEMBERSHIP)) for each in MEMBERSHIP_REPORTS),
+    _arp_reply(),
+    *_solicitations_turned(),
+    *_advertisements(),
     *_no_way_out(),
     *router_rules.flows(),
     *icmp_mtu.flows(),

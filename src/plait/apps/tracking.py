@@ -24,11 +24,11 @@ from collections.abc import Iterator
 
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import FRAGMENT, INVALID, IP_TYPES, LATER_FRAGMENT, MULTICAST, NEW, RELATED
 from plait.flows.pipeline import FIRST, Table
 from plait.flows.policy_match import ADMIT
 from plait.flows.registers import NAT_ZONE, OUT_PORT, POLICY, UNJUDGED
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.actions import Bits, apply, clone, ct, goto, instructions
 from plait.wire.openflow.oxm import Value, match
 
@@ -38,14 +38,9 @@ ZONE_OF_RECEIVER = Bits(OUT_PORT.field, 0, 16)
 ZONE_OF_TRANSLATED = Bits(NAT_ZONE.field, NAT_ZONE.offset, NAT_ZONE.bits)
 """The zone of translated connections: before a policy the sender's, after a policy the receiver's."""
 
-_INVALID = {"ct_state": (State.TRACKED | State.INVALID, State.TRACKED | State.INVALID)}
-_RELATED = {"ct_state": (State.TRACKED | State.RELATED, State.TRACKED | State.RELATED)}
-_NEW = {"ct_state": (State.TRACKED | State.NEW, State.TRACKED | State.NEW)}
 _UNTRACKED = {"ct_state": (0, State.TRACKED)}
 _OVERDUE = {"ct_state": (State.INVALID, State.TRACKED | State.INVALID)}
 """The state of expired fragments that leave a tracker; no other packet has it."""
-_FRAGMENT = {"ip_frag": (1, 1)}
-_LATER_FRAGMENT = {"ip_frag": (2, 2)}
 _JUDGED = (
     (Table.EGRESS_RULES, Table.EGRESS_ADMIT, Table.GATEWAY, ZONE_OF_SENDER),
     (Table.INGRESS_RULES, Table.INGRESS_ADMIT, Table.RESTORE, ZONE_OF_RECEIVER),
@@ -58,7 +53,6 @@ _AFTER_TRACKERS = (
 )
 _HOLDING_PRIORITY = 64000
 """Above everything that these tables do with other packets."""
-_MULTICAST: dict[str, Value] = {"eth_dst": (1 << 40, 1 << 40)}
 
 
 def switch(lens: Lens, id: str) -> Iterator[Flow]:
@@ -69,23 +63,23 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
 def _flows() -> Iterator[Flow]:
     yield flow(Table.EGRESS, 100, match(**POLICY.is_(0)), goto(Table.GATEWAY))
     to_rules = apply(ct(zone=ZONE_OF_SENDER, table=Table.EGRESS_RULES))
-    for eth_type in (ETH_IPV4, ETH_IPV6):
+    for eth_type in IP_TYPES:
         yield flow(Table.EGRESS, 50, match(eth_type=eth_type), to_rules)
     for table in _AFTER_TRACKERS:
         yield flow(table, FIRST, match(**_OVERDUE), b"")
     for rules, admit, onward, zone in _JUDGED:
         remember = clone(ct(commit=True, zone=zone))
-        yield flow(rules, 6000, match(**_INVALID), b"")
+        yield flow(rules, 6000, match(**INVALID), b"")
         # PMTU discovery and refusals belong to the connection that they are about.
-        yield flow(rules, 5900, match(**_RELATED), goto(onward))
-        for eth_type in (ETH_IPV4, ETH_IPV6):
-            yield flow(rules, 5800, match(eth_type=eth_type, **_LATER_FRAGMENT), ADMIT[rules])
+        yield flow(rules, 5900, match(**RELATED), goto(onward))
+        for eth_type in IP_TYPES:
+            yield flow(rules, 5800, match(eth_type=eth_type, **LATER_FRAGMENT), ADMIT[rules])
             unjudged = instructions(apply(UNJUDGED.set(1), remember), goto(onward))
-            yield flow(admit, 110, match(eth_type=eth_type, **_FRAGMENT), unjudged)
-            alone = match(eth_type=eth_type, **_FRAGMENT, **_UNTRACKED)
+            yield flow(admit, 110, match(eth_type=eth_type, **FRAGMENT), unjudged)
+            alone = match(eth_type=eth_type, **FRAGMENT, **_UNTRACKED)
             yield flow(admit, 120, alone, instructions(apply(UNJUDGED.set(1)), goto(onward)))
             known = instructions(apply(remember), goto(onward))
-            yield flow(admit, 100, match(eth_type=eth_type, **_NEW), known)
+            yield flow(admit, 100, match(eth_type=eth_type, **NEW), known)
     yield from _holding()
 
 
@@ -97,9 +91,9 @@ def _holding() -> Iterator[Flow]:
     of the first one only. The zone is not the one where their connection was remembered: in that they would
     count as having come twice.
     """
-    for eth_type in (ETH_IPV4, ETH_IPV6):
+    for eth_type in IP_TYPES:
         unjudged: dict[str, Value] = {"eth_type": eth_type, **UNJUDGED.is_(1)}
-        for table, which in ((Table.L2, _MULTICAST), (Table.TRANSPORT, {}), (Table.LOCAL, {})):
+        for table, which in ((Table.L2, MULTICAST), (Table.TRANSPORT, {}), (Table.LOCAL, {})):
             hold = apply(UNJUDGED.set(0), ct(zone=ZONE_OF_TRANSLATED, table=table))
             yield flow(table, _HOLDING_PRIORITY, match(**unjudged, **which), hold)
         # Below the flow for answers of a service's backend: they go through a tracker.

@@ -9,18 +9,15 @@ ENCAPSULATE, by their address: so they cost a flow each, and where all have the 
 
 from collections.abc import Iterator
 
+from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import to_vtep
 from plait.flows.pipeline import Table
-from plait.flows.registers import FROM_TUNNEL, NETWORK, OVERSIZE, TUNNEL_PORT
-from plait.flows.vtep import to_vtep, tunnel_to
+from plait.flows.registers import FROM_TUNNEL, NETWORK, TUNNEL_PORT
 from plait.model.entities import Network
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETHERNET_HEADER_BYTES
-from plait.wire.openflow.actions import apply, check_pkt_larger, goto, instructions, output, set_field
+from plait.wire.openflow.actions import apply, goto, instructions, output, set_field
 from plait.wire.openflow.oxm import match
-
-_LARGEST_CHECKED_BYTES = 0xFFFF
-"""The largest size that check_pkt_larger can compare with; no frame of a tenant is larger."""
 
 _TO_L2 = goto(Table.L2)
 _TO_EXIT = goto(Table.EXIT)
@@ -65,17 +62,6 @@ def into_tunnel(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
     mtu_bytes = lens.tunnel_mtu_bytes(network)
     if mtu_bytes is None:
         return
-    largest = min(mtu_bytes + ETHERNET_HEADER_BYTES, _LARGEST_CHECKED_BYTES)
-    yield flow(
-        Table.TRANSPORT,
-        100,
-        match(**NETWORK.is_(network.vni)),
-        instructions(
-            apply(
-                set_field("tun_id", network.vni),
-                TUNNEL_PORT.set(tunnel),
-                check_pkt_larger(largest, OVERSIZE.field, OVERSIZE.offset),
-            ),
-            _TO_ENCAPSULATE,
-        ),
-    )
+    fits = check_mtu(min(mtu_bytes, LARGEST_MTU_BYTES))
+    sent = apply(set_field("tun_id", network.vni), TUNNEL_PORT.set(tunnel), fits)
+    yield flow(Table.TRANSPORT, 100, match(**NETWORK.is_(network.vni)), instructions(sent, _TO_ENCAPSULATE))

@@ -6,11 +6,11 @@ CLASSIFY    from a tunnel, with VNI 0, which no network has, and to the probes' 
 
 from collections.abc import Iterator
 
+from plait.flows.actions import tunnel_to
 from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import Table
 from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import NETWORK
-from plait.flows.vtep import tunnel_to
 from plait.model.entities import Transport
 from plait.model.view.lens import Lens
 from plait.wire.internet import ETHERNET_HEADER_BYTES

@@ -10,25 +10,18 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv6Address
 
 from plait.apps.physical import to_all
-from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
+from plait.flows.actions import to_agent
+from plait.flows.address_numbers import ipv4_number, mac_number
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ADVERTISEMENT, REPLY, REQUEST, next_hop_is
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, punt
-from plait.flows.registers import NETWORK, NEXT_HOP, NEXT_HOP_V6
+from plait.flows.registers import NETWORK, NEXT_HOP
 from plait.model.view.lens import Lens
-from plait.wire.internet import (
-    ARP_REPLY,
-    ARP_REQUEST,
-    ETH_ARP,
-    ETH_IPV4,
-    ETH_IPV6,
-    ND_NEIGHBOUR_ADVERTISEMENT,
-    PROTO_ICMPV6,
-)
 from plait.wire.openflow.actions import WHOLE_PACKET, apply, output, set_field
 from plait.wire.openflow.oxm import decode_match, match
 
-_TO_AGENT = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET))
+_TO_AGENT = to_agent(Punt.NEIGHBOUR)
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow]:
@@ -37,14 +30,9 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     if network is None or (uplink := lens.uplink(network)) is None:
         return
     from_outside = {**NETWORK.is_(network.vni), "in_port": uplink}
-    yield flow(Table.RESOLVE, 200, match(**from_outside, eth_type=ETH_ARP, arp_op=ARP_REPLY), _TO_AGENT)
-    advertisement = {
-        "eth_type": ETH_IPV6,
-        "ip_proto": PROTO_ICMPV6,
-        "icmpv6_type": ND_NEIGHBOUR_ADVERTISEMENT,
-    }
+    yield flow(Table.RESOLVE, 200, match(**from_outside, **REPLY), _TO_AGENT)
     # RFC 4861, 7.1.2: one with another hop limit came from off the link and MUST be ignored.
-    yield flow(Table.RESOLVE, 200, match(**from_outside, **advertisement, nw_ttl=255), _TO_AGENT)
+    yield flow(Table.RESOLVE, 200, match(**from_outside, **ADVERTISEMENT, nw_ttl=255), _TO_AGENT)
 
 
 def neighbour(lens: Lens, id: str) -> Iterator[Flow]:
@@ -53,17 +41,14 @@ def neighbour(lens: Lens, id: str) -> Iterator[Flow]:
     network = lens.network(known.network) if known is not None else None
     if known is None or network is None or (uplink := lens.uplink(network)) is None:
         return
-    if ":" in known.address:
-        to = {"eth_type": ETH_IPV6, **NEXT_HOP_V6.is_(ipv6_number(known.address))}
-    else:
+    if ":" not in known.address:
         number = ipv4_number(known.address)
-        to = {"eth_type": ETH_IPV4, **NEXT_HOP.is_(number)}
-        asks_for_itself = {"eth_type": ETH_ARP, "arp_op": ARP_REQUEST, "arp_spa": number, "arp_tpa": number}
+        asks_for_itself = {**REQUEST, "arp_spa": number, "arp_tpa": number}
         from_outside = {**NETWORK.is_(network.vni), "in_port": uplink}
         announced = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), to_all(lens, network))
         yield flow(Table.RESOLVE, 200, match(**from_outside, **asks_for_itself), announced)
     out = apply(set_field("eth_dst", mac_number(known.mac)), output(uplink))
-    yield flow(Table.UPLINK, 100, match(**NETWORK.is_(network.vni), **to), out)
+    yield flow(Table.UPLINK, 100, match(**NETWORK.is_(network.vni), **next_hop_is(known.address)), out)
 
 
 def neighbour_of(match: bytes) -> tuple[int, str] | None:

@@ -7,7 +7,8 @@ one is. What is denied is always logged. Each project that logs has a meter, so 
 from collections.abc import Iterable, Iterator
 
 from plait.flows.flow import Meter
-from plait.flows.policy_match import ADMIT, FIRST, NOT_FIRST, Fields, Side
+from plait.flows.matches import Fields
+from plait.flows.policy_match import ADMIT, FIRST, NOT_FIRST, Side
 from plait.flows.punt import Punt, meter_of_logs, punt
 from plait.model.policy import Action
 from plait.model.view.lens import Lens

@@ -15,27 +15,19 @@ from enum import Enum, auto
 import msgspec
 
 from plait.apps.router_rules import NO_ROUTE, OWN_ADDRESS_PRIORITY, route_priority
-from plait.flows.address_numbers import ipv4_number, ipv6_number, prefix_match
-from plait.flows.connection import State
+from plait.flows.actions import check_mtu, set_next_hop
+from plait.flows.address_numbers import prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ECHO_REQUESTS, IP_TYPES, NEW, version_of
 from plait.flows.pipeline import Table
-from plait.flows.registers import FROM_TUNNEL, NETWORK, NEXT_HOP, NEXT_HOP_V6, OVERSIZE, ROUTER
+from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
 from plait.model.entities import Network
 from plait.model.external import Exit, uplink_mtu_bytes
 from plait.model.routers import Router, StaticRoute
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.wire.internet import (
-    ECHO_REQUEST,
-    ECHO_REQUEST_V6,
-    ETH_IPV4,
-    ETH_IPV6,
-    ETHERNET_HEADER_BYTES,
-    PROTO_ICMP,
-    PROTO_ICMPV6,
-)
-from plait.wire.openflow.actions import apply, check_pkt_larger, dec_ttl, goto, instructions
-from plait.wire.openflow.oxm import Value, match
+from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions
+from plait.wire.openflow.oxm import match
 
 _TO_EXIT = goto(Table.EXIT)
 _TO_LOCAL = goto(Table.LOCAL)
@@ -43,7 +35,6 @@ _TO_UPLINK = goto(Table.UPLINK)
 GATEWAY_PRIORITY = 50
 """In OUTSIDE: the priority of the external network's default route, below those of prefixes."""
 _DEFAULT = {4: "0.0.0.0/0", 6: "::/0"}
-NEW = {"ct_state": (State.TRACKED | State.NEW, State.TRACKED | State.NEW)}
 
 
 class Way(Enum):
@@ -86,9 +77,11 @@ def next_hops(lens: Lens, id: str) -> Iterator[Flow]:
             **NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(static.destination, "dst")
         )
         (hop,) = static.next_hops
-        way = NEXT_HOP_V6.set(ipv6_number(hop)) if ":" in hop else NEXT_HOP.set(ipv4_number(hop))
         yield flow(
-            Table.OUTSIDE, outside_priority(destination.bits), asked, instructions(apply(way), _TO_UPLINK)
+            Table.OUTSIDE,
+            outside_priority(destination.bits),
+            asked,
+            instructions(apply(set_next_hop(hop)), _TO_UPLINK),
         )
 
 
@@ -115,20 +108,6 @@ def outside(lens: Lens, network: str) -> Outside | None:
     return Outside(external, uplink, exit)
 
 
-def of_address(address: str, end: str) -> dict[str, Value]:
-    """The keywords of `match` for an address at that end (src, dst)."""
-    if ":" in address:
-        return {"eth_type": ETH_IPV6, f"ipv6_{end}": ipv6_number(address)}
-    return {"eth_type": ETH_IPV4, f"ipv4_{end}": ipv4_number(address)}
-
-
-def echo_request(version: int) -> dict[str, Value]:
-    """The keywords of `match` for a ping."""
-    if version == 4:
-        return {"ip_proto": PROTO_ICMP, "icmpv4_type": ECHO_REQUEST}
-    return {"ip_proto": PROTO_ICMPV6, "icmpv6_type": ECHO_REQUEST_V6}
-
-
 def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int) -> Iterator[Flow]:
     """The router's routes out, below those to prefixes that are `known`.
 
@@ -143,7 +122,7 @@ def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int
     if way_out(lens, router) is Way.BY_A_GATEWAY_HOST:
         mtu_bytes = min(mtu_bytes, lens.tunnel_mtu_bytes(external) or mtu_bytes)
     if mtu_bytes < largest_bytes:
-        actions += check_pkt_larger(mtu_bytes + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset)
+        actions += check_mtu(mtu_bytes)
     out = instructions(apply(actions), _TO_EXIT)
     on_link = [subnet.prefix for subnet in lens.subnets(external.id)]
     by_others = [each.destination for each in _statics(lens, router, external)]
@@ -152,10 +131,13 @@ def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int
             # Packets that routers elsewhere send here are for endpoints, never for egress.
             asked = match(**of_router, **FROM_TUNNEL.is_(0), **prefix_match(prefix, "dst"))
             yield flow(Table.ROUTE, route_priority(span(prefix).bits), asked, out)
-    for eth_type in (ETH_IPV4, ETH_IPV6):
+    for eth_type in IP_TYPES:
         yield flow(Table.EXIT_NEW, 10, match(**of_router, **NEW, eth_type=eth_type), NO_ROUTE)
     if (exit := lens.exit(external.id)) is not None:
         for each in exit.addresses:
-            version = 6 if ":" in each.address else 4
-            ping = {**of_router, **of_address(each.address, "dst"), **echo_request(version)}
+            ping = {
+                **of_router,
+                **prefix_match(each.address, "dst"),
+                **ECHO_REQUESTS[version_of(each.address)],
+            }
             yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, match(**ping), _TO_LOCAL)

@@ -10,13 +10,11 @@ Source: RFC 5227, section 2.4; RFC 4862, section 5.4.5.
 
 from collections.abc import Iterator
 
-from plait.apps.resolve import REQUEST, SOLICITATION
-from plait.flows.address_numbers import ipv4_number, ipv6_number
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ARP, SOLICITATION, request_for
 from plait.flows.pipeline import WITHHELD_PRIORITY, Table
 from plait.flows.registers import NETWORK
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETH_ARP
 from plait.wire.openflow.actions import apply, output
 from plait.wire.openflow.oxm import match
 
@@ -31,12 +29,9 @@ def address(lens: Lens, id: str) -> Iterator[Flow]:
     if withheld is None or network is None or (uplink := lens.uplink(network)) is None:
         return
     of_network = NETWORK.is_(network.vni)
-    if ":" in withheld.address:
-        number = ipv6_number(withheld.address)
-        asked, sent = {**SOLICITATION, "nd_target": number}, {**SOLICITATION, "ipv6_src": number}
-    else:
-        number = ipv4_number(withheld.address)
-        asked, sent = {**REQUEST, "arp_tpa": number}, {"eth_type": ETH_ARP, "arp_spa": number}
+    asked = request_for(withheld.address)
+    is_v6 = ":" in withheld.address
+    sent = SOLICITATION | {"ipv6_src": asked["nd_target"]} if is_v6 else ARP | {"arp_spa": asked["arp_tpa"]}
     yield flow(Table.RESOLVE, WITHHELD_PRIORITY, match(**of_network, **asked, in_port=uplink), b"")
     if withheld.holder is None:
         return

@@ -11,7 +11,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part, Turn
 from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.underlay import REFRESH_S
-from plait.flows.vtep import tunnel_to
+from plait.flows.actions import tunnel_to
 from plait.model.entities import LiveHost
 from plait.model.view.records import Key, Tunnels
 from plait.net.openflow import OpenFlowConnection

@@ -6,6 +6,7 @@ from typing import Literal
 from plait.model.addresses import interface_number
 from plait.model.topology import span
 from plait.wire.internet import ETH_IPV4, ETH_IPV6
+from plait.wire.openflow.oxm import Value
 
 ALL_NODES_MAC = 0x333300000001
 ALL_NODES = 0xFF02 << 112 | 1
@@ -34,7 +35,7 @@ def packed(address: str) -> bytes:
     return first.to_bytes(16 if version == 6 else 4, "big")
 
 
-def prefix_match(prefix: str, end: Literal["src", "dst"]) -> dict[str, int | tuple[int, int]]:
+def prefix_match(prefix: str, end: Literal["src", "dst"]) -> dict[str, Value]:
     """The keywords of `match` that ask for an address inside a prefix, or for a single one."""
     if "/" not in prefix:
         if ":" in prefix:

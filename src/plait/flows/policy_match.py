@@ -15,20 +15,17 @@ import msgspec
 
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
+from plait.flows.matches import ANSWERING, ETH_TYPES, Fields
 from plait.flows.pipeline import Table
 from plait.flows.registers import DOMAIN, POLICY
 from plait.model.policy import Direction, Protocol
 from plait.model.slots import Slot
-from plait.wire.internet import ETH_IPV4, ETH_IPV6, PROTO_ICMP, PROTO_ICMPV6
+from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6
 from plait.wire.openflow.actions import goto
-from plait.wire.openflow.oxm import Value
-
-Fields = dict[str, Value]
 
 DEFAULT_PRIORITY = 5
 _FIRST_RULE_PRIORITY = 10
 
-_ETH_TYPES = {4: ETH_IPV4, 6: ETH_IPV6}
 _ANSWERS = {4: {8: 0, 13: 14, 15: 16, 17: 18}, 6: {128: 129, 139: 140}}
 """The ICMP type that answers each type of request (RFC 792, RFC 950, RFC 4443, RFC 4620)."""
 
@@ -37,8 +34,6 @@ ONWARD: Fields = {"ct_state": (0, State.REPLY)}
 FIRST: Fields = {"ct_state": (State.TRACKED | State.NEW, State.TRACKED | State.REPLY | State.NEW)}
 NOT_FIRST: Fields = {"ct_state": (State.TRACKED, State.TRACKED | State.REPLY | State.NEW)}
 """Match the first packet of a connection, and the later ones in the same direction."""
-BACK: Fields = {"ct_state": (State.TRACKED | State.REPLY, State.TRACKED | State.REPLY)}
-"""Matches packets in the reply direction."""
 
 ADMIT = {Table.EGRESS_RULES: goto(Table.EGRESS_ADMIT), Table.INGRESS_RULES: goto(Table.INGRESS_ADMIT)}
 """The instructions that admit a packet, by the table that decides."""
@@ -52,7 +47,7 @@ class Side(msgspec.Struct, frozen=True):
 
     @property
     def way(self) -> Fields:
-        return ONWARD if self.is_onward else BACK
+        return ONWARD if self.is_onward else ANSWERING
 
 
 _SIDES = {
@@ -78,7 +73,7 @@ def of_policy(number: int) -> Fields:
 
 def traffic(slot: Slot, side: Side) -> Fields | None:
     """Return a piece of traffic as `side` sees it; None for the reply to ICMP that has none."""
-    fields: Fields = {"eth_type": _ETH_TYPES[slot.family]}
+    fields: Fields = {"eth_type": ETH_TYPES[slot.family]}
     match slot.protocol:
         case Protocol.ANY:
             return fields

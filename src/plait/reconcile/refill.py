@@ -15,9 +15,10 @@ host's services or for a physical network, wait for the last flow.
 
 from plait.apps.assignment import DISCOVERY_BYTES
 from plait.apps.catalogue import WAYS_TO_ENDPOINTS
-from plait.apps.resolve import OWNER_PRIORITY, REQUEST, SOLICITATION
+from plait.apps.resolve import OWNER_PRIORITY
 from plait.compile import app_of
 from plait.flows.flow import flow
+from plait.flows.matches import REQUEST, SOLICITATION
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import FROM_TUNNEL

@@ -11,9 +11,9 @@ from plait.agent.engine import Engine
 from plait.agent.punts.punted import Onward, Punted
 from plait.apps.fronts import front_of
 from plait.apps.published import PROTOCOLS, mark_of
+from plait.flows.actions import tunnel_to
 from plait.flows.pipeline import Table
 from plait.flows.registers import HAS_ICMP_MTU, ICMP_MTU, NETWORK, SERVICE
-from plait.flows.vtep import tunnel_to
 from plait.model.entities import LiveHost, Network
 from plait.model.external import Publication
 from plait.model.view.indexes import number_outside

@@ -19,8 +19,6 @@ fast path, which would learn a path past an application's bridge.
 from collections.abc import Iterator
 from itertools import product
 
-from plait.apps.filtering import ADMITTED_ETH_TYPES
-from plait.apps.fragments import FRAGMENT
 from plait.features.chains import members
 from plait.features.chains.members import CHAINED_MAC, Direction, step_mark
 from plait.features.chains.model import MAX_POSITION, Chain, Function, Member, OnFailure
@@ -32,12 +30,12 @@ from plait.features.chains.view import (
     number_of,
 )
 from plait.features.on_demand.flows import asked_network, asking
+from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Meter, flow
+from plait.flows.matches import FRAGMENT, IP_TYPES, Fields
 from plait.flows.pipeline import ChainRefusal, Table
-from plait.flows.policy_match import Fields
 from plait.flows.registers import FIRST_CHOICE, NETWORK, POLICY, SECOND_CHOICE, STEP
-from plait.flows.vtep import tunnel_to
 from plait.model.slots import port_prefixes
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
@@ -215,7 +213,7 @@ def _conjunction(number: int, direction: Direction, *, is_joined: bool) -> int:
 
 def _traffic(chain: Chain, direction: Direction) -> Iterator[Fields]:
     end = "dst" if direction is Direction.REQUEST else "src"
-    for eth_type in ADMITTED_ETH_TYPES:
+    for eth_type in IP_TYPES:
         yield {"eth_type": eth_type, **(FRAGMENT if chain.ports else {})}
         for each in chain.ports:
             for prefix in port_prefixes(each.first, each.last):

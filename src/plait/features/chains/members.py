@@ -20,11 +20,12 @@ from collections.abc import Iterator
 from enum import IntEnum
 from typing import Final
 
-from plait.apps.filtering import ADMITTED_ETH_TYPES, receiver
+from plait.apps.filtering import receiver
 from plait.features.chains.model import Function, Member, MemberHealth, Mode
 from plait.features.chains.view import meter_of_probes
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Meter, flow
+from plait.flows.matches import IP_TYPES, UNICAST
 from plait.flows.pipeline import ChainRefusal, Table
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import NETWORK, POLICY, STEP
@@ -34,7 +35,6 @@ from plait.wire.internet import ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import apply, goto, instructions, set_field
 from plait.wire.openflow.oxm import match
 
-_UNICAST = {"eth_dst": (0, 1 << 40)}
 _PROBES_PER_S = 1000
 """Three times as many as all members of a function return at the shortest interval."""
 
@@ -121,8 +121,8 @@ def _out_of(exit: ResolvedEndpoint, direction: Direction, actions: bytes, table:
     """The policy is cleared, so that no packet enters a chain a second time."""
     assert exit.ofport is not None
     onward = apply(POLICY.set(0), set_field("eth_src", SIDE_MACS[direction]), actions)
-    for eth_type in ADMITTED_ETH_TYPES:
-        passed = match(in_port=exit.ofport, eth_type=eth_type, **_UNICAST)
+    for eth_type in IP_TYPES:
+        passed = match(in_port=exit.ofport, eth_type=eth_type, **UNICAST)
         yield flow(Table.PORT_SECURITY, _priority(exit), passed, instructions(onward, goto(table)))
     for address in () if exit.security else exit.ips:
         own = match(in_port=exit.ofport, **prefix_match(address, "src"))

@@ -12,13 +12,14 @@ a TCP connection that began without a number.
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from plait.features.direct.flows import ETH_TYPES, here_of, set_address, shared_ranges
+from plait.features.direct.flows import here_of, shared_ranges
+from plait.flows.actions import set_address
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ETH_TYPES, to_vtep
 from plait.flows.pipeline import Table
 from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, SENDER
-from plait.flows.vtep import to_vtep
 from plait.model.direct import CONNECTION_NUMBERS, MESSAGE_PORT, DirectConnection
 from plait.model.entities import Network
 from plait.model.view.direct import direct_address

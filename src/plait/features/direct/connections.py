@@ -23,11 +23,11 @@ from plait.features.direct.connection_flows import rewrites_of
 from plait.features.direct.flows import here_of
 from plait.features.direct.messages import Accept, Offer, Refuse, decode_message, encode_message
 from plait.features.direct.numbering import SWEEP_S, DirectConnections, Forward, Store, Tell
+from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import packed
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
-from plait.flows.vtep import tunnel_to
 from plait.model.direct import MESSAGE_PORT, ConnectionEnds, DirectConnection
 from plait.model.entities import LiveHost, Network
 from plait.model.view.lens import Lens

@@ -23,30 +23,24 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from plait.apps.resolve import REQUEST, SOLICITATION
+from plait.flows.actions import LARGEST_MTU_BYTES, answer_with, check_mtu, set_address, tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ETH_TYPES, FRAGMENT, REPLY, SOLICITATION, request_for, to_vtep
 from plait.flows.pipeline import Table
 from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OVERSIZE, RECEIVER_NUMBER, SENDER, SENDER_NUMBER
-from plait.flows.vtep import to_vtep, tunnel_to
 from plait.model.entities import Network
 from plait.model.segments import DirectLink, DirectRange
 from plait.model.view.direct import direct_address
 from plait.model.view.lens import Lens
 from plait.model.view.records import DirectHere, ResolvedEndpoint
 from plait.wire.internet import (
-    ARP_REPLY,
-    ETH_ARP,
-    ETH_IPV4,
-    ETH_IPV6,
-    ETHERNET_HEADER_BYTES,
     ND_NEIGHBOUR_ADVERTISEMENT,
 )
 from plait.wire.openflow.actions import (
     WHOLE_PACKET,
     apply,
-    check_pkt_larger,
     goto,
     instructions,
     move,
@@ -55,9 +49,6 @@ from plait.wire.openflow.actions import (
 )
 from plait.wire.openflow.oxm import Value, match
 
-ETH_TYPES = {4: ETH_IPV4, 6: ETH_IPV6}
-
-_LARGEST_CHECKED_BYTES = 0xFFFF
 _ON_LINK_TTLS = (1, 255)
 """TTLs of protocols that must not meet a router (RFC 5082). A tunnel hides the underlay's routers."""
 _TO_TUNNEL = goto(Table.TRANSPORT)
@@ -96,12 +87,6 @@ def here_of(lens: Lens) -> Here | None:
     return None if uplink is None else Here(direct, uplink)
 
 
-def set_address(end: str, address: str) -> bytes:
-    """Return the action that writes the IP address at an end (src, dst) of a packet."""
-    parsed = ip_address(address)
-    return set_field(f"ipv{parsed.version}_{end}", int(parsed))
-
-
 def switch(lens: Lens, id: str) -> Iterator[Flow]:
     """This host on its link, and the packets that stay in tunnels."""
     here = here_of(lens)
@@ -116,7 +101,7 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
         if each.gateway:
             yield _from_gateway(each.gateway)
         # Fragments may have to wait for their datagram, in TRANSPORT.
-        yield flow(Table.DIRECT_SENDER, 200, match(eth_type=eth_type, ip_frag=(1, 1)), _TO_TUNNEL)
+        yield flow(Table.DIRECT_SENDER, 200, match(eth_type=eth_type, **FRAGMENT), _TO_TUNNEL)
         for ttl in _ON_LINK_TTLS:
             yield flow(Table.DIRECT_SENDER, 200, match(eth_type=eth_type, nw_ttl=ttl), _TO_TUNNEL)
 
@@ -197,7 +182,6 @@ def _far_endpoint(lens: Lens, here: Here, network: Network, endpoint: ResolvedEn
     mtu_bytes = lens.mtu_bytes(network)
     if living is None or far is None or mtu_bytes is None:
         return
-    largest = min(mtu_bytes + ETHERNET_HEADER_BYTES, _LARGEST_CHECKED_BYTES)
     mac = mac_number(endpoint.mac)
     for own, theirs in shared_ranges(here.link, far):
         address = direct_address(endpoint, theirs.version)
@@ -207,7 +191,7 @@ def _far_endpoint(lens: Lens, here: Here, network: Network, endpoint: ResolvedEn
         noted = apply(
             tunnel_to(living.vtep),
             RECEIVER_NUMBER.set(endpoint.direct_number),
-            check_pkt_larger(largest, OVERSIZE.field, OVERSIZE.offset),
+            check_mtu(min(mtu_bytes, LARGEST_MTU_BYTES)),
         )
         yield flow(Table.L2, 105, to_it, instructions(noted, goto(Table.DIRECT_SENDER)))
         if own.numbers_connections(theirs):
@@ -225,23 +209,17 @@ def _numbered(end: str, within: DirectRange, register: str) -> bytes:
 
 def _answer(here: Here, address: str) -> Flow:
     """The link's router asks for each address; other hosts know the MAC from this host's record."""
-    parsed = ip_address(address)
-    asked = (
-        {**REQUEST, "arp_tpa": int(parsed)}
-        if parsed.version == 4
-        else {**SOLICITATION, "nd_target": int(parsed)}
-    )
-    answer = instructions(apply(set_field("eth_dst", mac_number(here.link.mac))), goto(Table.ANSWER))
-    return flow(Table.CLASSIFY, 130, match(**here.from_uplink, **asked), answer)
+    answer = answer_with(mac_number(here.link.mac))
+    return flow(Table.CLASSIFY, 130, match(**here.from_uplink, **request_for(address)), answer)
 
 
 def _from_gateway(gateway: str) -> Flow:
     """The gateway's answer to the agent's question for its MAC."""
     parsed = ip_address(gateway)
     answer = (
-        match(eth_type=ETH_ARP, arp_op=ARP_REPLY, arp_spa=int(parsed))
+        match(**REPLY, arp_spa=int(parsed))
         if parsed.version == 4
         else match(**SOLICITATION | {"icmpv6_type": ND_NEIGHBOUR_ADVERTISEMENT}, nd_target=int(parsed))
     )
-    to_agent = apply(NETWORK.set(UNDERLAY), punt(Punt.DIRECT_GATEWAY, WHOLE_PACKET))
-    return flow(Table.DIRECT_FROM, 200, answer, to_agent)
+    punted = apply(NETWORK.set(UNDERLAY), punt(Punt.DIRECT_GATEWAY, WHOLE_PACKET))
+    return flow(Table.DIRECT_FROM, 200, answer, punted)

@@ -13,22 +13,23 @@ from ipaddress import IPv6Address
 from typing import Any
 
 from plait.apps.host_services import aliases, from_services, to_services
-from plait.apps.resolve import HOST_PRIORITY, REQUEST, SOLICITATION
+from plait.apps.resolve import HOST_PRIORITY
 from plait.features.metadata.view import addresses
-from plait.flows.address_numbers import ipv4_number, ipv6_number, link_local_number, mac_number, prefix_match
+from plait.flows.actions import answer_with
+from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.alias import LINK_LOCAL, alias_v6
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import request_for
 from plait.flows.pipeline import Table
 from plait.flows.punt import meter_of_reader
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import PROTO_TCP, TCP_RST
-from plait.wire.openflow.actions import apply, goto, instructions, meter, set_field
+from plait.wire.openflow.actions import apply, goto, instructions, meter
 from plait.wire.openflow.oxm import match
 
 HTTP_PORT = 80
 _TO_DELIVER = goto(Table.DELIVER)
-_TO_ANSWER = goto(Table.ANSWER)
 _REQUEST: dict[str, Any] = {"ip_proto": PROTO_TCP, "tcp_dst": HTTP_PORT}
 _REQUEST_PRIORITY = 80
 """In RESOLVE, as questions for names."""
@@ -47,13 +48,9 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     if endpoint is None or endpoint.ofport is None or services is None:
         return
     ofport, mac = endpoint.ofport, mac_number(services.mac)
-    answer = instructions(apply(set_field("eth_dst", mac)), _TO_ANSWER)
+    answer = answer_with(mac)
     for address in addresses(lens):
-        if ":" in address:
-            asked = match(in_port=ofport, **SOLICITATION, nd_target=ipv6_number(address))
-        else:
-            asked = match(in_port=ofport, **REQUEST, arp_tpa=ipv4_number(address))
-        yield flow(Table.RESOLVE, HOST_PRIORITY, asked, answer)
+        yield flow(Table.RESOLVE, HOST_PRIORITY, match(in_port=ofport, **request_for(address)), answer)
     beside = tuple(_link_local(endpoint, ofport))
     for own, alias in (*aliases(endpoint), *beside):
         onward = apply(to_services(services, alias))

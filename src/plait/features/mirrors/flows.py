@@ -22,11 +22,11 @@ from collections.abc import Iterator
 from plait.apps import PortTap, qos
 from plait.features.mirrors.model import Copied, Mirroring
 from plait.features.mirrors.view import has_source_here, mirrors_of, parts_of
+from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OUT_PORT
-from plait.flows.vtep import tunnel_to
 from plait.model.collectors import Collector
 from plait.model.entities import LiveHost, Network, Transport
 from plait.model.view.lens import Lens

@@ -21,11 +21,12 @@ from functools import cache
 from ipaddress import IPv6Address
 
 from plait.apps.balance import networks_of_clients
-from plait.apps.resolve import REQUEST, SOLICITATION
-from plait.flows.address_numbers import ipv4_number, ipv6_number, link_local_number, mac_number, prefix_match
+from plait.flows.actions import tunnel_to
+from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.flow import Flow, Meter, flow
+from plait.flows.matches import IP_TYPES, REQUEST, SOLICITATION, UNICAST, Fields, next_hop_is, request_for
 from plait.flows.pipeline import Table
-from plait.flows.policy_match import Fields, from_or_to, in_domain
+from plait.flows.policy_match import from_or_to, in_domain
 from plait.flows.punt import HINTS_METER, METERS_OF_FIRST_PACKETS, Punt, punt
 from plait.flows.registers import (
     ASKED,
@@ -34,17 +35,14 @@ from plait.flows.registers import (
     FROM_TUNNEL,
     NAT_ZONE,
     NETWORK,
-    NEXT_HOP,
-    NEXT_HOP_V6,
     QUESTION,
     Register,
 )
-from plait.flows.vtep import tunnel_to
 from plait.model.asking import About
 from plait.model.entities import Network
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETH_EXPERIMENTAL, ETH_IPV4, ETH_IPV6
+from plait.wire.internet import ETH_EXPERIMENTAL
 from plait.wire.openflow.actions import apply, controller, instructions, meter, resubmit
 from plait.wire.openflow.oxm import match
 
@@ -61,7 +59,6 @@ They are below the flows of known endpoints, but above all rules and the flows o
 which no rule judges, wait too: Open vSwitch's tracker joins only fragments that took the same path.
 """
 _LINK_LOCAL = "fe80::/64"
-_UNICAST = (0, 1 << 40)
 
 HINT_HEADER = bytes(12) + ETH_EXPERIMENTAL.to_bytes(2, "big")
 """The start of a hint (`hints.py`). Endpoints can't send one, because no endpoint has the MAC 0."""
@@ -93,9 +90,9 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     here: Fields = {**NETWORK.is_(network.vni)}
     for request in (REQUEST, SOLICITATION):
         yield asking(Table.RESOLVE, {**here, **request}, network)
-    for eth_type in (ETH_IPV4, ETH_IPV6):
+    for eth_type in IP_TYPES:
         yield asking(Table.NEIGHBOUR, {**here, "eth_type": eth_type}, network)
-    yield asking(Table.L2, {**here, "eth_dst": _UNICAST}, network)
+    yield asking(Table.L2, {**here, **UNICAST}, network)
     prefixes = (_LINK_LOCAL, *(subnet.prefix for subnet in lens.subnets(id)))
     yield from (asking(table, fields, network) for table, fields in _other_sides(lens, network, prefixes))
 
@@ -134,14 +131,8 @@ def question(lens: Lens, id: str) -> Iterator[Flow]:
     if question.about is About.MAC:
         yield _spare(Table.L2, {**here, "eth_dst": mac_number(subject)})
     elif question.about is About.ADDRESS:
-        if ":" in subject:
-            number = ipv6_number(subject)
-            request, hop = {**SOLICITATION, "nd_target": number}, NEXT_HOP_V6.is_(number)
-        else:
-            number = ipv4_number(subject)
-            request, hop = {**REQUEST, "arp_tpa": number}, NEXT_HOP.is_(number)
-        yield _spare(Table.RESOLVE, {**here, **request})
-        yield _spare(Table.NEIGHBOUR, {**here, **hop, "eth_type": ETH_IPV6 if ":" in subject else ETH_IPV4})
+        yield _spare(Table.RESOLVE, {**here, **request_for(subject)})
+        yield _spare(Table.NEIGHBOUR, {**here, **next_hop_is(subject)})
         yield from (_spare(*each) for each in _other_sides(lens, network, (subject,)))
 
 

@@ -9,9 +9,9 @@ from plait.agent.engine import Engine
 from plait.agent.punts.published_errors import PublishedErrors
 from plait.agent.punts.punted import Punted
 from plait.apps.published import mark_of
+from plait.flows.actions import tunnel_to
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
-from plait.flows.vtep import tunnel_to
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow.actions import resubmit, set_field
 

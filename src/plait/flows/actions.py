@@ -1,0 +1,64 @@
+"""Actions and instructions that several apps need."""
+
+from functools import lru_cache
+
+from plait.flows.address_numbers import ipv4_number, ipv6_number
+from plait.flows.pipeline import Table
+from plait.flows.punt import Punt, punt
+from plait.flows.registers import NEXT_HOP, NEXT_HOP_V6, OVERSIZE, SCRATCH_MAC
+from plait.wire.internet import ETHERNET_HEADER_BYTES
+from plait.wire.openflow.actions import (
+    WHOLE_PACKET,
+    apply,
+    check_pkt_larger,
+    goto,
+    instructions,
+    move,
+    set_field,
+)
+
+LARGEST_MTU_BYTES = 0xFFFF - ETHERNET_HEADER_BYTES
+"""The largest MTU that `check_mtu` can compare with; no frame of a tenant is larger."""
+
+SWAP_MACS = (
+    move("eth_src", SCRATCH_MAC.field, 48)
+    + move("eth_dst", "eth_src", 48)
+    + move(SCRATCH_MAC.field, "eth_dst", 48)
+)
+TO_DESTINATION = {4: move("ipv4_dst", NEXT_HOP.field, 32), 6: move("ipv6_dst", NEXT_HOP_V6.field, 128)}
+"""By IP version, the action that makes a packet's destination its next hop."""
+
+
+@lru_cache(maxsize=4096)
+def tunnel_to(vtep: str) -> bytes:
+    """Send to this underlay address, IPv4 or IPv6; the tunnel ports have `remote_ip=flow`."""
+    if ":" in vtep:
+        return set_field("tun_ipv6_dst", ipv6_number(vtep))
+    return set_field("tun_dst", ipv4_number(vtep))
+
+
+def set_address(end: str, address: str) -> bytes:
+    """Write the IP address at an end (src, dst) of a packet."""
+    if ":" in address:
+        return set_field(f"ipv6_{end}", ipv6_number(address))
+    return set_field(f"ipv4_{end}", ipv4_number(address))
+
+
+def set_next_hop(address: str) -> bytes:
+    """Route to this next hop."""
+    return NEXT_HOP_V6.set(ipv6_number(address)) if ":" in address else NEXT_HOP.set(ipv4_number(address))
+
+
+def check_mtu(mtu_bytes: int) -> bytes:
+    """Set OVERSIZE to whether the packet is larger than this MTU."""
+    return check_pkt_larger(mtu_bytes + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset)
+
+
+def answer_with(mac: int, *actions: bytes) -> bytes:
+    """Return the instructions that answer an ARP request or a solicitation with this MAC."""
+    return instructions(apply(set_field("eth_dst", mac), *actions), goto(Table.ANSWER))
+
+
+def to_agent(reason: Punt, size_bytes: int = WHOLE_PACKET) -> bytes:
+    """Return the instructions that only hand the packet, or its beginning, to the agent."""
+    return apply(punt(reason, size_bytes))
