@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from socket import socket
+from time import monotonic
 from typing import Any
 
 
@@ -12,6 +13,11 @@ async def wait_at_most(event: asyncio.Event, timeout_s: float | None) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):  # `wait_for` may swallow a cancellation in Python 3.11.
             await event.wait()
+
+
+async def wait_until(event: asyncio.Event, deadline: float | None) -> None:
+    """Return when `event` is set, or at `deadline` (`time.monotonic`); None waits without a limit."""
+    await wait_at_most(event, None if deadline is None else max(0.0, deadline - monotonic()))
 
 
 async def until_one_ends(*works: Coroutine[Any, Any, None]) -> None:

@@ -12,7 +12,6 @@ import msgspec
 import pytest
 
 from plait.agent.engine import Engine
-from plait.agent.machine import Machine
 from plait.agent.options.config import Config
 from plait.agent.options.switch import Datapath
 from plait.agent.part import Part, Parts
@@ -68,7 +67,6 @@ class Host(Part):
             SwitchLink(),
             LocalSwitch(switch.target, f"unix:{self.control}"),
             config=Config(host="h1", bridge=BRIDGE, datapath=Datapath(DATAPATH)),
-            machine=Machine(),
             address=ADDRESS,
             tunnels=TunnelPorts(self.engine, address=ADDRESS, transports=(Transport.VXLAN,)),
             on_bridge=self._appear,

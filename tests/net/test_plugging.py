@@ -7,7 +7,6 @@ import pytest
 from structlog.testing import capture_logs
 
 from plait.agent.engine import Engine
-from plait.agent.machine import Machine
 from plait.agent.options.config import Config
 from plait.agent.options.switch import Datapath
 from plait.agent.part import Part, Parts
@@ -33,7 +32,6 @@ async def test_an_unusable_underlay_is_reported_at_every_attempt_and_logged_once
         SwitchLink(),
         LocalSwitch(switch.target, "unix:/nowhere"),
         config=Config(host="h1", datapath=Datapath(DATAPATH)),
-        machine=Machine(),
         address="192.0.2.77",
         tunnels=TunnelPorts(engine, address="192.0.2.77", transports=(Transport.VXLAN,)),
         on_bridge=lambda underlay, bridge: None,

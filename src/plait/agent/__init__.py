@@ -4,8 +4,9 @@ feeds/   store, reach planes --+                            +--> switch/       f
                                +--> engine.py: the view, ---+--> report/       status, reach, the host itself
 switch/  OVSDB: ports, peers --+    compiled into flows     +--> last_view.py  the state cache
 
-part.py   the interface that all parts have; machine.py: those that only a local switch has
-wiring/   all parts joined: those that work from anywhere, and those that need the host's own machine
+agent.py  the process, with the parts that need the host's own machine
+driver.py the parts that work from anywhere, joined; part.py has their interface
+planes.py the reach planes, as configured
 punts/    packets that the switch hands over, and the agent's answers
 health/   checks of this host's backends
 api/      the agent's socket: what `plait status`, `plait flows` and others ask for

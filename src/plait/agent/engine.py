@@ -70,6 +70,17 @@ class Engine:
         """
         self._watchers.append((watcher, endpoints))
 
+    def wakes_on(self, *kinds: KeyKind) -> asyncio.Event:
+        """Return an event that is set after every change that touches a key of these kinds."""
+        event, relevant = asyncio.Event(), frozenset(kinds)
+
+        def watch(dirty: set[Key]) -> None:
+            if any(key.kind in relevant for key in dirty):
+                event.set()
+
+        self.on_dirty(watch, endpoints=not relevant.isdisjoint(_OF_ENDPOINTS))
+        return event
+
     def change(self, changes: Iterable[Change]) -> None:
         """Apply changes to the view, compile them, save them, and inform the listeners."""
         changes = [*(changes := list(changes)), *self._removed_with_port(changes)]

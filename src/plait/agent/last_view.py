@@ -1,24 +1,34 @@
-"""The state cache (the last view): the records that are saved to disk, and their encoding.
+"""The state cache (the last view): the records on disk, and the view that continues from them.
 
 It has intent and reach, the identity of their store, this host's numbers, and the records learned from its
 endpoints. It lacks the state of the switch, which is always read again.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Protocol
 
 import msgspec
 import structlog
 
+from plait.agent.engine import Engine
+from plait.agent.feeds.known_store import KnownStore
+from plait.agent.options.config import Config
+from plait.agent.part import Part
 from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Entity, Network, Port
 from plait.model.view.kinds import view_kinds
 from plait.model.view.records import (
     Change,
+    RemotePrefix,
     ViewRecord,
 )
-from plait.model.view.view import View
+from plait.model.view.view import ZONE, View
+from plait.reach.opening import Plane
+from plait.retry import LAST_RETRY_S, Retry
 from plait.store import keys
+from plait.store.api import KeyAt, Store
 from plait.store.identity import Known
 
 log = structlog.get_logger("plait.lastview")
@@ -84,3 +94,87 @@ def _decode(kind: type[ViewRecord], data: bytes) -> ViewRecord:
     if issubclass(kind, Entity):
         return codec.decode(kind, data)
     return msgspec.json.decode(data, type=kind)
+
+
+class LastView(Protocol):
+    """The state cache, in which a view's records outlive the process."""
+
+    @property
+    def problem(self) -> str | None:
+        """Why records can't be saved; None if they can."""
+        ...
+
+    def load(self) -> Mapping[str, bytes]: ...
+
+    def save(self, changes: Iterable[tuple[str, bytes | None]]) -> None: ...
+
+
+class RecalledView(Part):
+    """An `engine` whose changes are saved, and its `store`, which refuses to be another one.
+
+    `boot` names the host's present boot; `claim`: see `KnownStore`. `on_closed` gets the reason
+    for an unknown store.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        store: Store,
+        last_view: LastView,
+        *,
+        boot: str,
+        claim: KeyAt | None,
+        on_closed: Callable[[str], None],
+    ) -> None:
+        self._config = config
+        self._last_view = last_view
+        self._is_recalled = False
+        self._is_whole = False
+        self._is_unsaved = asyncio.Event()
+        self.engine = Engine(config.host, self._remember)
+        self.store = KnownStore(
+            store,
+            config.host,
+            boot=boot,
+            claim=claim,
+            needed_keys=self._needed_keys,
+            on_written=lambda: self._remember(()),
+            on_closed=on_closed,
+        )
+
+    def recall(self) -> bool:
+        """Restore the view from the state cache. Return True if that can substitute for the store."""
+        records = self._last_view.load()
+        self.store.known = known_from_disk(records)
+        changes = list(from_disk(records))
+        if Plane.EVPN not in self._config.reach:
+            # No plane would ever withdraw it.
+            changes = [change for change in changes if change.type is not RemotePrefix]
+        self.engine.change(changes)
+        self._is_recalled = True
+        self._is_whole = any(isinstance(change.value, Entity) for change in changes)
+        if changes:
+            log.info("last view read", records=len(changes), ports=self.engine.view.count(Port))
+        return self._is_whole
+
+    async def run(self) -> None:
+        """Retry the saves that a full disk has refused, even without further changes, until cancelled."""
+        retry = Retry(first_s=LAST_RETRY_S)
+        while await self._is_unsaved.wait():
+            self._is_unsaved.clear()
+            await retry.pause()
+            self._remember(())
+
+    def _needed_keys(self) -> list[str]:
+        """Return the keys of the view's records; without recalled intent, those of plugged ports."""
+        view = self.engine.view
+        if self._is_whole or self.engine.gate.is_open:
+            return records_of(view)
+        return [*records_of(view), *(keys.bound(view.host, each.owner) for each in view.numbers(ZONE))]
+
+    def _remember(self, changes: Iterable[Change]) -> None:
+        if self._is_recalled:
+            self._last_view.save([*to_disk(changes), *known_to_disk(self.store.known)])
+            self.engine.components.set("disk", self._last_view.problem or "ok")
+            if self._last_view.problem:
+                self._is_unsaved.set()

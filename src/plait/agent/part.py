@@ -193,9 +193,15 @@ class Parts:
                 self.punts.serve(reason, service)
             self.add(*part.subparts)
 
-    def of_type(self, kind: type[P]) -> list[P]:
-        """Return the parts of a class that were added so far, for a feature that builds on them."""
-        return [part for part in self.as_added if isinstance(part, kind)]
+    def find(self, kind: type[P]) -> P | None:
+        """Return the part of a class, for one that builds on it; None if none was added so far."""
+        return next((part for part in self.as_added if isinstance(part, kind)), None)
+
+    def get(self, kind: type[P]) -> P:
+        """Return the part of a class that must have been added. Raises LookupError."""
+        if (part := self.find(kind)) is None:
+            raise LookupError(f"no {kind.__name__} was added before: correct the order of `FEATURES`")
+        return part
 
     def overriding(self, method: Callable[..., object]) -> list[Part]:
         """Return the parts that have their own version of a method of `Part`."""

@@ -6,7 +6,7 @@ import dataclasses
 import structlog
 
 from plait.agent.api.calls import listening
-from plait.agent.machine import Machine
+from plait.agent.driver import Driver
 from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping, Datapath
 from plait.agent.part import Part
@@ -14,7 +14,6 @@ from plait.agent.report.presence import Tenure
 from plait.agent.switch import flows
 from plait.agent.switch.database import SwitchTrouble
 from plait.agent.switch.underlay import Vtep
-from plait.agent.wiring.driver import Driver
 from plait.controller.calling_switch import CallingSwitch
 from plait.controller.docker.far_docker import FarDocker
 from plait.controller.memory import SwitchMemory
@@ -24,7 +23,7 @@ from plait.controller.switchboard import Line
 from plait.features import PARTS
 from plait.model.checks import Invalid
 from plait.model.pool import AgentlessHost
-from plait.retry import Reconnect
+from plait.retry import Reconnect, Retry
 from plait.store.api import Store, StoreError
 
 log = structlog.get_logger("plait.controller")
@@ -49,15 +48,8 @@ def config_of(host: AgentlessHost) -> Config:
         raise Invalid(f"host {host.name!r}: {error}") from None
 
 
-def _far_machine(driver: Driver) -> Machine:
-    """Return a machine that is limited to what OpenFlow can do; `AgentlessHost.lacks` names the rest."""
-    if driver.config.datapath is not Datapath.NETDEV:
-        return Machine()
-    return Machine(parts=[TunnelNeighbours(driver.engine, driver.switch, driver.vtep.address)])
-
-
 class DrivenHost:
-    """Runs a `Driver` for `host`, by its `line`."""
+    """Runs a `Driver` for `host`, by its `line`. `AgentlessHost.lacks` names what OpenFlow can't do there."""
 
     def __init__(
         self, host: AgentlessHost, line: Line, tenure: Tenure, *, store: Store, options: Options
@@ -74,12 +66,13 @@ class DrivenHost:
     async def run(self) -> None:
         """Run until cancelled. A failure here ends no other host's driver."""
         structlog.contextvars.bind_contextvars(host=self._host.name)
+        retry = Retry(first_s=AFTER_FAILURE_S, last_s=AFTER_FAILURE_S)
         while True:
             try:
                 await self._drive()
             except Exception:
                 log.exception("driver failed, traffic goes on, beginning anew", in_s=AFTER_FAILURE_S)
-                await asyncio.sleep(AFTER_FAILURE_S)
+                await retry.pause()
 
     async def _drive(self) -> None:
         """Return when the driver has to be restarted."""
@@ -98,8 +91,7 @@ class DrivenHost:
             access=self._access,
             last_view=memory,
             boot="",
-            machine=_far_machine,
-            extensions=[*PARTS, self._frontends],
+            extensions=[self._neighbours, *PARTS, self._frontends],
             tenure=self._tenure,
         )
         driver.engine.components.set(flows.COMPONENT, "not compared yet")
@@ -107,6 +99,10 @@ class DrivenHost:
             saving = tasks.create_task(memory.run())
             await driver.run()
             saving.cancel()
+
+    def _neighbours(self, driver: Driver) -> list[Part]:
+        is_userspace = driver.config.datapath is Datapath.NETDEV
+        return [TunnelNeighbours(driver.engine, driver.switch, driver.vtep.address)] if is_userspace else []
 
     def _frontends(self, driver: Driver) -> list[Part]:
         return [FarDocker(driver.site, self._line)] if self._host.docker else []

@@ -13,7 +13,7 @@ from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.underlay import REFRESH_S
 from plait.flows.actions import tunnel_to
 from plait.model.entities import LiveHost
-from plait.model.view.records import Key, Tunnels
+from plait.model.view.records import Tunnels
 from plait.net.openflow import OpenFlowConnection
 from plait.wire.openflow.actions import output
 
@@ -30,8 +30,7 @@ class TunnelNeighbours(Part):
         self._switch = switch
         self._address = address
         self._greeted: set[str] = set()
-        self._wake = asyncio.Event()
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        self._wake = engine.wakes_on("host", "tunnels")
 
     async def prepare(self, connection: OpenFlowConnection) -> None:
         """Send all frames again, because the switch may have restarted."""
@@ -47,15 +46,10 @@ class TunnelNeighbours(Part):
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(REFRESH_S):
-                    while True:
-                        await self._wake.wait()
+                    while await self._wake.wait():
                         self._wake.clear()
                         await self._greet()
             self._greeted.clear()
-            self._wake.set()
-
-    def _on_dirty(self, dirty: set[Key]) -> None:
-        if any(key.kind in ("host", "tunnels") for key in dirty):
             self._wake.set()
 
     async def _greet(self) -> None:

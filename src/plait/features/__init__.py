@@ -13,8 +13,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NewType, TypeVar, cast
 
 if TYPE_CHECKING:
+    from plait.agent.driver import Extension
     from plait.agent.options.option import FeatureOptions
-    from plait.agent.wiring.driver import Extension
     from plait.api.resource import ApiExtension
     from plait.apps import PortTap
     from plait.diagnose.extension import Diagnosis, ObjectOverview

@@ -9,12 +9,11 @@ from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running, until
 from tests.unit.reach.test_losses import host
 
+from plait.agent.driver import Driver
 from plait.agent.last_view_journal import DiskView
-from plait.agent.machine import Machine
 from plait.agent.options.config import Config
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
-from plait.agent.wiring.driver import Driver
 from plait.model import codec
 from plait.model.entities import LiveHost
 from plait.store import keys
@@ -38,7 +37,6 @@ class Cluster:
             access=LocalSwitch(f"unix:{folder}/db.sock", f"unix:{folder}/bridge.sock"),
             last_view=self.disk,
             boot="",
-            machine=lambda driver: Machine(),
         )
         self.host_changes: list[int] = []
         """For each change of the view that concerned hosts, their number."""

@@ -9,14 +9,13 @@ from tests.unit.agent.scene import running
 
 from plait.agent.agent import Agent
 from plait.agent.api.calls import Handler
+from plait.agent.driver import Driver
 from plait.agent.last_view_journal import DiskView
-from plait.agent.machine import Machine
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts
 from plait.agent.punts.punted import Service
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
-from plait.agent.wiring.driver import Driver
 from plait.features import PARTS
 from plait.flows.punt import Punt
 from plait.store.memory import MemoryStore
@@ -66,7 +65,6 @@ async def test_the_part_of_an_extension_runs_answers_and_is_notified(tmp_path: P
             access=LocalSwitch(f"unix:{tmp_path}/db.sock", f"unix:{tmp_path}/bridge.sock"),
             last_view=disk,
             boot="",
-            machine=lambda driver: Machine(),
             extensions=[lambda driver: [added]],
         )
         async with asyncio.timeout(30), running(driver.run()):

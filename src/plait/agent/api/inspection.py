@@ -2,17 +2,13 @@
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.api.drops import dropped
-from plait.agent.engine import PORTION, Engine
-from plait.agent.machine import Machine
+from plait.agent.engine import PORTION
 from plait.agent.part import Part
-from plait.agent.punts.dispatch import Punts
-from plait.agent.report.ports import Reporting
 from plait.agent.switch.flows import FlowProgramming, actual
-from plait.agent.switch.link import SwitchLink
 from plait.apps.catalogue import APP_NAMES, RULES
 from plait.compile import Compiler, EntryKey, FlowEntry, app_of, compile_all, cookies_of
 from plait.flows.connection import FIRST, state_text
@@ -27,6 +23,9 @@ from plait.net.openflow import OpenFlowConnection
 from plait.net.stream import Unreachable
 from plait.wire.openflow.text import instructions_text, match_text
 
+if TYPE_CHECKING:
+    from plait.agent.driver import Driver
+
 _PATIENT_ATTEMPTS = 3
 _TRACKERS_MAX = 8
 """The maximum number of conntrack lookups in a trace, which is more than the pipeline has."""
@@ -37,24 +36,10 @@ JsonObject = dict[str, Any]
 class Inspection(Part):
     """The calls of the agent's socket. None of them changes anything, and features add to their answers."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        switch: SwitchLink,
-        *,
-        programming: FlowProgramming,
-        punts: Punts,
-        reporting: Reporting,
-        bridge: str,
-        machine: Machine,
-    ) -> None:
-        self._engine = engine
-        self._programming = programming
-        self._reporting = reporting
-        self._switch = switch
-        self._punts = punts
-        self._bridge = bridge
-        self._machine = machine
+    def __init__(self, driver: "Driver") -> None:
+        self._driver = driver
+        self._engine = driver.engine
+        self._switch = driver.switch
 
     def handlers(self) -> Mapping[str, Handler]:
         return {
@@ -80,7 +65,7 @@ class Inspection(Part):
             "host": view.host,
             "components": dict(self._engine.components.states),
             "awaited": sorted(self._engine.gate.awaited),
-            "ports": self._reporting.statuses.counts(),
+            "ports": self._driver.reporting.statuses.counts(),
             "networks": view.count(Network),
             "hosts": view.count(LiveHost),
             "endpoints": view.count(Endpoint),
@@ -91,9 +76,9 @@ class Inspection(Part):
             "pending": switch.pending + self._engine.behind + self._switch.is_cache_stale,
             "refused": len(switch.refusals),
             "sent": self._switch.sent,
-            "repaired": self._programming.repaired,
-            "packets_answered": self._punts.answered,
-            "packets_refused": self._punts.refused,
+            "repaired": self._driver.parts.get(FlowProgramming).repaired,
+            "packets_answered": self._driver.parts.punts.answered,
+            "packets_refused": self._driver.parts.punts.refused,
             "fast_path": {"state": "off"},
             "conflicts": [
                 {"flow": _named(key), "owners": [owner.id for owner in owners]}
@@ -245,7 +230,7 @@ class Inspection(Part):
 
         `state`: the result of every connection tracking lookup (default "trk,new").
         """
-        flow, rundir = request.get("flow"), self._machine.rundir
+        flow, rundir = request.get("flow"), self._driver.rundir
         if rundir is None:
             raise NotNow("the switch traces only on its own host: run 'ovs-appctl ofproto/trace' there")
         if not isinstance(flow, str):
@@ -257,7 +242,7 @@ class Inspection(Part):
             flow = f"in_port={attachment.ofport},{flow}"
         try:
             states = ("--ct-next", str(request.get("state", state_text(FIRST)))) * _TRACKERS_MAX
-            return {"text": await appctl(rundir, "ofproto/trace", self._bridge, flow, *states)}
+            return {"text": await appctl(rundir, "ofproto/trace", self._driver.config.bridge, flow, *states)}
         except (AppctlError, Unreachable) as error:
             raise NotNow(str(error)) from None
 

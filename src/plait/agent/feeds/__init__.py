@@ -2,7 +2,6 @@
 
 intent.py       prefixes followed in the store (prefixes.py), one for each source (sources.py)
 reach.py        where endpoints of this host's networks live
-evpn.py         prefixes that routers learn by EVPN
 known_store.py  the store, as long as it is the one that the last view came from
 late_writes.py  the fence against commits that got no answer
 """

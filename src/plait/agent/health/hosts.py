@@ -9,15 +9,22 @@ reaches the store.
 
 import asyncio
 from collections.abc import Callable, Set
+from functools import partial
 from math import ceil
+from typing import TYPE_CHECKING
 
 import structlog
 
 from plait.agent.health.echoes import REST_S, ROUND_S, Echoes
-from plait.agent.part import Part
+from plait.agent.health.unattended import UnattendedHosts
+from plait.agent.part import Part, Task
 from plait.model.entities import LiveHost
-from plait.model.losses import Losses
+from plait.model.losses import PROBES_HOSTS, Losses
 from plait.protocols.host_probes import Silences, next_on_ring
+from plait.reach.hosts import SharedHosts, living_hosts
+
+if TYPE_CHECKING:
+    from plait.agent.driver import Driver
 
 log = structlog.get_logger("plait.hosts")
 
@@ -25,16 +32,63 @@ Testify = Callable[[tuple[str, ...], tuple[str, ...]], None]
 """Gets `misses` and `denies` for this host's record."""
 
 
+class FollowedHosts(Part):
+    """The other hosts, followed by their leases and by echoes. `living` begins with those of the last view.
+
+    A controller may not probe, because it would pay for each of its hosts.
+
+    the store --> living_hosts --> UnattendedHosts --> SharedHosts --> reach planes, the view
+                      |                  |
+                      +--> HostProbes ---+--> Echoes --> the switch
+    """
+
+    def __init__(self, driver: "Driver", *, may_probe: bool) -> None:
+        config, store, view, reaches = driver.config, driver.store, driver.engine.view, driver.vtep.reaches
+        refusals, testify = driver.engine.faults.refusals("hosts"), driver.presence.testify
+        echoes = Echoes(view, driver.switch)
+        self.living = SharedHosts(
+            partial(
+                living_hosts,
+                store,
+                grace_s=config.reach_grace_s,
+                assumed_alive=tuple(view.all(LiveHost)),
+                refusals=refusals,
+                on_losses=self._note_losses,
+            )
+        )
+        self.subparts = Task(self.living.run), echoes
+        self._losses = Losses()
+        self._probes: HostProbes | None = None
+        if not may_probe or not config.host_silence_s:
+            return
+        self._probes = HostProbes(echoes, silence_s=config.host_silence_s, reaches=reaches, testify=testify)
+        unattended = UnattendedHosts(
+            store,
+            echoes,
+            silence_s=config.host_silence_s,
+            ttl_s=config.unattended_ttl_s,
+            is_candidate=lambda host: host.name not in self._losses.records and reaches(host),
+            publish=self.living.publish,
+        )
+        self.living.on_event = unattended.take
+        self.subparts += self._probes, unattended
+        self.abilities = (PROBES_HOSTS,)
+
+    def leased(self) -> list[LiveHost]:
+        """Return the hosts that have a record in the store, and are not unreachable."""
+        return [each for name, each in self._losses.records.items() if not self._losses.lost_by(name)]
+
+    def _note_losses(self, losses: Losses, touched: Set[str]) -> None:
+        self._losses = losses
+        if self._probes is not None:
+            self._probes.note_losses(losses, touched)
+
+
 class HostProbes(Part):
     """Probes other hosts and reports unreachable ones. `reaches` returns whether a host may get tunnels."""
 
     def __init__(
-        self,
-        echoes: Echoes,
-        *,
-        silence_s: float,
-        reaches: Callable[[LiveHost], bool],
-        testify: Testify,
+        self, echoes: Echoes, *, silence_s: float, reaches: Callable[[LiveHost], bool], testify: Testify
     ) -> None:
         self._echoes = echoes
         self._reaches = reaches

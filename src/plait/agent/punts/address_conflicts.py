@@ -38,7 +38,7 @@ from plait.model.view.readers import Readers
 from plait.model.view.records import Attachment, Change, Key, Withheld
 from plait.protocols.address_probes import AddressProbes
 from plait.protocols.neighbours import Where
-from plait.tasks import wait_at_most
+from plait.tasks import wait_until
 from plait.wire.openflow.actions import output
 from plait.wire.resolution import decode_sender, encode_probe
 
@@ -95,8 +95,7 @@ class AddressConflicts(Part):
             await self._probe()
             if not self._is_checked.is_set() and not any(self._probes.undecided()):
                 self._is_checked.set()
-            due = self._probes.next_deadline()
-            await wait_at_most(self._wake, None if due is None else max(0.0, due - monotonic()))
+            await wait_until(self._wake, self._probes.next_deadline())
 
     async def _probe(self) -> None:
         """Send the probes that are due, and release the addresses whose probes got no answer."""

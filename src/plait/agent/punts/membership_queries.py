@@ -19,7 +19,7 @@ from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, KeyKind, Restraint, Subscription
 from plait.protocols.identity import link_local
 from plait.protocols.querier import ROUND_S, Querier
-from plait.tasks import wait_at_most
+from plait.tasks import wait_until
 from plait.wire.membership import decode_reports, igmp_query, mld_query
 from plait.wire.openflow.actions import output
 
@@ -51,8 +51,7 @@ class MembershipQueries(Part):
             self._wake.clear()
             await self._round()
             await asyncio.sleep(ROUND_S)
-            due_s = self._querier.next_deadline()
-            await wait_at_most(self._wake, None if due_s is None else due_s - monotonic())
+            await wait_until(self._wake, self._querier.next_deadline())
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if not self._is_stale and any(key.kind in _RELEVANT_KINDS for key in dirty):

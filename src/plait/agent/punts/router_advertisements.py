@@ -20,6 +20,7 @@ from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key, ResolvedEndpoint
 from plait.protocols.router_advertisements import Schedule, advertisements_of, withdrawals
 from plait.protocols.subnets import with_resolvers
+from plait.tasks import wait_until
 from plait.wire.openflow.actions import output
 from plait.wire.router_advertisement import Advertisement, decode_solicitation, encode_advertisement
 
@@ -70,16 +71,10 @@ class RouterAdvertisements(Part):
                 await self._advertise(network, monotonic())
                 await asyncio.sleep(0)
             if not self._solicitors and not self._touched:
-                await self._sleep()
+                await wait_until(
+                    self._wake, min((each.due for each in self._schedules.values()), default=None)
+                )
             self._wake.clear()
-
-    async def _sleep(self) -> None:
-        due = min((schedule.due for schedule in self._schedules.values()), default=None)
-        try:
-            async with asyncio.timeout(None if due is None else max(0.0, due - monotonic())):
-                await self._wake.wait()
-        except TimeoutError:
-            return
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         for key in dirty:

@@ -31,6 +31,7 @@ from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.readers import Readers
 from plait.model.view.records import Attachment, Key, Uplinks
+from plait.tasks import wait_at_most
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.openflow.actions import output
 
@@ -92,15 +93,9 @@ class UplinkAnnouncements(Part):
             await self._announce_new()
             await self._send_due()
             if not self._dirty:
-                await self._sleep()
-
-    async def _sleep(self) -> None:
-        due = self._due[0][0] if self._due else None
-        try:
-            async with asyncio.timeout(None if due is None else max(0.0, due - self._clock())):
-                await self._wake.wait()
-        except TimeoutError:
-            return
+                await wait_at_most(
+                    self._wake, max(0.0, self._due[0][0] - self._clock()) if self._due else None
+                )
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if not self._engine.gate.is_open:

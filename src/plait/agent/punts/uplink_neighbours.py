@@ -35,7 +35,7 @@ from plait.model.external import Exit
 from plait.model.view.records import Change, Key, Neighbour, Uplinks, Withheld
 from plait.net.openflow import SwitchRefused, SwitchUnavailable
 from plait.protocols.neighbours import Ask, Forgotten, Learned, Neighbours, Pass, Unreachable, Where
-from plait.tasks import wait_at_most
+from plait.tasks import wait_until
 from plait.wire.errors import MalformedMessage
 from plait.wire.icmp import IcmpError, icmp_error, offender
 from plait.wire.internet import ETH_IPV4, ETH_IPV6, ETHERNET_HEADER_BYTES
@@ -101,12 +101,8 @@ class UplinkNeighbours(Part):
                 self._neighbours.confirm(await self._used(), now)
             self._neighbours.tick(now)
             await self._carry_out()
-            await self._sleep()
+            await wait_until(self._wake, self._neighbours.next_deadline())
             self._wake.clear()
-
-    async def _sleep(self) -> None:
-        due = self._neighbours.next_deadline()
-        await wait_at_most(self._wake, None if due is None else max(0.0, due - monotonic()))
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if any(key.kind == "network" for key in dirty):

@@ -14,7 +14,6 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
-from plait.model.view.records import Key
 from plait.model.view.view import View
 from plait.net.netlink import route_mtu_bytes
 from plait.tasks import wait_at_most
@@ -30,12 +29,7 @@ class SmallMtus(Part):
     def __init__(self, engine: Engine, *, checks_routes: bool) -> None:
         self._engine = engine
         self._checks_routes = checks_routes
-        self._wake = asyncio.Event()
-        engine.on_dirty(self._on_dirty, endpoints=False)
-
-    def _on_dirty(self, dirty: set[Key]) -> None:
-        if any(key.kind in ("room", "network", "plugged in") for key in dirty):
-            self._wake.set()
+        self._wake = engine.wakes_on("room", "network", "plugged in")
 
     async def run(self) -> None:
         """Run for ever."""

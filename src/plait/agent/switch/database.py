@@ -15,11 +15,11 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.faults import Faults
-from plait.agent.machine import Machine
 from plait.agent.options.config import Config
 from plait.agent.options.switch import Datapath
 from plait.agent.part import Part, Parts
 from plait.agent.switch.access import SwitchAccess
+from plait.agent.switch.host_services import HostServicesPlace
 from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.peers import Peers
 from plait.agent.switch.tunnel_ports import TunnelPorts
@@ -76,7 +76,6 @@ class SwitchDatabase(Part):
         access: SwitchAccess,
         *,
         config: Config,
-        machine: Machine,
         address: str,
         tunnels: TunnelPorts,
         on_bridge: Callable[[Underlay, BridgeInfo], None],
@@ -91,7 +90,6 @@ class SwitchDatabase(Part):
         self._tunnels = tunnels
         self._peers = Peers(engine, interval_ms=config.bfd_interval_ms)
         self.subparts = tunnels, self._peers, Vlans(engine, {each.physical: each.bridge for each in uplinks})
-        self._services = machine.services
         self._has_names = config.dns
         self._configured_io = config.port_io
         self._io = PortIo.PACKET
@@ -173,7 +171,8 @@ class SwitchDatabase(Part):
                 log.warning("switch unavailable, traffic goes on, trying again", reason=reason)
 
     async def _serve(self, vswitch: Vswitch, reconnect: Reconnect) -> None:
-        services = None if self._services is None else await self._services.ensure()
+        place = self._parts.find(HostServicesPlace)
+        services = None if place is None else await place.ensure()
         bridge = await vswitch.ensure_bridge(dataclasses.replace(self._config, services=services))
         self._unsealed |= set() if services is None else {services}
         self._is_userspace = bridge.datapath_type == USERSPACE
@@ -193,14 +192,14 @@ class SwitchDatabase(Part):
             self._receive(vswitch),
             self._carry_out(vswitch),
             self._retry_flushes(),
-            self._connect_services(vswitch),
+            self._connect_services(vswitch, place),
             *(part.carry_out(vswitch, is_userspace=self._is_userspace) for part in keepers),
         )
 
-    async def _connect_services(self, vswitch: Vswitch) -> None:
+    async def _connect_services(self, vswitch: Vswitch, place: HostServicesPlace | None) -> None:
         """Retry until the services' device is created, if that failed at first."""
-        if self._services is not None:
-            device = await self._services.device()
+        if place is not None:
+            device = await place.device()
             self._unsealed.add(device)
             self._wake.set()
             vswitch.lead_to_services(device)

@@ -22,14 +22,14 @@ from plait.net import namespaces, netlink
 from plait.net.host_services import Place, ensure
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.threads import to_its_end
-from plait.retry import Reconnect
+from plait.retry import Reconnect, Retry
 
 log = structlog.get_logger("plait.services")
 
 T = TypeVar("T")
 
 RETRY_S = 3.0
-"""The delay between attempts to create the missing parts."""
+"""The longest pause between attempts to create the missing parts."""
 
 
 class HostServicesPlace(Part):
@@ -93,7 +93,7 @@ class HostServicesPlace(Part):
             await self._arrive()
             while True:
                 with suppress(OSError):
-                    await self._watch(reconnect)
+                    await self._watch()
                 await reconnect.pause()
                 if await self.ensure() is not None:
                     reconnect.connected()
@@ -102,14 +102,13 @@ class HostServicesPlace(Part):
 
     async def _arrive(self) -> None:
         """Retry until the namespace exists, because a missing permission or tool may be added later."""
+        retry = Retry(first_s=RETRY_S, last_s=RETRY_S, wake=self._is_there)
+        await retry.pause()
         while not self._is_there.is_set():
-            with suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_S):
-                    await self._is_there.wait()
-                    return
             await self.ensure()
+            await retry.pause()
 
-    async def _watch(self, reconnect: Reconnect) -> None:
+    async def _watch(self) -> None:
         """Return when the namespace was replaced or is misconfigured."""
         loop = asyncio.get_running_loop()
         with await self.inside(netlink.subscribe) as changes:

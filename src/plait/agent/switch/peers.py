@@ -8,7 +8,6 @@ No state is kept: a host is used while its session is up. A switch without its f
 (`apps/peers.py`).
 """
 
-import asyncio
 from collections.abc import Collection, Mapping
 
 import structlog
@@ -17,15 +16,11 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.model.entities import LiveHost
 from plait.model.routers import Router
-from plait.model.view.records import Change, Key, KeyKind, PeerPorts, PeerStates
+from plait.model.view.records import Change, PeerPorts, PeerStates
 from plait.model.view.router_peers import gateway_hosts, peers
 from plait.net.vswitch import PeerPort, Vswitch
 
 log = structlog.get_logger("plait.peers")
-
-_RELEVANT_KINDS: frozenset[KeyKind] = frozenset(
-    {"router", "interface", "host", "endpoints", "ports of network"}
-)
 
 
 class Peers(Part):
@@ -35,8 +30,7 @@ class Peers(Part):
         self._engine = engine
         self._interval_ms = interval_ms
         self._states = PeerStates()
-        self._wake = asyncio.Event()
-        engine.on_dirty(self._on_dirty)
+        self._wake = engine.wakes_on("router", "interface", "host", "endpoints", "ports of network")
 
     def update(
         self, ofports: Mapping[str, tuple[int, int]], up: Collection[str], leads_out: bool
@@ -57,10 +51,6 @@ class Peers(Part):
             await self._wake.wait()
             self._wake.clear()
             await vswitch.watch(self._wanted())
-
-    def _on_dirty(self, dirty: set[Key]) -> None:
-        if any(key.kind in _RELEVANT_KINDS for key in dirty):
-            self._wake.set()
 
     def _wanted(self) -> list[PeerPort]:
         view = self._engine.view

@@ -50,6 +50,11 @@ class Vtep:
         """The addresses that tunnels leave from, each with its next hop if that is the same for all."""
         return {self.outside: None}
 
+    @property
+    def has_two_underlays(self) -> bool:
+        """Whether tunnels and gossip may also use another address of this host."""
+        return len(self.next_hops) > 1
+
     def reaches(self, host: LiveHost) -> bool:
         """Return whether tunnels may be sent to another host."""
         return not host.encryption

@@ -5,18 +5,16 @@
 Rule 1: until the view is complete no uplink is removed: a network that is not known yet may need it.
 """
 
-import asyncio
 from collections.abc import Iterator, Mapping
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.model.entities import Network
 from plait.model.segments import place_of
-from plait.model.view.records import Key, KeyKind
+from plait.model.view.records import KeyKind
 from plait.net.vswitch import UplinkPort, Vswitch
 
 _USES: tuple[KeyKind, ...] = ("ports of network", "gateways to", "publications")
-_RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"network", *_USES})
 
 
 class Vlans(Part):
@@ -25,8 +23,7 @@ class Vlans(Part):
     def __init__(self, engine: Engine, bridges: Mapping[str, str]) -> None:
         self._engine = engine
         self._bridges = bridges
-        self._wake = asyncio.Event()
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        self._wake = engine.wakes_on(*(("network", *_USES) if bridges else ()))
 
     async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep exactly the needed uplinks, as long as the database is connected."""
@@ -35,10 +32,6 @@ class Vlans(Part):
             self._wake.clear()
             vswitch.lead_into(sorted(self._needed(), key=lambda uplink: uplink.segment))
             await self._wake.wait()
-
-    def _on_dirty(self, dirty: set[Key]) -> None:
-        if self._bridges and any(key.kind in _RELEVANT_KINDS for key in dirty):
-            self._wake.set()
 
     def _needed(self) -> Iterator[UplinkPort]:
         view = self._engine.view

@@ -21,7 +21,7 @@ from plait.operations.operation import examples
 from plait.operations.results import Headline
 
 if TYPE_CHECKING:
-    from plait.agent.wiring.driver import Extension
+    from plait.agent.driver import Extension
 
 OPTIONS = declared(Config)
 ADDRESS_WITHIN_S = 60.0

@@ -13,9 +13,9 @@ from collections.abc import Iterator, Set
 from functools import partial
 from typing import Any, NamedTuple
 
+from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Part, SwitchOnly
-from plait.agent.wiring.driver import Driver
 from plait.features.chains.model import CHAINS, STEPS_OF_PORT, Member, Step
 from plait.features.chains.probes import MemberProbes
 from plait.features.chains.view import CHAIN_KEY, STEP_KEY, chains_of, members_may_differ

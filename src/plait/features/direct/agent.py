@@ -8,17 +8,16 @@ because a switch that has aged it out would flood endpoints' packets to all its 
 The ranges have a MAC of their own, because frames to the host's MAC reach its kernel.
 """
 
-import asyncio
 from collections.abc import Iterator, Mapping
 
 import structlog
 from msgspec.structs import replace
 
+from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.punted import Punted, Service
 from plait.agent.punts.router_advertisements import Send
-from plait.agent.wiring.driver import Driver
 from plait.features.direct.connections import NumberedConnections
 from plait.features.direct.flows import Here, here_of
 from plait.flows.punt import Punt
@@ -26,7 +25,7 @@ from plait.model.entities import LiveHost
 from plait.model.segments import DirectLink
 from plait.model.view.direct import conflicts
 from plait.model.view.lens import Lens
-from plait.model.view.records import Change, DirectHere, Key, KeyKind
+from plait.model.view.records import Change, DirectHere
 from plait.tasks import wait_at_most
 from plait.wire.openflow.actions import output
 from plait.wire.resolution import Sender, decode_answer, encode_question
@@ -36,8 +35,6 @@ log = structlog.get_logger("plait.direct")
 REFRESH_S = 30.0
 """Switches forget a MAC after 300 s (IEEE 802.1D); a gateway with another MAC is found after this time."""
 RETRY_S = 1.0
-
-_RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"direct here", "direct link", "uplinks"})
 
 
 def parts(driver: Driver) -> Iterator[Part]:
@@ -57,12 +54,11 @@ class LinkPresence(Part):
         self._engine = engine
         self._link = link
         self._send = send
-        self._wake = asyncio.Event()
+        self._wake = engine.wakes_on("direct here", "direct link", "uplinks")
         known = engine.view.get(DirectHere, "")
         if link != (known and known.link):
             engine.change([Change(DirectHere, "", None if link is None else DirectHere(link))])
         if link is not None:
-            engine.on_dirty(self._on_dirty)
             self._engine.components.set("direct", "waiting for the view")
 
     def punts(self) -> Mapping[Punt, Service]:
@@ -100,10 +96,6 @@ class LinkPresence(Part):
             problem = self._problem(self._link, here)
             self._engine.components.set("direct", problem or "ok")
             await wait_at_most(self._wake, RETRY_S if problem else REFRESH_S)
-
-    def _on_dirty(self, dirty: set[Key]) -> None:
-        if any(key.kind in _RELEVANT_KINDS for key in dirty):
-            self._wake.set()
 
     async def _announce(self, here: Here) -> None:
         """Resolve the gateway. A request for the host's own address announces it (RFC 5227, section 3)."""

@@ -32,7 +32,7 @@ from plait.model.direct import MESSAGE_PORT, ConnectionEnds, DirectConnection
 from plait.model.entities import LiveHost, Network
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, ResolvedEndpoint
-from plait.tasks import wait_at_most
+from plait.tasks import wait_until
 from plait.wire.conversation import decode_conversation
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.errors import MalformedMessage
@@ -142,8 +142,7 @@ class NumberedConnections(Part):
 
     async def _serve(self) -> None:
         while True:
-            due = self._connections.next_deadline()
-            await wait_at_most(self._wake, None if due is None else max(0.0, due - monotonic()))
+            await wait_until(self._wake, self._connections.next_deadline())
             self._wake.clear()
             self._connections.tick(monotonic())
             outputs = self._connections.take_output()

@@ -4,9 +4,10 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
+from plait.agent.driver import Driver
 from plait.agent.options.config import Config
 from plait.agent.part import Addition, Part
-from plait.agent.wiring.driver import Driver
+from plait.agent.switch.host_services import HostServicesPlace
 from plait.features.dns.feed import NameLookups
 from plait.features.dns.in_process import InProcessResolver
 from plait.features.dns.launcher import socket_of
@@ -26,12 +27,11 @@ class Dns(Part):
     """The host's resolver, if the options want one, and its counters."""
 
     def __init__(self, driver: Driver) -> None:
-        engine, config, services = driver.engine, driver.config, driver.machine.services
-        (inquiries,) = driver.parts.of_type(Inquiries)
-        ask = NameLookups(engine, inquiries).answer
+        engine, config, services = driver.engine, driver.config, driver.parts.find(HostServicesPlace)
+        ask = NameLookups(engine, driver.parts.get(Inquiries)).answer
         self._socket = socket_of(config)
         self._resolver: ResolverSupervisor | InProcessResolver | None = None
-        if driver.machine.rundir is None:
+        if driver.rundir is None:
             self._resolver = InProcessResolver(engine, driver.switch, settings_of(config), ask)
         elif services is not None and config.dns:
             self._resolver = ResolverSupervisor(

@@ -38,7 +38,7 @@ from plait.features.dns.resolver.protocol import (
 from plait.features.dns.resolver.resolver import Settings
 from plait.net import namespaces
 from plait.retry import Retry
-from plait.tasks import until_one_ends, wait_at_most
+from plait.tasks import until_one_ends, wait_until
 from plait.wire.errors import MalformedMessage
 
 log = structlog.get_logger("plait.names")
@@ -157,7 +157,7 @@ class ResolverSupervisor(Part):
             await self._engine.switch_idle()
             self._wake.clear()
             await self._send_stale(writer)
-            await wait_at_most(self._wake, max(0.0, next_check - monotonic()))
+            await wait_until(self._wake, next_check)
             if monotonic() < next_check:
                 continue
             next_check = monotonic() + _CHECK_EVERY_S

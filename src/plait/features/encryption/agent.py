@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from plait.agent.driver import Driver
 from plait.agent.part import Part
-from plait.agent.wiring.driver import Driver
 from plait.features.encryption.membership import MeshVtep
 from plait.features.encryption.mesh import Mesh
 from plait.features.encryption.migration import Migration

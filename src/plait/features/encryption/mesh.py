@@ -25,9 +25,9 @@ from typing import TypeVar
 import structlog
 from msgspec.structs import replace
 
+from plait.agent.driver import Driver
 from plait.agent.part import Part
 from plait.agent.switch.database import SwitchTrouble
-from plait.agent.wiring.driver import Driver
 from plait.features.encryption.contacts import Contacts, Relays
 from plait.features.encryption.detours import Detours, Installed
 from plait.features.encryption.membership import (

@@ -13,8 +13,8 @@ import asyncio
 
 import structlog
 
+from plait.agent.driver import Driver
 from plait.agent.part import Part
-from plait.agent.wiring.driver import Driver
 from plait.features.encryption.membership import MeshVtep, Stage
 from plait.features.encryption.mesh import Mesh
 from plait.features.encryption.questions import TUNNELS

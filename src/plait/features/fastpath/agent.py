@@ -19,10 +19,10 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.api.calls import Handler
+from plait.agent.driver import Driver
 from plait.agent.options.switch import FastPathMode
 from plait.agent.part import Addition, Part, Turn
 from plait.agent.switch.packet_sockets import SwitchSockets
-from plait.agent.wiring.driver import Driver
 from plait.features.fastpath.links import FastPathLinks
 from plait.features.fastpath.openings import Openings
 from plait.features.fastpath.packet_sizes import PacketSizes
@@ -44,7 +44,7 @@ GRACE_MS = 10.0
 
 def parts(driver: Driver) -> Iterator[Part]:
     """Yield the fast path, if the switch is on this machine."""
-    for sockets in driver.parts.of_type(SwitchSockets):
+    if (sockets := driver.parts.find(SwitchSockets)) is not None:
         yield FastPath(driver, sockets)
 
 

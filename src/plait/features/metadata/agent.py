@@ -15,9 +15,10 @@ from typing import Protocol, TypeVar
 
 import structlog
 
+from plait.agent.driver import Driver
 from plait.agent.faults import Faults
 from plait.agent.part import Part
-from plait.agent.wiring.driver import Driver
+from plait.agent.switch.host_services import HostServicesPlace
 from plait.features.metadata.documents import find
 from plait.features.metadata.flows import HTTP_PORT
 from plait.features.metadata.guests import Guests
@@ -117,7 +118,11 @@ class MetadataServer(Part):
 
 def parts(driver: Driver) -> Iterator[Part]:
     """Yield the server, if the host has a namespace for its own services."""
-    engine, options, place = driver.engine, driver.config.of(MetadataOptions), driver.machine.services
+    engine, options, place = (
+        driver.engine,
+        driver.config.of(MetadataOptions),
+        driver.parts.find(HostServicesPlace),
+    )
     if place is None:
         return
     engine.change([Change(MetadataAddresses, "", MetadataAddresses(options.metadata_addresses))])

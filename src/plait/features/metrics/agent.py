@@ -11,8 +11,8 @@ import os
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from functools import partial
 
+from plait.agent.driver import Driver
 from plait.agent.part import Part
-from plait.agent.wiring.driver import Driver
 from plait.features.metrics.cluster import cluster_samples
 from plait.features.metrics.exposition import CONTENT_TYPE, Sample, text
 from plait.features.metrics.host import HostMetrics

@@ -8,9 +8,9 @@ from typing import Any
 
 from plait import __version__
 from plait.agent.api.calls import Handler
+from plait.agent.driver import Driver
 from plait.agent.part import Part
 from plait.agent.switch.conntrack import conntrack_room
-from plait.agent.wiring.driver import Driver
 from plait.features.metrics import catalogue
 from plait.features.metrics.exposition import Sample, histogram_samples, text
 from plait.features.metrics.switch import SwitchCounters
@@ -45,8 +45,8 @@ class HostMetrics(Part):
         self._durations = driver.store.durations
         self._switch = driver.switch
         self._gossip = driver.planes.inspect.get("gossip")
-        self._rundir = driver.machine.rundir
-        self._frame_limits = [each.limits for each in driver.parts.of_type(Guards)]
+        self._rundir = driver.rundir
+        self._guards = driver.parts.find(Guards)
         self._counters = SwitchCounters(driver.engine)
         self._alone = asyncio.Lock()
 
@@ -72,8 +72,8 @@ class HostMetrics(Part):
             ),
             *(catalogue.HOSTS_UNHEARD(len(hosts), by) for by, hosts in (await self._unheard()).items()),
         ]
-        for limits in self._frame_limits:
-            samples += (catalogue.DROPPED(count, reason) for reason, count in limits.dropped_of_all().items())
+        floods = {} if self._guards is None else self._guards.limits.dropped_of_all()
+        samples += (catalogue.DROPPED(count, reason) for reason, count in floods.items())
         for request, histogram in self._durations.items():
             samples += histogram_samples(histogram, catalogue.STORE_REQUESTS, request)
         with suppress(TimeoutError, SwitchUnavailable, SwitchRefused):

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from plait.agent.driver import Driver
 from plait.agent.part import Part, SwitchOnly
-from plait.agent.wiring.driver import Driver
 from plait.features.mirrors.model import MIRRORS
 from plait.features.mirrors.view import MIRROR, is_tapped
 

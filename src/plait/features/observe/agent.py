@@ -15,10 +15,10 @@ from contextlib import aclosing, suppress
 
 import structlog
 
+from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.switch.link import SwitchLink
-from plait.agent.wiring.driver import Driver
 from plait.apps.observing import counter
 from plait.features.observe.packets import Endpoints, Tapped, frame_of
 from plait.features.observe.watch import Watch

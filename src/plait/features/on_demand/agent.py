@@ -6,6 +6,7 @@ from ipaddress import IPv4Address, IPv6Address
 from typing import Any
 
 from plait.agent.api.calls import Handler
+from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.reach import ReachFeed
@@ -13,7 +14,6 @@ from plait.agent.options.cluster import ClusterOptions
 from plait.agent.part import Part
 from plait.agent.punts.learning import Learning
 from plait.agent.switch.link import SwitchLink
-from plait.agent.wiring.driver import Driver
 from plait.apps.catalogue import ASKED_SERVICES, OPEN_QUESTIONS, SERVICES
 from plait.compile import cookie, cookies_of
 from plait.features.on_demand.hints import Hints
@@ -42,8 +42,7 @@ def parts(driver: Driver) -> Iterator[Part]:
     lookup = OnDemandLookup(driver.engine, driver.store, driver.reach, driver.config, driver.switch)
     driver.intent.unwatched = lookup.networks.wanted
     driver.parts.punts.on_paused = lookup.packets.hold
-    for learning in driver.parts.of_type(Learning):
-        learning.ask_first = lookup.inquiries.ask_first
+    driver.parts.get(Learning).ask_first = lookup.inquiries.ask_first
     yield lookup
 
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from plait.agent.driver import Driver
 from plait.agent.part import Part
-from plait.agent.wiring.driver import Driver
 from plait.features.dns.supervisor import ResolverSupervisor
 from plait.features.fastpath.agent import FastPath
 from plait.features.port_limits.connections import ConnectionLimits
@@ -17,8 +17,8 @@ def parts(driver: Driver) -> Iterator[Part]:
     yield (floods := Floods(driver.engine, throttled, driver.config.flood_percent / 100))
     yield ThrottlingReport(driver.engine.view, driver.switch)
     driver.parts.punts.on_punt = floods.count
-    for resolver in driver.parts.of_type(ResolverSupervisor):
+    if (resolver := driver.parts.find(ResolverSupervisor)) is not None:
         resolver.on_queries = floods.count_queries
-    for fast_path in driver.parts.of_type(FastPath):
+    if (fast_path := driver.parts.find(FastPath)) is not None:
         yield Guards(driver, fast_path.links)
         yield ConnectionLimits(driver.engine, throttled, driver.config)

@@ -21,10 +21,10 @@ import structlog
 from msgspec.structs import replace
 
 from plait import features
+from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Addition, Part, Turn
 from plait.agent.switch.packet_sockets import SwitchSockets
-from plait.agent.wiring.driver import Driver
 from plait.features.fastpath.links import FastPathLinks
 from plait.model.entities import LiveHost, Port
 from plait.model.view.records import Key, ResolvedEndpoint
@@ -134,7 +134,7 @@ class Guards(Part):
         self._rates = Rates(*driver.config.first_packets_per_s)
         self._fast_path = fast_path
         fast_path.on_device = self.limits.use_device
-        (self._sockets,) = driver.parts.of_type(SwitchSockets)
+        self._sockets = driver.parts.get(SwitchSockets)
         self._sockets.filters.append(self._filters)
         self._guard: Guard | None = None
         self._is_kernel = False

@@ -8,6 +8,7 @@ forwarding.
 
 import asyncio
 from collections.abc import Callable, Iterable, Set
+from functools import cached_property
 
 import structlog
 
@@ -20,10 +21,13 @@ from plait.agent.feeds.store_acceptance import StoreAcceptance
 from plait.agent.frontend import Site
 from plait.agent.health.gateways import GatewayProbes
 from plait.agent.health.gossip import UnheardHosts
+from plait.agent.health.hosts import FollowedHosts
 from plait.agent.health.paths import PathProbes
-from plait.agent.machine import Machine
+from plait.agent.host_uplink.uplink import HostUplink
+from plait.agent.last_view import LastView, RecalledView
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts, Task
+from plait.agent.planes import ReachPlanes
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.report.barriers import BarrierReport
 from plait.agent.report.deaths import Deaths
@@ -42,9 +46,6 @@ from plait.agent.switch.removed_backends import RemovedBackends
 from plait.agent.switch.tunnel_ports import SOURCE as TUNNELS
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.underlay import Vtep
-from plait.agent.wiring.hosts import FollowedHosts
-from plait.agent.wiring.planes import ReachPlanes, open_planes
-from plait.agent.wiring.recall import LastView, RecalledView
 from plait.intent.errors import some
 from plait.model.entities import CONFIRMS, DISABLES, LiveHost, Port
 from plait.model.mesh import Encryption
@@ -63,7 +64,7 @@ log = structlog.get_logger("plait.agent")
 _ABILITIES = DISABLES, CONFIRMS, ROUTES_MULTICAST, ANSWERS_PROBES, RETURNS_ECHOES
 
 Extension = Callable[["Driver"], Iterable[Part]]
-"""Returns further parts for a driver whose own parts exist: those of features and frontends."""
+"""Returns further parts for a driver whose own parts exist: those of the machine, features and frontends."""
 
 
 class Driver:
@@ -76,10 +77,8 @@ class Driver:
 
     PacketServices  answer packets that the switch hands to FlowProgramming
     Presence        keeps the host alive in the store, and shows the state of each part in `plait status`
-    Machine         does all that takes more than OVSDB and OpenFlow
 
-    `machine` is called once `engine`, `store` and `presence` exist. `boot`: see
-    `RecalledView`. `tenure`: that of the controller that runs this driver.
+    `boot`: see `RecalledView`. `tenure`: that of the controller that runs this driver.
     """
 
     def __init__(
@@ -91,7 +90,6 @@ class Driver:
         access: SwitchAccess,
         last_view: LastView,
         boot: str,
-        machine: Callable[["Driver"], Machine],
         extensions: Iterable[Extension] = (),
         tenure: Tenure | None = None,
     ) -> None:
@@ -101,20 +99,19 @@ class Driver:
         self.switch = SwitchLink()
         self.restarts = False
         """Whether it has stopped because another driver has to begin."""
-        self._has_two_underlays = len(vtep.next_hops) > 1
+        self.rundir = str(config.ovs_rundir) if access.is_local else None
+        """The folder of the switch's control socket; None if it is on another machine."""
         self._stop = asyncio.Event()
         self._is_store_away = False
         self._leaves_by: tuple[Underlay, BridgeInfo] | None = None
         self._wire_view(store, last_view, boot=boot, tenure=tenure)
         self._wire_feeds(tenure)
         self.parts.add(PacketServices(self.engine, self.switch, query_interval_s=config.multicast_query_s))
-        self.machine = machine(self)
         self._wire_switch(access)
         self._wire_reports()
         if config.self_checks and tenure is None:
             self._wire_self_checks()
-        self._wire_questions()
-        self.parts.add(*self.machine.parts)
+        self.parts.add(Inspection(self))
         for extension in extensions:
             self.parts.add(*extension(self))
         self.engine.gate.on_ready(self.engine.open_gate)
@@ -145,27 +142,11 @@ class Driver:
 
     def _wire_feeds(self, tenure: Tenure | None) -> None:
         """The sources of the view: hosts, reach planes, then intent, which decides what planes follow."""
-        self._hosts = FollowedHosts(
-            self.config,
-            self.store,
-            self.engine.view,
-            may_probe=tenure is None,
-            switch=self.switch,
-            reaches=self.vtep.reaches,
-            testify=self.presence.testify,
-            refusals=self.engine.faults.refusals("hosts"),
+        self._hosts, interest = FollowedHosts(self, may_probe=tenure is None), Interest()
+        planes = ReachPlanes(
+            self, self._hosts.living, on_state=self._reach_state, on_gone=self._record_of_host.lose
         )
-        interest = Interest()
-        self.planes = open_planes(
-            self.config,
-            self.store,
-            self.engine,
-            leased=self._hosts.living,
-            address=self.vtep.address,
-            at_any_address=self._has_two_underlays,
-            on_state=self._reach_state,
-            on_gone=self._record_of_host.lose,
-        )
+        self.planes = planes.opened
         self.reach = ReachFeed(self.planes.plane, self.engine, interest, has_last_view=self._has_last_view)
         self.intent = IntentFeed(
             self.store,
@@ -177,7 +158,7 @@ class Driver:
             on_strangers=self._report_strangers,
             can_have_host_uplink=tenure is None,
         )
-        self.parts.add(self._hosts, self.intent, ReachPlanes(self.engine, self.planes), self.reach)
+        self.parts.add(self._hosts, self.intent, planes, self.reach)
 
     def _wire_switch(self, access: SwitchAccess) -> None:
         """The switch's database and flows, and the connections that have to be flushed."""
@@ -185,7 +166,7 @@ class Driver:
         tunnels = TunnelPorts(
             engine,
             address=self.vtep.address,
-            at_any_address=self._has_two_underlays,
+            at_any_address=self.vtep.has_two_underlays,
             is_local=access.is_local,
             transports=config.transports,
             configured=config.tunnel_ports,
@@ -197,14 +178,14 @@ class Driver:
             self.switch,
             access,
             config=config,
-            machine=self.machine,
             address=self.vtep.address,
             tunnels=tunnels,
             on_bridge=self._appear,
         )
-        self._programming = FlowProgramming(engine, parts, self.switch, access, portion=config.bundle_flows)
         conntrack = Conntrack(engine, access, parts)
-        parts.add(self._database, self._programming)
+        parts.add(
+            self._database, FlowProgramming(engine, parts, self.switch, access, portion=config.bundle_flows)
+        )
         parts.add(Mappings(engine, conntrack), RemovedBackends(engine, conntrack))
 
     def _wire_reports(self) -> None:
@@ -214,7 +195,7 @@ class Driver:
             engine, store, self.planes.plane, self._database, self.intent.is_group_complete
         )
         self.parts.add(
-            BarrierReport(engine, self.switch, self.machine.rundir, on_confirmed=self.presence.confirm),
+            BarrierReport(engine, self.switch, self.rundir, on_confirmed=self.presence.confirm),
             Deaths(engine, store),
             Exits(engine, store, physicals={each.physical for each in config.bridge_mappings}),
             self.reporting,
@@ -237,26 +218,17 @@ class Driver:
             port = self.config.gossip_port
             self.parts.add(UnheardHosts(self.engine, gossip, leased=self._hosts.leased, port=port))
 
-    def _wire_questions(self) -> None:
-        """The requests of commands (by socket) and of frontends."""
-        inspection = Inspection(
-            self.engine,
-            self.switch,
-            programming=self._programming,
-            punts=self.parts.punts,
-            reporting=self.reporting,
-            bridge=self.config.bridge,
-            machine=self.machine,
-        )
-        self.parts.add(inspection)
-        self.site = Site(
+    @cached_property
+    def site(self) -> Site:
+        """The frontends' access to this host."""
+        return Site(
             self.config,
             self.store,
             self.engine,
             self.reporting,
             self.reach,
             self._takes_offloads,
-            host_uplink=self.machine.host_uplink,
+            host_uplink=self.parts.find(HostUplink),
         )
 
     async def run(self) -> None:

@@ -1,0 +1,183 @@
+"""The reach planes of one host, opened as its options demand."""
+
+import subprocess
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
+
+from msgspec import to_builtins
+from msgspec.structs import replace
+
+from plait.agent.api.calls import Handler, NotNow
+from plait.agent.engine import Engine
+from plait.agent.part import Part
+from plait.model.codec import encode
+from plait.model.entities import Endpoint, LiveHost, Network
+from plait.model.routers import Router, RouterInterface
+from plait.model.topology import span
+from plait.model.view.records import Change, Key, RemotePrefix
+from plait.reach.api import ReachUnavailable
+from plait.reach.evpn.routes import Learner, RoutedSubnet, Segment
+from plait.reach.evpn.segments import Learned, Segments
+from plait.reach.evpn.table import is_foreign
+from plait.reach.gossip.options import GossipOptions
+from plait.reach.hosts import Living
+from plait.reach.opening import Plane, PlaneOptions, open_reach
+
+if TYPE_CHECKING:
+    from plait.agent.driver import Driver
+
+_NO_GOSSIP = "this host does not gossip: add gossip to its agent's option reach"
+_NO_BGP = "this host does not run BGP: add evpn to its agent's option reach"
+
+_OF_INTEREST = frozenset({"network", "router", "interface"})
+
+
+class ReachPlanes(Part):
+    """Opens and runs the planes (`PlaneOptions`), and answers `plait gossip` and `plait bgp`."""
+
+    def __init__(
+        self,
+        driver: "Driver",
+        leased: Living,
+        *,
+        on_state: Callable[[Plane, str], None],
+        on_gone: Callable[[tuple[str, ...]], None],
+    ) -> None:
+        engine, config = driver.engine, driver.config
+        options = PlaneOptions(
+            driver.store,
+            config.host,
+            leased,
+            vtep=driver.vtep.address,
+            on_state=on_state,
+            gobgp=config.gobgp,
+            segments=segments_of(engine) if Plane.EVPN in config.reach else Segments(),
+            on_gone=on_gone,
+            refusals=engine.faults.refusals,
+            gossip=GossipOptions(
+                port=config.gossip_port,
+                seeds=config.gossip_seeds,
+                bind="0.0.0.0" if driver.vtep.has_two_underlays else "",
+                keys_file=config.state_dir / "gossip-keys",
+                identity_file=config.state_dir / "gossip-identity",
+                grace_s=config.reach_grace_s,
+                # By then, a host whose switch answers is known to forward without its agent.
+                agent_s=config.lease_ttl_s + (config.host_silence_s if config.unattended_ttl_s else 0),
+                rests_s=lambda: 0.0 if host_is_shutting_down() else config.stopped_ttl_s,
+            ),
+        )
+        self.opened = open_reach(config.reach, options)
+        self._view = engine.view
+
+    async def run(self) -> None:
+        await self.opened.plane.run()
+
+    def describe(self, here: LiveHost) -> LiveHost:
+        return replace(here, public_key=self.opened.public_key)
+
+    def handlers(self) -> Mapping[str, Handler]:
+        return {
+            "gossip": lambda request: self._ask("gossip", _NO_GOSSIP),
+            "bgp_neighbours": lambda request: self._ask("bgp neighbours", _NO_BGP),
+            "bgp_routes": self._routes,
+            "bgp_strangers": self._foreign,
+        }
+
+    async def _ask(self, what: str, without_plane: str) -> Any:
+        if what not in self.opened.inspect:
+            raise NotNow(without_plane)
+        try:
+            return await self.opened.inspect[what]()
+        except ReachUnavailable as error:
+            raise NotNow(str(error)) from None
+
+    async def _routes(self, request: dict[str, Any]) -> object:
+        rows = await self._ask("bgp routes", _NO_BGP)
+        for row in rows:
+            id = row["network"] or ""
+            importer = self._view.get(Network, id) or self._view.get(Router, id)
+            row["network"] = row["network"] if importer is None else importer.name
+        return rows
+
+    async def _foreign(self, request: dict[str, Any]) -> object:
+        """Return endpoints with `address` that only BGP knows, with their hosts, and learned prefixes."""
+        wanted = span(str(request.get("address")))
+        endpoints = [
+            {"endpoint": encode(endpoint).decode(), "host": encode(host).decode()}
+            for endpoint in self._view.all(Endpoint)
+            if is_foreign(endpoint) and request.get("address") in endpoint.ips
+            if (host := self._view.get(LiveHost, endpoint.host)) is not None
+        ]
+        learned = [each for each in self._view.all(RemotePrefix) if span(each.prefix).covers(wanted)]
+        return {"endpoints": endpoints, "prefixes": to_builtins(learned)}
+
+
+def segments_of(engine: Engine) -> Segments:
+    """Return the networks and routers as BGP needs them, kept up to date with the view.
+
+    The prefixes that routers learn by EVPN go back into the view.
+    """
+
+    def learn(learned: Learned) -> None:
+        engine.change([Change(RemotePrefix, id, each) for id, each in learned.items()])
+
+    def on_dirty(dirty: set[Key]) -> None:
+        if any(key.kind in _OF_INTEREST for key in dirty):
+            view = engine.view
+            routers = {router.id: router for router in view.all(Router) if router.enabled}
+            routed: dict[str, list[RoutedSubnet]] = {}
+            for interface in view.all(RouterInterface):
+                router = routers.get(interface.router)
+                if router is not None and router.export_targets:
+                    routed.setdefault(interface.network, []).append(_routed(router, interface))
+            segments.set(
+                {each.id: _segment(each, routed.get(each.id, [])) for each in view.all(Network)},
+                {
+                    id: Learner(vni=router.vni, imports=frozenset(router.import_targets))
+                    for id, router in routers.items()
+                    if router.import_targets
+                },
+            )
+
+    segments = Segments({each.id: each for each in engine.view.all(RemotePrefix)}, learn)
+    engine.on_dirty(on_dirty)
+    on_dirty({Key("network", "")})
+    return segments
+
+
+def _segment(network: Network, routed: list[RoutedSubnet]) -> Segment:
+    return Segment(
+        vni=network.vni,
+        transport=network.transport,
+        exports=frozenset(network.export_targets),
+        imports=frozenset(network.import_targets),
+        routed=tuple(sorted(routed, key=lambda each: (each.vni, each.prefix))),
+    )
+
+
+def _routed(router: Router, interface: RouterInterface) -> RoutedSubnet:
+    """Include the routes whose egress is this interface."""
+    subnet = span(interface.prefix)
+    return RoutedSubnet(
+        prefix=interface.prefix,
+        gateway=interface.address,
+        vni=router.vni,
+        exports=frozenset(router.export_targets),
+        behind=tuple(
+            (next_hop, route.destination)
+            for route in router.routes
+            for next_hop in route.next_hops
+            if subnet.covers(span(next_hop))
+        ),
+    )
+
+
+def host_is_shutting_down() -> bool:
+    """Whether systemd is stopping the machine (systemctl(1), is-system-running); False without systemd."""
+    try:
+        state = subprocess.run(
+            ["systemctl", "is-system-running"], capture_output=True, text=True, timeout=2, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return False
+    return state.stdout.strip() == "stopping"
