@@ -5,8 +5,7 @@ from typing import Protocol
 
 import pytest
 
-from plait.agent.switch.flow_mods import carry_out
-from plait.agent.switch.flows import actual
+from plait.agent.switch.flows import actual, carry_out
 from plait.flows.flow import Flow, Group, Meter, flow
 from plait.net.openflow import OpenFlowConnection
 from plait.reconcile.switch import (

@@ -17,11 +17,10 @@ from plait.agent.options.switch import Datapath
 from plait.agent.part import Part, Parts
 from plait.agent.punts.uplink_neighbours import packets_to_neighbours
 from plait.agent.punts.wiring import PacketServices
-from plait.agent.switch.access import LocalSwitch
+from plait.agent.switch.access import LocalSwitch, SwitchLink
 from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SwitchDatabase
 from plait.agent.switch.flows import FlowProgramming
-from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.flows.pipeline import Table
 from plait.model.entities import LiveHost, Network, Port, Transport

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from plait.agent.switch import own_address
-from plait.agent.switch.own_address import OwnAddress
+from plait.agent.switch import underlay
+from plait.agent.switch.underlay import OwnAddress
 from plait.net import namespaces
 from plait.net.namespaces import run
 
@@ -50,7 +50,7 @@ GONE = [f"address del {FIRST}/24 dev eth0"]
     ],
 )
 def test_the_agent_restarts_if_it_would_choose_another_address(namespace, monkeypatch, changes, restarts):
-    monkeypatch.setattr(own_address, "SETTLES_S", 0.01)
+    monkeypatch.setattr(underlay, "SETTLES_S", 0.01)
     choose, choices, restarted = OwnAddress._choose, [], []
     monkeypatch.setattr(OwnAddress, "_choose", lambda self: choices.append(choose(self)) or choices[-1])
 

@@ -10,9 +10,8 @@ from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.options.switch import Datapath
 from plait.agent.part import Part, Parts
-from plait.agent.switch.access import LocalSwitch
+from plait.agent.switch.access import LocalSwitch, SwitchLink
 from plait.agent.switch.database import SwitchDatabase
-from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.model.entities import Transport
 

@@ -12,9 +12,8 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part, Parts
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.switch import flows
-from plait.agent.switch.access import LocalSwitch
-from plait.agent.switch.flow_mods import carry_out
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.access import LocalSwitch, SwitchLink
+from plait.agent.switch.flows import carry_out
 from plait.compile import EntryKey
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number

@@ -19,12 +19,9 @@ from plait.agent.part import Part
 from plait.agent.planes import host_is_shutting_down
 from plait.agent.report.small_mtus import SmallMtus
 from plait.agent.switch.access import LocalSwitch
-from plait.agent.switch.cached_flows import CachedFlows
+from plait.agent.switch.datapath import CachedFlows, KernelPackets, SwitchSockets
 from plait.agent.switch.host_services import HostServicesPlace
-from plait.agent.switch.kernel_packets import KernelPackets
-from plait.agent.switch.own_address import OwnAddress
-from plait.agent.switch.packet_sockets import SwitchSockets
-from plait.agent.switch.underlay import UnderlayNeighbours, Vtep
+from plait.agent.switch.underlay import OwnAddress, UnderlayNeighbours, Vtep
 from plait.model.entities import Port
 from plait.model.mesh import Encryption
 from plait.net.host_services import place_of

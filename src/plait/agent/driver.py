@@ -20,9 +20,8 @@ from plait.agent.feeds.reach import ReachFeed
 from plait.agent.feeds.store_acceptance import StoreAcceptance
 from plait.agent.frontend import Site
 from plait.agent.health.gateways import GatewayProbes
-from plait.agent.health.gossip import UnheardHosts
 from plait.agent.health.hosts import FollowedHosts
-from plait.agent.health.paths import PathProbes
+from plait.agent.health.paths import PathProbes, UnheardHosts
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.last_view import LastView, RecalledView
 from plait.agent.options.config import Config
@@ -30,17 +29,15 @@ from plait.agent.part import Part, Parts, Task
 from plait.agent.planes import ReachPlanes
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.report.barriers import BarrierReport
-from plait.agent.report.deaths import Deaths
 from plait.agent.report.exits import Exits
-from plait.agent.report.host_record import HostRecord
+from plait.agent.report.hosts import Deaths, HostRecord
 from plait.agent.report.ports import Reporting
 from plait.agent.report.presence import NAME, Presence, Tenure
-from plait.agent.switch.access import SwitchAccess
+from plait.agent.switch.access import SwitchAccess, SwitchLink
 from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SOURCE as PORTS
 from plait.agent.switch.database import SwitchDatabase
 from plait.agent.switch.flows import FlowProgramming
-from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.mappings import Mappings
 from plait.agent.switch.removed_backends import RemovedBackends
 from plait.agent.switch.tunnel_ports import SOURCE as TUNNELS

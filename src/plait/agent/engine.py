@@ -7,8 +7,9 @@ Rule 3: every change is on disk soon after, so that an agent without a store sta
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Hashable, Iterable
 from time import monotonic
+from typing import Generic, TypeVar
 
 from plait.agent.faults import Components, Faults
 from plait.agent.gate import Gate
@@ -16,7 +17,9 @@ from plait.apps.catalogue import APPS_BY_KIND
 from plait.compile import Compiler, Touched
 from plait.flows.pipeline import DECIDING
 from plait.model.entities import Port
+from plait.model.view.lens import Lens
 from plait.model.view.numbering import give_back, renumber
+from plait.model.view.readers import Readers
 from plait.model.view.records import Attachment, Change, Claim, Key, KeyKind, LearnedAddresses, Subscription
 from plait.model.view.view import View
 from plait.reconcile.switch import SwitchState
@@ -32,6 +35,9 @@ Remember = Callable[[Iterable[Change]], None]
 Watcher = Callable[[set[Key]], None]
 
 _OF_ENDPOINTS: frozenset[KeyKind] = frozenset({"station", "endpoints"})
+
+K = TypeVar("K", bound=Hashable)
+V = TypeVar("V")
 
 
 class Engine:
@@ -207,3 +213,27 @@ _TURNS = {kind: turn for turn, kind in enumerate(APPS_BY_KIND)}
 
 def _turn(owner: Key) -> int:
     return _TURNS[owner.kind]
+
+
+class ViewCache(Generic[K, V]):
+    """A cache of `work_out(lens, key)`. Each value is kept until a record that it depends on changes."""
+
+    def __init__(self, engine: Engine, work_out: Callable[[Lens, K], V]) -> None:
+        self._engine = engine
+        self._work_out = work_out
+        self._known: dict[K, V] = {}
+        self._readers: Readers[K] = Readers()
+        engine.on_dirty(self._on_dirty)
+
+    def of(self, key: K) -> V:
+        """Return the present value for `key`."""
+        if key not in self._known:
+            lens = Lens(self._engine.view)
+            self._known[key] = self._work_out(lens, key)
+            self._readers.remember(key, lens.reads)
+        return self._known[key]
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        for key in self._readers.of(dirty):
+            del self._known[key]
+            self._readers.remember(key, ())

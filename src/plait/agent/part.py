@@ -12,8 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from plait.agent.api.calls import Handler
-from plait.agent.punts.dispatch import Punts
-from plait.agent.punts.punted import Onward, Service
+from plait.agent.punts.dispatch import Onward, Punts, Service
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Port
 from plait.model.view.records import KeyKind

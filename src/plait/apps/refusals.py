@@ -7,7 +7,7 @@
 
 A server may close its port before its backend is drained: Docker, for one, reports a stop only after it has
 sent the signal. The reset ends the connection in the tracker, so a repeated SYN is balanced anew
-(`agent/punts/refusals.py`). Flows can't read sequence numbers. So a mark distinguishes a refusal from the
+(`agent/punts/services.py`). Flows can't read sequence numbers. So a mark distinguishes a refusal from the
 reset of an open connection, which must not depend on the agent.
 """
 

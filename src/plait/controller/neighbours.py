@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part, Turn
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.underlay import REFRESH_S
 from plait.flows.actions import tunnel_to
 from plait.model.entities import LiveHost

@@ -9,8 +9,7 @@ import msgspec
 from tests.support.openflow import delete_all_flows
 from tests.trace.scenes.scene import TUNNELS, VTEPS
 
-from plait.agent.switch.flow_mods import carry_out, encoded
-from plait.agent.switch.flows import actual
+from plait.agent.switch.flows import actual, carry_out, encoded
 from plait.compile import Compiler
 from plait.flows.agreement import SwitchStep, steps_of
 from plait.flows.connection import FIRST, State, state_text

@@ -13,7 +13,7 @@ from plait.agent.driver import Driver
 from plait.agent.last_view_journal import DiskView
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts
-from plait.agent.punts.punted import Service
+from plait.agent.punts.dispatch import Service
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
 from plait.features import PARTS

@@ -12,7 +12,7 @@ from tests.unit.agent.scene import running, until
 from plait.agent.health import unattended
 from plait.agent.health.echoes import Echoes
 from plait.agent.health.unattended import MAX_KEPT, UnattendedHosts
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.access import SwitchLink
 from plait.intent import Intent
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.entities import LiveHost

@@ -4,7 +4,7 @@ from contextlib import suppress
 import pytest
 from msgspec.structs import replace
 
-from plait.agent.punts.tunnel_probes import answer_probe
+from plait.agent.health.echoes import answer_probe
 from plait.apps.tunnel_probes import way_to
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.records import Change, Tunnels

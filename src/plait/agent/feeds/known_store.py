@@ -20,6 +20,8 @@ identity is recognised by one of its networks or ports, whose ids are random.
 """
 
 import asyncio
+import math
+from bisect import bisect_left
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from time import monotonic
@@ -28,7 +30,6 @@ from uuid import uuid4
 import structlog
 from msgspec.structs import replace
 
-from plait.agent.feeds.histogram import Histogram
 from plait.model.codec import encode
 from plait.store import keys
 from plait.store.api import (
@@ -340,3 +341,17 @@ class _Shared:
         async with self._turn:
             self._next = None
             await self._work()
+
+
+class Histogram:
+    """Counts durations by the upper bounds of their buckets, in seconds."""
+
+    BOUNDS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, math.inf)
+
+    def __init__(self) -> None:
+        self.counts = [0] * len(self.BOUNDS_S)
+        self.sum_s = 0.0
+
+    def observe(self, took_s: float) -> None:
+        self.counts[bisect_left(self.BOUNDS_S, took_s)] += 1
+        self.sum_s += took_s

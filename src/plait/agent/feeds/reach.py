@@ -1,6 +1,7 @@
 """Feeds the endpoints on other hosts, in this host's networks, into the view."""
 
 import asyncio
+import math
 from collections.abc import Callable
 from contextlib import aclosing, suppress
 from time import monotonic
@@ -8,7 +9,6 @@ from time import monotonic
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.feeds.bursts import DELAY_S, Bursts
 from plait.agent.feeds.intent import reach_of
 from plait.agent.part import Part
 from plait.model.asking import Asking
@@ -31,6 +31,12 @@ log = structlog.get_logger("plait.reach")
 
 PORTION = 200
 """Events taken in before other tasks get a turn: about 20 ms of compiling."""
+
+CALM_PER_S = 200
+FREE_EVENTS = 40
+"""Events are a burst once they are this many ahead of that rate. It ends 0.2 s after its last event."""
+DELAY_S = 0.05
+"""How long the events of a burst are collected at most."""
 
 
 class ReachFeed(Part):
@@ -201,3 +207,24 @@ class ReachFeed(Part):
 
     def _ports_of(self, network: str) -> list[str]:
         return list(self._engine.view.members("endpoints", network))
+
+
+class Bursts:
+    """Detects a burst of events by a leaky bucket, so that it enters the view in few changes.
+
+    Each change costs a bundle, a write to disk and a call of every watcher. etcd sends a message for each
+    network that a commit touches, so a burst may arrive one endpoint at a time.
+
+    A burst begins when other hosts' announcements are 40 ahead of 200 a second. Fewer announcements, and the
+    host's own ports, enter at once. Limit: an agent with too little CPU to read 200 announcements a second
+    notices no burst.
+    """
+
+    def __init__(self) -> None:
+        self._empty_at = -math.inf
+
+    def note_event(self, now: float) -> None:
+        self._empty_at = min(max(self._empty_at, now) + 1 / CALM_PER_S, now + 2 * FREE_EVENTS / CALM_PER_S)
+
+    def is_on(self, now: float) -> bool:
+        return self._empty_at - now > FREE_EVENTS / CALM_PER_S

@@ -1,9 +1,9 @@
 """The health of this host's backends: each is checked on schedule, and changed verdicts are written to the
 store.
 
-    view --targets.py--> backends --protocols/health.py--> schedule --probing.py--> answers
+    view --probing.py--> backends --protocols/health.py--> schedule --probing.py--> answers
                                                               |
-                                   the store <--verdicts.py-- verdict, if it has changed
+                                   the store <----Verdicts--- verdict, if it has changed
 
 An unanswered check counts only if this host surely delivered it: a backend is not declared dead because its
 host's switch was restarted, or because the namespace that checks come from was damaged.
@@ -11,30 +11,30 @@ host's switch was restarted, or because the namespace that checks come from was 
 
 import asyncio
 import random
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import suppress
 from heapq import heappop, heappush
 from itertools import count
-from typing import Any, Protocol, TypeVar
+from typing import Any, NamedTuple
 
 import structlog
 
-from plait.agent.engine import Engine
-from plait.agent.health.probing import Probe, ProbeResult, ask, open_sockets
-from plait.agent.health.targets import Checked, checked_at
-from plait.agent.health.verdicts import Verdicts
+from plait.agent.engine import Engine, ViewCache
+from plait.agent.health.probing import Checked, Probe, ProbeResult, ask, checked_at, open_sockets
 from plait.agent.part import Part
-from plait.agent.punts.view_cache import ViewCache
-from plait.agent.switch.link import SwitchLink
+from plait.agent.report.own_records import OwnRecords
+from plait.agent.switch.access import SwitchLink
+from plait.agent.switch.host_services import HostServicesPlace
+from plait.model import codec
+from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.services import Backend, BackendHealth
 from plait.model.view.records import Attachment, Key
 from plait.protocols.health import Course, Finding
-from plait.store.api import Store
+from plait.store import keys
+from plait.store.api import Delete, Item, Put, Store, Write
 
 log = structlog.get_logger("plait.health")
-
-T = TypeVar("T")
 
 AT_ONCE = 512
 """The maximum number of concurrent checks. A check without an answer takes its whole timeout."""
@@ -42,17 +42,6 @@ FIRST_WITHIN_S = 0.1
 """The period in which backends that were added together get their first checks."""
 NOT_READY_S = 0.05
 """The delay before checking again whether the switch has the flows to an endpoint."""
-
-
-class Place(Protocol):
-    """The namespace of the host's own services. `repairs` counts the missing parts that `ensure` created."""
-
-    @property
-    def repairs(self) -> int: ...
-
-    async def ensure(self) -> str | None: ...
-
-    async def inside(self, work: Callable[[], T]) -> T: ...
 
 
 class _Watched:
@@ -66,7 +55,7 @@ class _Watched:
 class HealthChecks(Part):
     """The scheduler of health checks."""
 
-    def __init__(self, engine: Engine, store: Store, place: Place, *, switch: SwitchLink) -> None:
+    def __init__(self, engine: Engine, store: Store, place: HostServicesPlace, *, switch: SwitchLink) -> None:
         self._verdicts = Verdicts(engine, store)
         self._engine = engine
         self._place = place
@@ -193,12 +182,12 @@ class HealthChecks(Part):
             sockets = iter([None] * len(probes))
         for each in due:
             asking = [ask(probe, next(sockets)) for probe in each.checked.probes]
-            group.create_task(self._check(each, asking, self._way()))
+            group.create_task(self._check(each, asking, self._path()))
 
     # -- results
 
     async def _check(
-        self, watched: _Watched, asking: Sequence[Coroutine[Any, Any, ProbeResult]], way: tuple[object, int]
+        self, watched: _Watched, asking: Sequence[Coroutine[Any, Any, ProbeResult]], path: tuple[object, int]
     ) -> None:
         checked = watched.checked
         finding, reason = _together(checked.probes, await asyncio.gather(*asking))
@@ -209,7 +198,7 @@ class HealthChecks(Part):
         self._under_way -= 1
         self._enqueue(watched)
         self._wake.set()
-        is_led_there = is_whole and self._way() == way and self._is_reached(checked)
+        is_led_there = is_whole and self._path() == path and self._is_reached(checked)
         if finding is not Finding.GOOD and not is_led_there:
             return
         is_current = self._watched.get(checked.id) is watched and watched.checked == checked
@@ -228,7 +217,7 @@ class HealthChecks(Part):
             )
         )
 
-    def _way(self) -> tuple[object, int]:
+    def _path(self) -> tuple[object, int]:
         """Return a value that identifies the checks' path, and changes with a restart or a repair."""
         return self._switch.connection, self._place.repairs
 
@@ -256,3 +245,80 @@ def _together(probes: Sequence[Probe], answers: list[ProbeResult]) -> ProbeResul
             if finding is worst:
                 return finding, reason
     return Finding.GOOD, ""
+
+
+class Verdicts(OwnRecords[BackendHealth]):
+    """Writes the health of this host's backends to the store.
+
+        verdicts --differ from the stored records?--> one commit, if the port is still here and a backend
+
+    State, not history: this host corrects every record of its backends that differs from its verdict, also
+    after the store was restored from a backup. While the store is unavailable, the stored records stay in
+    force.
+
+    If a port has moved, its new host checks it: the move changed the binding, on which our commit depends.
+    """
+
+    WHAT = "health of backends"
+
+    def __init__(self, engine: Engine, store: Store) -> None:
+        super().__init__(store)
+        self._engine = engine
+        self._verdicts: dict[str, BackendHealth] = {}
+        engine.on_dirty(self._on_dirty, endpoints=False)
+
+    def put(self, health: BackendHealth) -> None:
+        """Set a backend's verdict."""
+        self._verdicts[health.id] = health
+        self.set(health.id, health)
+
+    def remove(self, id: str) -> None:
+        """Remove a backend's verdict, because it is removed or not checked any more."""
+        self._verdicts.pop(id, None)
+        self.set(id, None)
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        for kind, id in dirty:
+            if kind == "backend health" and id in self._verdicts:
+                health = self._verdicts[id]
+                if self._engine.view.get(BackendHealth, id) != health:
+                    self.set(id, health)
+
+    def _depends_on(self, id: str) -> "_Keys":
+        return _Keys.of(id, self._engine.view.host)
+
+    def _due(self, id: str, record: BackendHealth | None, found: Mapping[str, Item]) -> Write | None:
+        place = self._depends_on(id)
+        stored = _decoded(found.get(place.health))
+        is_ours = place.backend in found and place.bound in found
+        if record is not None:
+            return Put(place.health, codec.encode(record)) if is_ours and stored != record else None
+        is_by_us = stored is not None and stored.host == self._engine.view.host
+        is_left = is_ours or place.backend not in found
+        return Delete(place.health) if is_by_us and is_left else None
+
+    def _settled(self, id: str, record: BackendHealth | None, write: Write | None) -> None:
+        if write is not None and record is not None:
+            state = "backend is alive" if record.is_alive else "backend is dead"
+            log.info(state, service=record.service, port=record.port, reason=record.reason or None)
+
+
+class _Keys(NamedTuple):
+    """The keys that a verdict is about."""
+
+    health: str
+    backend: str
+    bound: str
+
+    @classmethod
+    def of(cls, id: str, host: str) -> "_Keys":
+        service, _, port = id.partition("/")
+        return cls(keys.backend_health(service, port), keys.backend(service, port), keys.bound(host, port))
+
+
+def _decoded(item: Item | None) -> BackendHealth | None:
+    """Return the stored record; None if there is none, or if it can't be read."""
+    try:
+        return None if item is None else codec.decode(BackendHealth, item.value)
+    except Invalid:
+        return None

@@ -7,17 +7,18 @@ import asyncio
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
+from msgspec.structs import replace
+
 from plait.agent.part import Part
-from plait.agent.punts.punted import Punted, Service
-from plait.agent.punts.tunnel_probes import echo_in
-from plait.agent.switch.link import SwitchLink
+from plait.agent.punts.dispatch import Onward, Punted, Service
+from plait.agent.switch.access import SwitchLink
 from plait.apps.tunnel_probes import way_to
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
-from plait.wire.tunnel_probe import encode_echo
+from plait.wire.tunnel_probe import ECHO_NUMBER, TunnelProbe, decode_probe, encode_echo, encode_probe
 
 ROUND_S = 0.05
 """Between probes while an answer is missing: where half of them are lost, 30 in a row are once in 10^9."""
@@ -82,3 +83,28 @@ class Echoes(Part):
             if (tunnel := next(filter(None, tunnels), None)) is not None:
                 await switch.packet_out(encode_echo(host.name), way_to(host.vtep, tunnel))
         await switch.barrier()
+
+
+def echo_in(frame: bytes) -> TunnelProbe | None:
+    """Return the probe in a frame if it is this host's own echo. Raises MalformedMessage."""
+    probe = decode_probe(frame)
+    return probe if probe.is_answer and probe.number == ECHO_NUMBER else None
+
+
+def answer_probe(frame: bytes, view: View, *, now: float) -> Onward | None:
+    """Return the answer, by the transport and in the size that a probe of `plait doctor` asks for.
+
+    Raises MalformedMessage.
+
+    An answer goes to a living host, at its recorded address: a forged probe reaches no other machine.
+    """
+    probe = decode_probe(frame)
+    asker = view.get(LiveHost, probe.host)
+    if probe.is_answer or asker is None:
+        return None
+    transport = next((each for each in asker.transports if each == probe.answer_by), None)
+    tunnel = None if transport is None else Lens(view).tunnel_to(asker, transport)
+    if tunnel is None:
+        return None
+    answer = replace(probe, is_answer=True, clock_us=round(now * 1e6))
+    return Onward(encode_probe(answer, probe.answer_bytes), way_to(asker.vtep, tunnel))

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.punted import Punted, Service
-from plait.agent.switch.link import SwitchLink
+from plait.agent.punts.dispatch import Punted, Service
+from plait.agent.switch.access import SwitchLink
 from plait.flows.punt import Punt
 from plait.model.entities import Problem, Subnet
 from plait.model.external import Exit, silent_gateway

@@ -8,15 +8,15 @@ Rule 2: only rounds that this host's switch has confirmed count.
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
 from plait.agent.engine import Engine
+from plait.agent.health.echoes import echo_in
 from plait.agent.part import Part
-from plait.agent.punts.punted import Punted, Service
-from plait.agent.punts.tunnel_probes import echo_in
-from plait.agent.switch.link import SwitchLink
+from plait.agent.punts.dispatch import Punted, Service
+from plait.agent.switch.access import SwitchLink
 from plait.apps.tunnel_probes import way_to
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Network, Port, Problem, Transport
@@ -26,6 +26,7 @@ from plait.model.view.records import Key
 from plait.net.openflow import SwitchRefused, SwitchUnavailable
 from plait.protocols.host_probes import next_on_ring
 from plait.protocols.unanswered_probes import UnansweredProbes
+from plait.reach.opening import Inspect
 from plait.wire.tunnel_probe import MAX_BYTES, MIN_BYTES, encode_echo
 
 REST_S = 2.0
@@ -34,6 +35,10 @@ ROUNDS = 10
 """A path is reported 4 to 6 s after it has failed."""
 MAX_SUSPECTS = 8
 """The echoes of more hosts could fill the meter that they share with those of `hosts.py`."""
+
+GOSSIP_ROUND_S = 1.0
+GOSSIP_ROUNDS = 3
+"""A host that starts is in the store a moment before gossip knows it."""
 
 
 class _Echo(NamedTuple):
@@ -127,3 +132,37 @@ class PathProbes(Part):
             elif _Echo(host, transport, MIN_BYTES) not in self._probes.suspects:
                 text = f"{transport} tunnels lose packets of {size_bytes} bytes: run 'plait doctor mtu'"
                 yield problem(text, peer=host, check="mtu")
+
+
+class UnheardHosts(Part):
+    """Reports the live hosts that gossip can't reach. `inspect` returns gossip's members.
+
+    `leased` returns the hosts that are alive according to the store: the view may lack one that gossip has
+    declared dead.
+    """
+
+    def __init__(
+        self, engine: Engine, inspect: Inspect, *, leased: Callable[[], Iterable[LiveHost]], port: int
+    ) -> None:
+        self._leased = leased
+        self._engine = engine
+        self._inspect = inspect
+        self._text = (
+            f"gossip is blocked: allow UDP and TCP {port} in both directions ('plait doctor' shows where)"
+        )
+        self._unheard = UnansweredProbes[str](GOSSIP_ROUNDS)
+
+    async def run(self) -> None:
+        """Run for ever."""
+        await self._engine.gate.opened()
+        view, faults = self._engine.view, self._engine.faults
+        while True:
+            members = (await self._inspect())["members"]
+            known = {each.name for each in self._leased() if each.public_key}
+            heard = {each["name"] for each in members if each["state"] != "dead"}
+            self._unheard.sent(known - heard - {view.host} if members else ())
+            silent = sorted(self._unheard.silent)
+            faults.replace(
+                "gossip", (faults.problem(self._text, peer=each, check="gossip") for each in silent)
+            )
+            await asyncio.sleep(GOSSIP_ROUND_S)

@@ -23,8 +23,8 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.punted import Punted, Service
-from plait.agent.switch.link import SwitchLink
+from plait.agent.punts.dispatch import Punted, Service
+from plait.agent.switch.access import SwitchLink
 from plait.apps.floating import floating_here
 from plait.apps.fronts import external_of
 from plait.flows.punt import Punt

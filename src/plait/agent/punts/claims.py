@@ -15,7 +15,7 @@ from collections.abc import Iterator
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Punted
+from plait.agent.punts.dispatch import Punted
 from plait.model.entities import Endpoint, Port
 from plait.model.view.records import Change, Claim, Key
 from plait.wire.announcement import decode_announcement
@@ -34,8 +34,7 @@ class Claims:
     def answer(self, punted: Punted) -> None:
         announcement = decode_announcement(punted.frame)
         view = self._engine.view
-        id = view.port_at(punted.ofport)
-        port = None if id is None else view.get(Port, id)
+        port = punted.sender(view)
         if port is None or not _may_have(port, announcement.address, announcement.mac):
             return
         others = self._claimants(port.network, announcement.address) - {port.id}

@@ -5,9 +5,8 @@ import ipaddress
 import structlog
 
 from plait import features
-from plait.agent.engine import Engine
-from plait.agent.punts.punted import Punted
-from plait.agent.punts.view_cache import ViewCache
+from plait.agent.engine import Engine, ViewCache
+from plait.agent.punts.dispatch import Punted
 from plait.model.view.lens import Lens
 from plait.protocols import dhcp, dhcpv6
 from plait.protocols.assignment import Assignment, assignment_of

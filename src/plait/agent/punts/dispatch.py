@@ -3,17 +3,19 @@
 import asyncio
 from collections.abc import Callable, Mapping
 
+import msgspec
 import structlog
 
-from plait.agent.punts.punted import Onward, Punted, Service
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import HAS_ICMP_MTU, ICMP_MTU, NETWORK, NEXT_HOP, OUT_PORT, QUESTION, ROUTER
 from plait.flows.zones import LAST_PORT, nat_zone
+from plait.model.entities import Port
+from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
 from plait.wire.errors import MalformedMessage
 from plait.wire.internet import ETH_IPV4
-from plait.wire.openflow.actions import ct, nat, output
+from plait.wire.openflow.actions import CONTROLLER, ct, nat, output
 from plait.wire.openflow.oxm import decode_match
 from plait.wire.openflow.packets import PacketIn
 
@@ -26,6 +28,46 @@ _NEXT_HOP_V6_PARTS = ("reg12", "reg13", "reg14", "reg15")
 
 _ERRORS_TO_SENDERS = frozenset({Punt.TOO_BIG, Punt.TTL_EXPIRED, Punt.NO_ROUTE, Punt.NO_HOST})
 """Reasons for which the sender gets an ICMP error about its packet."""
+
+
+class Punted(msgspec.Struct, frozen=True, gc=False):
+    """A packet from the switch: its input port, the VNI of its network, and its first bytes.
+
+    `note`: the note in the flow of `table` that sent it to the agent. `router`: the VNI of the router that
+    handled it. `out_port`: the port that it was to be delivered to (0: none yet). `next_hop` and
+    `next_hop_v6`: its next hop, as a number. `icmp_mtu_bytes`: the MTU noted from an error
+    (`apps/icmp_mtu.py`). `ct_mark`: the mark of its connection. `question`: the register
+    QUESTION of a packet that waits.
+    """
+
+    ofport: int
+    vni: int
+    frame: bytes
+    note: bytes = b""
+    router: int = 0
+    table: int = 0
+    out_port: int = 0
+    next_hop: int = 0
+    next_hop_v6: int = 0
+    icmp_mtu_bytes: int = 0
+    ct_mark: int = 0
+    question: int = 0
+
+    def sender(self, view: View) -> Port | None:
+        """Return the port of this host that the packet came by; None for tunnels and uplinks."""
+        return view.get(Port, view.port_at(self.ofport) or "")
+
+
+class Onward(msgspec.Struct, frozen=True, gc=False):
+    """A packet that goes on, by these actions, instead of an answer; as if it came by a port."""
+
+    frame: bytes
+    actions: bytes
+    in_port: int = CONTROLLER
+
+
+Service = Callable[[Punted], bytes | tuple[bytes, ...] | Onward | None]
+"""Returns its answer or answers, or the packet itself. Raises MalformedMessage."""
 
 
 class Punts:
@@ -135,7 +177,7 @@ def _way_back(reason: int, answer: bytes, ofport: int) -> bytes:
     """The actions for an answer.
 
     The quoted packet may have been translated. Sending the answer through the packet's connection
-    restores the addresses that the sender used. IPv6 answers have them already (`untranslated.py`).
+    restores the addresses that the sender used. IPv6 answers have them already (`icmp_errors.py`).
     """
     is_v4 = int.from_bytes(answer[12:14], "big") == ETH_IPV4
     if reason not in _ERRORS_TO_SENDERS or not is_v4 or ofport > LAST_PORT:

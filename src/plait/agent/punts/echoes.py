@@ -14,11 +14,11 @@ from itertools import count
 from random import randrange
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Onward, Punted
+from plait.agent.punts.dispatch import Onward, Punted
 from plait.apps.echoes import RENUMBERED
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, ROUTER
-from plait.model.entities import Network, Port
+from plait.model.entities import Network
 from plait.model.external import Exit
 from plait.model.routers import Router
 from plait.model.view.records import Number
@@ -70,8 +70,7 @@ class Echoes:
     def answer_large(self, punted: Punted) -> tuple[bytes, ...]:
         """Return the answer to a ping, in as many fragments as it takes. Raises MalformedMessage."""
         view = self._engine.view
-        id = view.port_at(punted.ofport)
-        port = None if id is None else view.get(Port, id)
+        port = punted.sender(view)
         network = None if port is None else view.get(Network, port.network)
         mtu_bytes = None if network is None else view.mtu_bytes(network)
         if mtu_bytes is None:

@@ -3,27 +3,38 @@
 The error for a routed packet comes from the sender's own gateway: the router's interface on the sender's
 network. Inside a network there is no router, so the error comes from the receiver's address. The
 same holds for a service without that port or without a living backend. Senders outside get the error from
-this host (`outside_errors.py`), senders behind routers elsewhere from the gateway on the receiver's subnet.
+this host's external address, senders behind routers elsewhere from the gateway on the receiver's subnet.
 """
 
 from functools import partial
-from ipaddress import ip_address
+from ipaddress import IPv6Address, ip_address
+
+from msgspec.structs import replace
 
 from plait.agent.engine import Engine
-from plait.agent.punts.outside_errors import came_from_outside, error_to_outside
-from plait.agent.punts.punted import Onward, Punted, Service
-from plait.agent.punts.untranslated import as_sent
+from plait.agent.punts.dispatch import Onward, Punted, Service
+from plait.apps.balance import OF_ITS_FIRST_PORT
+from plait.apps.external import CAME_BACK_IN, smallest_mtu_bytes
 from plait.flows.address_numbers import ipv4_number, mac_number
 from plait.flows.pipeline import Table
-from plait.flows.registers import ROUTER
+from plait.flows.registers import NETWORK, ROUTER
+from plait.model import services
 from plait.model.entities import Network, Port, Transport
-from plait.model.external import uplink_mtu_bytes
+from plait.model.external import Exit, FloatingAddress, uplink_mtu_bytes
 from plait.model.routers import Router, RouterInterface, segment_between
 from plait.model.topology import span
-from plait.model.view.records import Tunnels
-from plait.model.view.view import View
+from plait.model.view.lens import Lens
+from plait.model.view.records import Tunnels, Uplinks
+from plait.model.view.view import SERVICE, View
 from plait.wire.icmp import IcmpError, Offender, icmp_error, offender, too_big
+from plait.wire.internet import ETH_IPV6, ETHERNET_HEADER_BYTES, PROTO_TCP, PROTO_UDP
 from plait.wire.openflow.actions import resubmit
+
+_PROTOCOL_AT = ETHERNET_HEADER_BYTES + 6
+_TARGET_AT = ETHERNET_HEADER_BYTES + 24
+_PORT_AT = ETHERNET_HEADER_BYTES + 42
+"""Source: RFC 8200, section 3; RFC 9293, section 3.1; RFC 768."""
+_WITH_PORTS = (PROTO_TCP, PROTO_UDP)
 
 
 class IcmpErrors:
@@ -57,8 +68,7 @@ class IcmpErrors:
     def _from_gateway(self, error: IcmpError, punted: Punted, mtu_bytes: int) -> bytes | Onward | None:
         view = self._engine.view
         about = offender(punted.frame)
-        id = view.port_at(punted.ofport)
-        port = None if id is None else view.get(Port, id)
+        port = punted.sender(view)
         if about is None or (port is None and not _is_tunnel(view, punted.ofport)):
             return None
         gateway = self._gateway(port, punted.router, about)
@@ -134,3 +144,98 @@ def _last_address(prefix: str) -> int | None:
     """The directed broadcast address; None in a prefix too long to have one (RFC 3021)."""
     bits = span(prefix).bits
     return ipv4_number(prefix.partition("/")[0]) | (1 << 32 - bits) - 1 if bits < 31 else None
+
+
+def came_from_outside(view: View, ofport: int) -> bool:
+    """Whether that is the switch's port to a physical network, or that of what came in again."""
+    return ofport == CAME_BACK_IN or _segment(view, ofport) is not None
+
+
+def error_to_outside(view: View, error: IcmpError, punted: Punted) -> bytes | Onward | None:
+    """Return the error for the packet's sender; None if none may be sent. Raises MalformedMessage.
+
+    The agent gets the packet before any translation, so the error reveals no internal address. If this host
+    has no address of the family, the error comes from the address that the packet was sent to.
+
+    A packet that left one network here and came in again for another one gets its error by the same path. The
+    error goes to the sender's external address, like an answer, where the translation restores the packet
+    that the sender sent.
+    """
+    about = offender(punted.frame)
+    external = None if about is None else _external(view, punted, about)
+    if about is None or external is None:
+        return None
+    version = 4 if len(about.source) == 4 else 6
+    exit = view.get(Exit, f"{external.id}/{view.host}")
+    own = None if exit is None else exit.address(version)
+    frame = icmp_error(
+        error,
+        about,
+        source_mac=about.destination_mac
+        if exit is None or own is None
+        else mac_number(exit.mac).to_bytes(6, "big"),
+        source=about.destination if own is None else ip_address(own).packed,
+        to_mac=about.source_mac,
+        mtu_bytes=_inbound_mtu_bytes(view, external, punted.vni) if error is IcmpError.TOO_BIG else 0,
+    )
+    if punted.ofport != CAME_BACK_IN:
+        return frame
+    return Onward(frame, NETWORK.set(external.vni) + resubmit(Table.ENTER))
+
+
+def _external(view: View, punted: Punted, about: Offender) -> Network | None:
+    """The external network that the packet came in from."""
+    if punted.ofport == CAME_BACK_IN:
+        # It has the MAC that it would have had outside.
+        mac = about.source_mac.hex(":")
+        owners: tuple[Exit | FloatingAddress, ...] = (*view.all(Exit), *view.all(FloatingAddress))
+        id = next((each.network for each in owners if each.mac == mac), "")
+        return view.get(Network, id)
+    segment = _segment(view, punted.ofport)
+    return next((each for each in view.all(Network) if segment in each.segments), None)
+
+
+def _segment(view: View, ofport: int) -> str | None:
+    uplinks = view.get(Uplinks, "")
+    names = {} if uplinks is None else {number: name for name, number in uplinks.ofports}
+    return names.get(ofport)
+
+
+def _inbound_mtu_bytes(view: View, external: Network, vni: int) -> int:
+    """Return the MTU of the path that the packet was to take: of its network, and of the tunnel before it."""
+    network = next((each for each in view.all(Network) if each.vni == vni), external)
+    if network == external:
+        return smallest_mtu_bytes(Lens(view), external)
+    sizes = (view.mtu_bytes(network), view.tunnel_mtu_bytes(external))
+    return min((size for size in sizes if size is not None), default=0)
+
+
+def as_sent(view: View, punted: Punted) -> Punted:
+    """Restore the service's address in an IPv6 packet that was translated for a backend.
+
+    IPv6 errors have to quote the packet as its sender sent it. The switch translates IPv4 errors when it
+    sends them. In IPv6 errors it damages the quoted packet (Open vSwitch 3.1): the MTU if a UDP packet is
+    quoted, the source if a TCP packet is.
+    """
+    frame = punted.frame
+    # One register has the number of the service, and after routing the next hop of an IPv4 packet.
+    if len(frame) < _PORT_AT + 2 or int.from_bytes(frame[12:14], "big") != ETH_IPV6 or not punted.next_hop:
+        return punted
+    found = _service(view, punted.next_hop & ~OF_ITS_FIRST_PORT)
+    address = None if found is None else next((each for each in found[0].ips if ":" in each), None)
+    if found is None or address is None:
+        return punted
+    sent = frame[:_TARGET_AT] + IPv6Address(address).packed + frame[_TARGET_AT + 16 :]
+    if not punted.next_hop & OF_ITS_FIRST_PORT and frame[_PROTOCOL_AT] in _WITH_PORTS:
+        sent = sent[:_PORT_AT] + found[1].to_bytes(2, "big") + sent[_PORT_AT + 2 :]
+    return replace(punted, frame=sent)
+
+
+def _service(view: View, number: int) -> tuple[services.Service, int] | None:
+    """The service, and its port, to which this host gave a number."""
+    for each in view.numbers(SERVICE):
+        if each.number == number:
+            id, _, port = each.owner.split("/")
+            service = view.get(services.Service, id)
+            return None if service is None else (service, int(port))
+    return None

@@ -24,8 +24,8 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
+from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.endpoint_announcements import holder_of
-from plait.agent.punts.punted import Punted
 from plait.apps.l2 import ways
 from plait.apps.resolve import answers
 from plait.model.asking import About, Question
@@ -82,7 +82,7 @@ class Learning(Part):
         Returns an answer if the address follows from another MAC: that port may come up later, so the
         endpoint has to choose another address. Raises MalformedMessage.
         """
-        port, asker = self._port_at(punted.ofport), origin_of(punted.frame)
+        port, asker = punted.sender(self._engine.view), origin_of(punted.frame)
         if port is None or asker.address != "::":
             return None
         address = decode_question(punted.frame)
@@ -94,13 +94,17 @@ class Learning(Part):
 
     def asked(self, punted: Punted) -> None:
         """Learn the link-local address that a question for routers, groups or by DHCPv6 comes from."""
-        port, asker = self._port_at(punted.ofport), origin_of(punted.frame)
+        port, asker = punted.sender(self._engine.view), origin_of(punted.frame)
         if port is not None and is_link_local(asker.address or ""):
             self.learn(port, asker.address or "", mac=asker.mac)
 
     def left(self, punted: Punted) -> None:
         """Forget the addresses whose multicast groups the endpoint leaves (MLD). Raises MalformedMessage."""
-        port, mac, left = self._port_at(punted.ofport), origin_of(punted.frame).mac, nodes_left(punted.frame)
+        port, mac, left = (
+            punted.sender(self._engine.view),
+            origin_of(punted.frame).mac,
+            nodes_left(punted.frame),
+        )
         if port is None or not left:
             return
         ended = {
@@ -260,10 +264,6 @@ class Learning(Part):
     def _subnets(self, port: Port) -> list[Subnet]:
         members = self._engine.view.members("subnets", port.network).values()
         return [each for each in members if isinstance(each, Subnet)]
-
-    def _port_at(self, ofport: int) -> Port | None:
-        id = self._engine.view.port_at(ofport)
-        return None if id is None else self._engine.view.get(Port, id)
 
     def _known(self, port: str) -> _Addresses:
         learned = self._engine.view.get(LearnedAddresses, port)

@@ -1,33 +1,58 @@
-"""The multicast groups that endpoints join and leave, by their own reports (IGMP, MLD)."""
+"""The multicast groups that endpoints join and leave, by their own reports (IGMP, MLD), and the querier.
+
+The querier asks the endpoints of networks whose routers route multicast; see `protocols/querier.py`. Each
+host asks its own ports in the name of the router, so no querier is elected, and no query crosses a tunnel.
+"""
+
+import asyncio
+from collections.abc import Collection, Iterator
+from time import monotonic
 
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Punted
-from plait.model.view.records import Change, Subscription
-from plait.wire.membership import decode_reports
+from plait.agent.part import Part
+from plait.agent.punts.dispatch import Punted
+from plait.agent.switch.access import SwitchLink
+from plait.flows.address_numbers import packed
+from plait.flows.punt import Punt
+from plait.model.routers import Router
+from plait.model.view.lens import Lens
+from plait.model.view.records import Change, Key, KeyKind, Restraint, Subscription
+from plait.protocols.identity import link_local
+from plait.protocols.querier import ROUND_S, Querier
+from plait.tasks import wait_until
+from plait.wire.membership import decode_reports, igmp_query, mld_query
+from plait.wire.openflow.actions import output
 
 log = structlog.get_logger("plait.punts")
 
 MAX_GROUPS = 64
 """Groups that one endpoint may ask for; as many as may be configured for a port."""
 
+_RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"router", "interface", "network", "plugged in"})
 
-class Memberships:
-    """Notes memberships as records. Sends no answers."""
 
-    def __init__(self, engine: Engine) -> None:
+class Memberships(Part):
+    """Notes memberships as records, and sends the queries; none counts while the switch is not connected."""
+
+    def __init__(self, engine: Engine, switch: SwitchLink, *, interval_s: int) -> None:
         self._engine = engine
+        self._switch = switch
+        self._interval_s = interval_s
+        self._querier = Querier(interval_s, self._judged_groups)
+        self._is_stale = True
+        self._wake = asyncio.Event()
+        engine.on_dirty(self._on_dirty, endpoints=False)
 
-    def answer(self, punted: Punted) -> None:
-        """Note the groups that an endpoint joins or leaves, `MAX_GROUPS` at most."""
-        reports = decode_reports(punted.frame)
-        view = self._engine.view
-        port = view.port_at(punted.ofport)
+    def note(self, punted: Punted) -> None:
+        """Note the groups that an endpoint joins or leaves, `MAX_GROUPS` at most. Raises MalformedMessage."""
+        port, reports = self._engine.view.port_at(punted.ofport), decode_reports(punted.frame)
+        self._querier.receive(port or "", reports, monotonic())
+        self._wake.set()
         if port is None or not reports:
             return
-        existing = view.get(Subscription, port)
-        groups = set(existing.groups if existing else ())
+        groups = set(self._groups_of(port))
         for report in reports:
             if not report.is_wanted:
                 groups.discard(report.group)
@@ -36,5 +61,67 @@ class Memberships:
             elif report.group not in groups:
                 log.warning("endpoint wants too many multicast groups", port=port, most=MAX_GROUPS)
                 break
-        value = Subscription(port, tuple(sorted(groups))) if groups else None
-        self._engine.change([Change(Subscription, port, value)])
+        self._engine.change([_subscription(port, sorted(groups))])
+
+    async def run(self) -> None:
+        """Run for ever."""
+        await self._engine.gate.opened()
+        while True:
+            self._wake.clear()
+            await self._round()
+            await asyncio.sleep(ROUND_S)
+            await wait_until(self._wake, self._querier.next_deadline())
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        if not self._is_stale and any(key.kind in _RELEVANT_KINDS for key in dirty):
+            self._is_stale = True
+            self._wake.set()
+
+    async def _round(self) -> None:
+        if self._is_stale:
+            self._is_stale = False
+            self._querier.serve(set(self._served()), monotonic())
+        round = self._querier.tick(monotonic(), is_heard=self._switch.connection is not None)
+        if round.ended:
+            self._engine.change(self._without(port, groups) for port, groups in round.ended.items())
+        for port in round.asked:
+            await self._ask(port)
+
+    def _served(self) -> Iterator[str]:
+        view = self._engine.view
+        routers = (each.id for each in view.all(Router) if each.multicast)
+        for network in {each.network for id in routers for each in view.topology.interfaces(id)}:
+            if Lens(view).multicast_interfaces(network):
+                yield from view.members("plugged in", network)
+
+    def _groups_of(self, port: str) -> Collection[str]:
+        subscription = self._engine.view.get(Subscription, port)
+        return () if subscription is None else subscription.groups
+
+    def _judged_groups(self, port: str) -> Collection[str]:
+        """Return the groups that may end by silence: none while the port's own meter may drop reports."""
+        restraint = self._engine.view.get(Restraint, port)
+        if restraint is not None and any(each.reason == Punt.MEMBERSHIP for each in restraint.meters):
+            return ()
+        return self._groups_of(port)
+
+    def _without(self, port: str, ended: set[str]) -> Change:
+        return _subscription(port, [each for each in self._groups_of(port) if each not in ended])
+
+    async def _ask(self, port: str) -> None:
+        """Ask for both families, also for one that the router lacks: its groups would end otherwise."""
+        endpoint = self._engine.view.endpoint(port)
+        if endpoint is None or endpoint.ofport is None:
+            return
+        interfaces = Lens(self._engine.view).multicast_interfaces(endpoint.network)
+        if not interfaces:
+            return
+        first = min(interfaces, key=lambda each: each.version)
+        mac = bytes.fromhex(first.mac.replace(":", ""))
+        source = packed(first.address) if first.version == 4 else bytes(4)
+        await self._switch.put_out(igmp_query(mac, source, self._interval_s), output(endpoint.ofport))
+        await self._switch.put_out(mld_query(mac, link_local(mac), self._interval_s), output(endpoint.ofport))
+
+
+def _subscription(port: str, groups: Collection[str]) -> Change:
+    return Change(Subscription, port, Subscription(port, tuple(groups)) if groups else None)

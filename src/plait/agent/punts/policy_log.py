@@ -6,7 +6,7 @@ A line names the packet's sender and receiver, never its content. A meter of the
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Punted
+from plait.agent.punts.dispatch import Punted
 from plait.flows.pipeline import Table
 from plait.model.policy import Direction, Protocol, Rule
 from plait.wire.conversation import decode_conversation

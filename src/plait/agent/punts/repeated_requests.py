@@ -9,11 +9,13 @@ from time import monotonic
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.punted import Onward, Punted
-from plait.apps.resolve import answers
+from plait.agent.punts.dispatch import Onward, Punted
+from plait.apps import l2, neighbour, resolve
 from plait.flows.pipeline import Table
 from plait.model.view.records import Key
 from plait.protocols.unanswered import Question, Unanswered
+from plait.wire.errors import MalformedMessage
+from plait.wire.internet import ETH_IPV6, ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import resubmit
 from plait.wire.resolution import decode_question
 
@@ -27,11 +29,25 @@ class RepeatedRequests(Part):
 
     def answer(self, punted: Punted) -> Onward | None:
         """Hold the question, unless its answer was being sent to the switch while it was asked."""
-        question = Question(punted.ofport, answers(punted.vni, decode_question(punted.frame)), punted.frame)
+        question = Question(
+            punted.ofport, resolve.answers(punted.vni, decode_question(punted.frame)), punted.frame
+        )
         if self._has_answer(question):
             return _again(question)
         self._unanswered.hold(question, monotonic())
         return None
+
+    def hasten(self, punted: Punted) -> Onward | None:
+        """Send the receiver's flows next, for a packet that misses them while a switch is filled.
+
+        See `reconcile/refill.py`. ARP and ND requests are repeated then; other packets are lost.
+        """
+        compiler = self._engine.compiler
+        missed = compiler.flows.get(_missed_key(punted))
+        if missed is None:
+            return None
+        self._engine.switch.hasten(compiler.made_by(missed.owner))
+        return self.answer(punted) if punted.table == Table.RESOLVE else None
 
     def answerable(self) -> list[Onward]:
         """Return the questions to repeat, now that the switch has confirmed flows."""
@@ -57,3 +73,16 @@ class RepeatedRequests(Part):
 
 def _again(question: Question) -> Onward:
     return Onward(question.frame, resubmit(Table.CLASSIFY), question.ofport)
+
+
+def _missed_key(punted: Punted) -> bytes:
+    """Return the key of the flow that would have forwarded the packet, if its receiver is known."""
+    if len(punted.frame) < ETHERNET_HEADER_BYTES:
+        raise MalformedMessage("frame", 0, "shorter than its header")
+    if punted.table == Table.RESOLVE:
+        return resolve.answers(punted.vni, decode_question(punted.frame))[0]
+    if punted.table == Table.L2:
+        return l2.ways(punted.vni, punted.frame[:6].hex(":"))[0]
+    if int.from_bytes(punted.frame[12:14], "big") == ETH_IPV6:
+        return neighbour.key_of(punted.vni, 6, punted.next_hop_v6)
+    return neighbour.key_of(punted.vni, 4, punted.next_hop)

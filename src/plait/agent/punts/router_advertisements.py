@@ -11,10 +11,9 @@ from time import monotonic
 
 import structlog
 
-from plait.agent.engine import Engine
+from plait.agent.engine import Engine, ViewCache
 from plait.agent.part import Part
-from plait.agent.punts.punted import Punted
-from plait.agent.punts.view_cache import ViewCache
+from plait.agent.punts.dispatch import Punted
 from plait.model.entities import Network, Port
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key, ResolvedEndpoint

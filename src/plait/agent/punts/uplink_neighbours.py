@@ -21,9 +21,9 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.punted import Punted, Service
+from plait.agent.punts.dispatch import Punted, Service
 from plait.agent.punts.router_advertisements import Send
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.access import SwitchLink
 from plait.apps.uplink import neighbour_of
 from plait.flows.address_numbers import link_local_number, mac_number
 from plait.flows.pipeline import Table

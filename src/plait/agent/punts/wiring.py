@@ -9,32 +9,27 @@ from collections.abc import Mapping
 from functools import partial
 
 from plait.agent.engine import Engine
+from plait.agent.health.echoes import answer_probe
 from plait.agent.part import Part
-from plait.agent.punts import icmp_mtu
 from plait.agent.punts.address_conflicts import AddressConflicts
 from plait.agent.punts.claims import Claims
 from plait.agent.punts.dhcp import Dhcp
+from plait.agent.punts.dispatch import Onward, Punted, Service
 from plait.agent.punts.echoes import Echoes
 from plait.agent.punts.endpoint_announcements import EndpointAnnouncements
 from plait.agent.punts.endpoint_queries import EndpointQueries
-from plait.agent.punts.fragments import Fragments
 from plait.agent.punts.icmp_errors import IcmpErrors
+from plait.agent.punts.icmp_forwarding import PublishedErrors, note_mtu, restore_mtu
 from plait.agent.punts.learning import Learning
-from plait.agent.punts.membership_queries import MembershipQueries
 from plait.agent.punts.memberships import Memberships
-from plait.agent.punts.missed_flows import MissedFlows
-from plait.agent.punts.new_senders import NewSenders
 from plait.agent.punts.policy_log import PolicyLog
-from plait.agent.punts.port_security import RefusedSenders
-from plait.agent.punts.published_errors import PublishedErrors
-from plait.agent.punts.punted import Onward, Punted, Service
-from plait.agent.punts.refusals import BackendRefusals
 from plait.agent.punts.repeated_requests import RepeatedRequests
 from plait.agent.punts.router_advertisements import RouterAdvertisements
-from plait.agent.punts.tunnel_probes import answer_probe
+from plait.agent.punts.senders import RefusedSenders, note_new_sender
+from plait.agent.punts.services import BackendRefusals, Fragments
 from plait.agent.punts.uplink_announcements import UplinkAnnouncements
 from plait.agent.punts.uplink_neighbours import UplinkNeighbours, packets_to_neighbours
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.access import SwitchLink
 from plait.flows.punt import Punt
 from plait.wire.icmp import IcmpError
 from plait.wire.membership import INTERVAL_S
@@ -43,16 +38,10 @@ from plait.wire.membership import INTERVAL_S
 class PacketServices(Part):
     """The services for packets that flows can't answer, and the parts that send packets by themselves."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        switch: SwitchLink,
-        *,
-        query_interval_s: int = INTERVAL_S,
-    ) -> None:
+    def __init__(self, engine: Engine, switch: SwitchLink, *, query_interval_s: int = INTERVAL_S) -> None:
         self._engine = engine
         self._advertisements = RouterAdvertisements(engine, switch.put_out)
-        self._querier = MembershipQueries(engine, switch, interval_s=query_interval_s)
+        self._memberships = Memberships(engine, switch, interval_s=query_interval_s)
         self._repeated_requests = RepeatedRequests(engine)
         self._learning = Learning(engine)
         conflicts = AddressConflicts(engine, switch)
@@ -62,7 +51,7 @@ class PacketServices(Part):
             self._advertisements,
             EndpointAnnouncements(engine, switch.put_out),
             EndpointQueries(engine, switch.put_out),
-            self._querier,
+            self._memberships,
             conflicts,
             UplinkAnnouncements(engine, switch.put_out, ready=conflicts.checked),
             UplinkNeighbours(engine, switch.put_out, partial(packets_to_neighbours, switch)),
@@ -85,12 +74,9 @@ class PacketServices(Part):
 
             return learn_and_answer
 
-        memberships = Memberships(engine)
-
         def reported(punted: Punted) -> None:
             learning.left(punted)
-            self._querier.note(punted)
-            memberships.answer(punted)
+            self._memberships.note(punted)
 
         return {
             Punt.TOO_BIG: errors.service_for(IcmpError.TOO_BIG),
@@ -106,15 +92,15 @@ class PacketServices(Part):
             Punt.CLAIM: claims.answer,
             Punt.TUNNEL_PROBE: lambda punted: answer_probe(punted.frame, engine.view, now=time.time()),
             Punt.PUBLISHED_ERROR: PublishedErrors(engine).forward,
-            Punt.MTU_NOTE: icmp_mtu.note,
-            Punt.MTU_RESTORE: icmp_mtu.put_back,
+            Punt.MTU_NOTE: note_mtu,
+            Punt.MTU_RESTORE: restore_mtu,
             Punt.ECHO_TAKEN: echoes.renumber,
             Punt.ECHO_ANSWERED: echoes.number_back,
             Punt.LARGE_ECHO: echoes.answer_large,
             Punt.UNANSWERED: unanswered,
-            Punt.MISSED: MissedFlows(engine, repeated_requests).hasten,
+            Punt.MISSED: repeated_requests.hasten,
             Punt.REFUSED: RefusedSenders(engine, learning).answer,
-            Punt.NEW_SENDER: NewSenders(engine, claims, learning).note,
+            Punt.NEW_SENDER: partial(note_new_sender, engine.view, claims, learning),
             Punt.BACKEND_REFUSAL: BackendRefusals().forward,
             Punt.FRAGMENT: Fragments().forward,
         }

@@ -14,7 +14,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part, Turn
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.access import SwitchLink
 from plait.model.entities import Barriers, LiveHost
 from plait.model.policy import Group
 from plait.model.view.records import Key

@@ -22,7 +22,7 @@ log = structlog.get_logger("plait.ports")
 
 
 class Statuses(OwnRecords[PortStatus]):
-    """The writer of the ports' statuses. `judge_again` gets the ids of ports.
+    """Writes the states of this host's ports, where frontends read them. `judge_again` gets the ids of ports.
 
     `not_up_since`: for ports that are down or in error, when they arrived or were last up (`monotonic`).
     """

@@ -1,14 +1,20 @@
-"""Access to a switch: connections to its database and to its bridge, whichever side opens them."""
+"""Access to a switch, whichever side opens the connections, and the one that all parts of a driver share."""
 
+import re
 from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import ClassVar, Protocol
 
-from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
 from plait.net.ovsdb import OvsdbConnection
 from plait.net.stream import TlsFiles
 from plait.net.vswitch import Underlay, Vswitch
+from plait.wire.openflow.multipart import FlowStats
+
+OLDEST = (3, 1)
+"""The first that can flush single connections (NXT_CT_FLUSH): without that, connections by a
+translation or to a backend that is gone would live on."""
 
 
 class SwitchAccess(Protocol):
@@ -62,3 +68,52 @@ class LocalSwitch:
 
     def underlay(self, vswitch: Vswitch, address: str) -> Underlay:
         return vswitch.underlay(address)
+
+
+class SwitchLink:
+    """The shared OpenFlow connection, and how far the switch has followed it.
+
+    `FlowProgramming` sets `connection` and `sent`; `CachedFlows` sets `needs_flushes` and `flushed`.
+    """
+
+    def __init__(self) -> None:
+        self.connection: OpenFlowConnection | None = None
+        """The switch, once it was compared with what is desired."""
+        self.sent = 0
+        """How many changes the switch was sent so far."""
+        self.needs_flushes = False
+        self.flushed = -1
+        """`sent` at the last flush. One is due at the start: an earlier agent may have been killed before."""
+
+    @property
+    def is_cache_stale(self) -> bool:
+        """Whether flows that the switch has cached may be older than the last change."""
+        return self.needs_flushes and self.sent != self.flushed
+
+    async def put_out(self, frame: bytes, actions: bytes) -> None:
+        """Send a packet that answers no other; without a connection it is dropped."""
+        if self.connection is not None:
+            with suppress(SwitchUnavailable):
+                await self.connection.packet_out(frame, actions)
+
+    async def flows_with(self, cookie: int, mask: int) -> list[FlowStats] | None:
+        """Return the flows with a cookie, and their counters; None without a switch."""
+        if self.connection is not None:
+            with suppress(SwitchUnavailable, SwitchRefused):
+                return await self.connection.dump_flows(cookie=cookie, cookie_mask=mask)
+        return None
+
+
+def why_not(software: str) -> str:
+    """Return why a switch can't be used, by the version that it reports; "" for one that can.
+
+    A switch without a version like "3.1.0" is accepted.
+    """
+    found = re.match(r"(\d+)\.(\d+)", software)
+    if found is None or (int(found[1]), int(found[2])) >= OLDEST:
+        return ""
+    oldest = ".".join(map(str, OLDEST))
+    return (
+        f"Open vSwitch {software} is too old, so its flows are left unchanged: install {oldest} or newer, "
+        "which Debian 12 and Ubuntu 24.04 have"
+    )

@@ -18,9 +18,8 @@ from plait.agent.faults import Faults
 from plait.agent.options.config import Config
 from plait.agent.options.switch import Datapath
 from plait.agent.part import Part, Parts
-from plait.agent.switch.access import SwitchAccess
+from plait.agent.switch.access import SwitchAccess, SwitchLink
 from plait.agent.switch.host_services import HostServicesPlace
-from plait.agent.switch.link import SwitchLink
 from plait.agent.switch.peers import Peers
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.vlans import Vlans

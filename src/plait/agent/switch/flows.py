@@ -9,17 +9,15 @@ Rule 2: a portion is confirmed by the switch before it counts.
 Rule 3: an empty switch gets the flows first that packets wait for, and no portion counts until it has all.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
+from typing import TypeGuard
 
 import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part, Parts
-from plait.agent.switch.access import SwitchAccess
-from plait.agent.switch.flow_mods import carry_out
-from plait.agent.switch.link import SwitchLink
-from plait.agent.switch.version import why_not
+from plait.agent.switch.access import SwitchAccess, SwitchLink, why_not
 from plait.compile import COOKIE_MARK, Touched
 from plait.flows.flow import Flow, Group, Meter, flow_key
 from plait.flows.pipeline import table_name
@@ -39,6 +37,7 @@ from plait.reconcile.switch import (
 from plait.retry import Reconnect
 from plait.tasks import until_one_ends
 from plait.wire.openflow.messages import ForeignGroupChange
+from plait.wire.openflow.mods import FlowCommand, FlowMod, GroupCommand, GroupMod, MeterCommand, MeterMod
 from plait.wire.openflow.monitor import ForeignFlowChange, MonitorResumed
 from plait.wire.openflow.multipart import FlowStats
 from plait.wire.openflow.packets import PacketIn
@@ -53,6 +52,9 @@ REFILL_PORTIONS = 2
 """An empty switch that needs no more portions than these gets its flows in the usual order."""
 TEXT_MAX = 500
 """How many characters of a flow or group are logged."""
+
+_ADD = FlowCommand.ADD
+_EXISTS = "OFPMMFC_METER_EXISTS"
 
 
 class FlowProgramming(Part):
@@ -271,3 +273,65 @@ def _text(mod: Mod) -> str:
 def actual(stats: FlowStats) -> ActualFlow:
     """A flow as the switch printed it, by its key."""
     return ActualFlow(flow_key(stats.table, stats.priority, stats.match), stats.instructions, stats.cookie)
+
+
+async def carry_out(connection: OpenFlowConnection, mods: Sequence[Mod]) -> Mapping[int, str]:
+    """Carry out a portion; by index, why the switch refuses a modification where it does.
+
+    If it refuses some, the result of the others is unknown. Raises SwitchUnavailable.
+    """
+    if _are_meters(mods):
+        return await _set_meters(connection, mods)
+    errors = await connection.commit([encoded(mod) for mod in mods])
+    reasons = {error.index: error.text for error in errors if error.index is not None}
+    if errors and not reasons:
+        raise SwitchUnavailable(connection.target, f"a bundle failed without naming a flow: {errors[0].text}")
+    return reasons
+
+
+def encoded(mod: Mod) -> FlowMod | GroupMod:
+    """Return the OpenFlow message for a modification of a flow or group. All of them are idempotent."""
+    match mod:
+        case PutFlow():  # Captures and keywords would slow down bulk work.
+            flow = mod.flow
+            return FlowMod(_ADD, flow.table, flow.priority, mod.cookie, 0, flow.match, flow.instructions)
+        case DeleteFlow(key):
+            gone = Flow(key, b"")
+            return FlowMod(FlowCommand.DELETE_STRICT, gone.table, gone.priority, match=gone.match)
+        case PutGroup(group):
+            return GroupMod(GroupCommand.ADD_OR_MODIFY, group.id, group.type, group.buckets)
+        case DeleteGroup(id):
+            return GroupMod(GroupCommand.DELETE, id)
+        case PutMeter() | DeleteMeter():
+            raise ValueError(f"{mod} is no part of bundles")
+
+
+def _are_meters(mods: Sequence[Mod]) -> TypeGuard[Sequence[PutMeter | DeleteMeter]]:
+    return all(isinstance(mod, PutMeter | DeleteMeter) for mod in mods)
+
+
+async def _set_meters(
+    connection: OpenFlowConnection, mods: Sequence[PutMeter | DeleteMeter]
+) -> dict[int, str]:
+    """There is no "add, or modify" of a meter, so both are sent, and one of them may be refused."""
+    sent: list[MeterMod] = []
+    of_mod: list[int] = []
+    for index, mod in enumerate(mods):
+        for command in _commands(mod):
+            of_mod.append(index)
+            sent.append(command)
+    errors = {error.index: error.text for error in await connection.send(sent) if error.index is not None}
+    reasons: dict[int, str] = {}
+    for place, text in sorted(errors.items()):
+        is_done = sent[place].command == MeterCommand.ADD and place + 1 not in errors
+        if not is_done and reasons.get(of_mod[place], _EXISTS) == _EXISTS:
+            reasons[of_mod[place]] = text
+    return reasons
+
+
+def _commands(mod: PutMeter | DeleteMeter) -> tuple[MeterMod, ...]:
+    if isinstance(mod, DeleteMeter):
+        return (MeterMod(MeterCommand.DELETE, mod.key.id),)
+    meter = mod.meter
+    both = (MeterCommand.ADD, MeterCommand.MODIFY)
+    return tuple(MeterMod(command, meter.id, meter.flags, meter.bands) for command in both)

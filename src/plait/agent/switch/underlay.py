@@ -9,7 +9,7 @@ answers, as long as it has a tunnel. The kernel datapath needs none of this.
 import asyncio
 import socket
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from urllib.parse import urlsplit
 
@@ -21,6 +21,7 @@ from plait.agent.part import Part
 from plait.model.entities import LiveHost
 from plait.model.view.needs import collectors
 from plait.model.view.records import Key, RemotePrefix
+from plait.net import source_address
 from plait.net.netlink import device_with_address
 from plait.net.source_address import ANY_HOST, source_towards
 from plait.net.threads import to_its_end
@@ -32,6 +33,9 @@ log = structlog.get_logger("plait.underlay")
 DISCARD_PORT = 9
 REFRESH_S = 240.0
 """Well below the 15 minutes, with a margin for lost probes."""
+
+SETTLES_S = 2.0
+"""Routes follow an address within this time."""
 
 
 class Vtep:
@@ -206,3 +210,49 @@ def _host_of(endpoint: str) -> str:
     if endpoint.startswith("["):
         return endpoint[1:].partition("]")[0]
     return endpoint.rpartition(":")[0] or endpoint
+
+
+class OwnAddress(Part):
+    """Calls `restart` once a newly started agent would choose another address than `address`.
+
+    An automatic underlay address so follows the host's, which DHCP may bring late or change.
+
+    an address comes or goes --a moment--> choose again --another one, twice--> the agent restarts with it
+    """
+
+    def __init__(self, address: str, store: str, restart: Callable[[], None]) -> None:
+        self._address = address
+        self._store = store
+        self._restart = restart
+
+    async def run(self) -> None:
+        """Run until the restart."""
+        with source_address.subscribe() as changes:
+            former: str | None = self._address
+            while True:
+                await asyncio.sleep(SETTLES_S)
+                _drain(changes)
+                chosen = await asyncio.to_thread(self._choose)
+                if chosen == self._address:
+                    with suppress(OSError):  # ENOBUFS: there were many changes.
+                        await asyncio.get_running_loop().sock_recv(changes, 1)
+                elif chosen is not None and chosen == former:
+                    log.warning("this host's address has changed, restarting", was=self._address, now=chosen)
+                    self._restart()
+                    return
+                former = chosen
+
+    def _choose(self) -> str | None:
+        """Return None while the host has no address. Without a route to the store, a present one stays."""
+        try:
+            if device_with_address(self._address.partition("%")[0]) is not None:
+                return source_towards_store(self._store) or self._address
+            return underlay_address(None, self._store)
+        except OSError:
+            return None
+
+
+def _drain(changes: socket.socket) -> None:
+    with suppress(OSError):
+        while changes.recv(1):
+            pass

@@ -18,8 +18,7 @@ from collections.abc import Iterable, Mapping, Sequence
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.switch.access import SwitchAccess
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.access import SwitchAccess, SwitchLink
 from plait.flows.zones import nat_zone
 from plait.model.view.records import Attachment, Change, Number
 from plait.model.view.view import ZONE

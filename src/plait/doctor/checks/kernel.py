@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from plait.agent.options.switch import Datapath
-from plait.agent.switch.kernel_packets import NOT_TAKEN
+from plait.agent.switch.datapath import NOT_TAKEN
 from plait.doctor.facts import Facts
 from plait.doctor.finding import Finding, Results, error, error_of, warning
 from plait.net.netlink import has_kernel_datapath, takes_missed_packets

@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterator
 from functools import partial
 
+from plait.agent.switch.access import why_not
 from plait.agent.switch.conntrack import conntrack_room
-from plait.agent.switch.version import why_not
 from plait.doctor.facts import Facts
 from plait.doctor.finding import Finding, Results, Skipped, error, error_of, warning
 from plait.net.appctl import appctl

@@ -20,9 +20,9 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.punted import Onward, Punted, Service
+from plait.agent.punts.dispatch import Onward, Punted, Service
 from plait.agent.report.own_records import OwnRecords
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.access import SwitchLink
 from plait.features.chains.members import PROBE_ADDRESSES, PROBE_PORT, Direction, macs_into
 from plait.features.chains.model import Function, Member, MemberHealth, Step
 from plait.features.chains.records import HEALTH, STEP, function_healths

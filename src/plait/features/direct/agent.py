@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.punted import Punted, Service
+from plait.agent.punts.dispatch import Punted, Service
 from plait.agent.punts.router_advertisements import Send
 from plait.features.direct.connections import NumberedConnections
 from plait.features.direct.flows import Here, here_of

@@ -15,7 +15,7 @@ from typing import Literal
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.punted import Punted, Service
+from plait.agent.punts.dispatch import Punted, Service
 from plait.agent.punts.router_advertisements import Send
 from plait.apps.catalogue import DIRECT_CONNECTIONS
 from plait.compile import cookie, cookies_of

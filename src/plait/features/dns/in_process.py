@@ -12,8 +12,8 @@ from typing import cast
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.punted import Punted, Service
-from plait.agent.switch.link import SwitchLink
+from plait.agent.punts.dispatch import Punted, Service
+from plait.agent.switch.access import SwitchLink
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.outputs import Outputs
 from plait.features.dns.resolver.held_queries import Ask, LookupResult

@@ -3,7 +3,7 @@
     flows were confirmed           --> what was learned is forgotten
     the switch's cache was flushed --> the programs learn again
 
-Rule 1: nothing is learned while cached flows of the switch may be behind (see `cached_flows.py`), or while
+Rule 1: nothing is learned while cached flows of the switch may be behind (see `datapath.py`), or while
 its connection tracker checks sequence numbers: it does not see the packets that go past it.
 Rule 2: where the kernel has no such programs, all packets pass the switch, and `state` has the reason.
 """
@@ -22,7 +22,7 @@ from plait.agent.api.calls import Handler
 from plait.agent.driver import Driver
 from plait.agent.options.switch import FastPathMode
 from plait.agent.part import Addition, Part, Turn
-from plait.agent.switch.packet_sockets import SwitchSockets
+from plait.agent.switch.datapath import SwitchSockets
 from plait.features.fastpath.links import FastPathLinks
 from plait.features.fastpath.openings import Openings
 from plait.features.fastpath.packet_sizes import PacketSizes

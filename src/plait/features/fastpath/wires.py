@@ -13,7 +13,7 @@ from contextlib import suppress
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.switch.packet_sockets import SwitchSockets
+from plait.agent.switch.datapath import SwitchSockets
 from plait.model.entities import LiveHost, Network
 from plait.model.view.records import DirectHere, Key
 from plait.net.fastpath.programs import Programs

@@ -18,7 +18,7 @@ import structlog
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.access import SwitchLink
 from plait.apps.observing import counter
 from plait.features.observe.packets import Endpoints, Tapped, frame_of
 from plait.features.observe.watch import Watch

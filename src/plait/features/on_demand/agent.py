@@ -13,7 +13,7 @@ from plait.agent.feeds.reach import ReachFeed
 from plait.agent.options.cluster import ClusterOptions
 from plait.agent.part import Part
 from plait.agent.punts.learning import Learning
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.access import SwitchLink
 from plait.apps.catalogue import ASKED_SERVICES, OPEN_QUESTIONS, SERVICES
 from plait.compile import cookie, cookies_of
 from plait.features.on_demand.hints import Hints

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.punted import Punted, Service
+from plait.agent.punts.dispatch import Punted, Service
 from plait.features.on_demand.flows import HINT_HEADER, hint_to
 from plait.features.on_demand.locations import Locations
 from plait.flows.punt import Punt

@@ -13,7 +13,7 @@ from time import monotonic
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch.access import SwitchLink
 from plait.apps.catalogue import SERVICES, SPARING
 from plait.compile import cookies_of
 from plait.features.on_demand.inquiries import Inquiries

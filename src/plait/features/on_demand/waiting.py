@@ -21,13 +21,13 @@ from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part, Turn
-from plait.agent.punts.punted import Punted
+from plait.agent.punts.dispatch import Punted
 from plait.features.on_demand.flows import origin_of
 from plait.features.on_demand.hints import Hints
 from plait.features.on_demand.inquiries import Inquiries
 from plait.flows.pipeline import Table
 from plait.model.asking import About, Question
-from plait.model.entities import MIN_MTU_BYTES, Endpoint, LiveHost, Network, Port
+from plait.model.entities import MIN_MTU_BYTES, Endpoint, LiveHost, Network
 from plait.model.services import Service
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection, SwitchUnavailable
@@ -131,7 +131,7 @@ def as_sent(view: View, punted: Punted) -> tuple[bytes, ...]:
     here, frame = view.get(LiveHost, view.host), punted.frame
     if here is None or here.datapath == USERSPACE or not may_fragment(frame):
         return (frame,)
-    sender = view.get(Port, view.port_at(punted.ofport) or "")
+    sender = punted.sender(view)
     network = _network_with(view, punted.vni) if sender is None else view.get(Network, sender.network)
     mtu_bytes = None if network is None else view.mtu_bytes(network)
     if mtu_bytes is None or len(frame) <= ETHERNET_HEADER_BYTES + mtu_bytes:

@@ -24,7 +24,7 @@ from plait import features
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Addition, Part, Turn
-from plait.agent.switch.packet_sockets import SwitchSockets
+from plait.agent.switch.datapath import SwitchSockets
 from plait.features.fastpath.links import FastPathLinks
 from plait.model.entities import LiveHost, Port
 from plait.model.view.records import Key, ResolvedEndpoint

@@ -4,7 +4,7 @@ An agent's port reports stay in the store when it ends: from then on they may be
 
 Rule 1: a health record means that an agent runs, since it goes with the agent's lease.
 Rule 2: an agent that is stopped notes the time itself; if one dies, another host does
-(`agent/report/deaths.py`).
+(`agent/report/hosts.py`).
 """
 
 import time

@@ -6,8 +6,7 @@ from tests.unit.agent.feeds.test_feeds import Plane, endpoint, interested_in
 from tests.unit.agent.scene import running, until
 
 from plait.agent.engine import Engine
-from plait.agent.feeds.bursts import Bursts
-from plait.agent.feeds.reach import ReachFeed
+from plait.agent.feeds.reach import Bursts, ReachFeed
 from plait.model.entities import Endpoint
 from plait.reach.api import Announced, InSync
 

@@ -8,7 +8,7 @@ import msgspec
 from tests.support.stores import FaultyStore
 
 from plait.agent.engine import Engine
-from plait.agent.health.verdicts import Verdicts
+from plait.agent.health.checks import Verdicts
 from plait.model import codec
 from plait.model.services import BackendHealth
 from plait.model.view.records import Change

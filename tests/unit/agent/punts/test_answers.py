@@ -7,14 +7,12 @@ import msgspec
 import pytest
 from tests.support.traffic import crafted
 
-from plait.agent.engine import Engine
+from plait.agent.engine import Engine, ViewCache
 from plait.agent.punts.claims import Claims
 from plait.agent.punts.dhcp import Dhcp
-from plait.agent.punts.dispatch import PORTION, Punts
+from plait.agent.punts.dispatch import PORTION, Punted, Punts
 from plait.agent.punts.endpoint_announcements import EndpointAnnouncements
-from plait.agent.punts.punted import Punted
 from plait.agent.punts.router_advertisements import RouterAdvertisements
-from plait.agent.punts.view_cache import ViewCache
 from plait.flows.punt import Punt
 from plait.model.entities import (
     AddressPair,

@@ -5,9 +5,9 @@ import struct
 import pytest
 from tests.support.traffic import crafted
 
-from plait.agent.punts import refusals
-from plait.agent.punts.punted import Punted
-from plait.agent.punts.refusals import BackendRefusals
+from plait.agent.punts import services
+from plait.agent.punts.dispatch import Punted
+from plait.agent.punts.services import BackendRefusals
 from plait.wire.errors import MalformedMessage
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST
 
@@ -31,7 +31,7 @@ def test_the_reset_of_an_open_connection_is_passed_on() -> None:
 
 
 def test_the_oldest_refusal_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(refusals, "REMEMBERED", 2)
+    monkeypatch.setattr(services, "REMEMBERED", 2)
     agent = BackendRefusals()
     for number in (1, 2, 3):
         agent.forward(reset(acknowledged=number))

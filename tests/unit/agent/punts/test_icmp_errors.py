@@ -8,8 +8,8 @@ from tests.trace.scenes.scene import TUNNELS
 from tests.trace.scenes.service_scene import Kept
 
 from plait.agent.engine import Engine
+from plait.agent.punts.dispatch import Onward, Punted
 from plait.agent.punts.icmp_errors import IcmpErrors
-from plait.agent.punts.punted import Onward, Punted
 from plait.apps.balance import OF_ITS_FIRST_PORT
 from plait.flows.address_numbers import mac_number
 from plait.flows.pipeline import Table

@@ -1,5 +1,6 @@
 """Addresses that guests make themselves: which are learned, who has them, and when they are given up."""
 
+from functools import partial
 from ipaddress import IPv6Address
 
 import msgspec
@@ -9,10 +10,9 @@ from tests.support.traffic import crafted
 
 from plait.agent.engine import Engine
 from plait.agent.punts.claims import Claims
+from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.learning import AT_ONCE, MAX_ADDRESSES, Learning
-from plait.agent.punts.new_senders import NewSenders
-from plait.agent.punts.port_security import RefusedSenders
-from plait.agent.punts.punted import Punted
+from plait.agent.punts.senders import RefusedSenders, note_new_sender
 from plait.model.entities import (
     AddressPair,
     Endpoint,
@@ -242,13 +242,13 @@ async def test_a_port_that_sends_as_another_is_logged_once_for_each_kind(engine:
 
 async def test_machines_behind_a_port_without_security_are_learned_with_their_macs(engine: Engine) -> None:
     learning = Learning(engine)
-    new_senders = NewSenders(engine, Claims(engine), learning)
+    note = partial(note_new_sender, engine.view, Claims(engine), learning)
     engine.change([Change(Port, "p1", msgspec.structs.replace(port(1), security=False))])
     inner = "02:11:22:33:44:55"
     asked = crafted.arp(
         inner, crafted.BROADCAST, operation=1, sender=(inner, "10.0.0.50"), target=(ZERO, "10.0.0.1")
     )
-    new_senders.note(Punted(1, NETWORK.vni, asked))
+    note(Punted(1, NETWORK.vni, asked))
     learning.probed(probe(1, "fd00:10::11:22ff:fe33:4455", by=inner))
     taken = ("10.0.0.2", inner), ("10.0.0.51", mac(2)), ("192.0.2.1", inner)
     assert not any(learning.learn(port_of(engine, "p1"), address, mac=by) for address, by in taken)

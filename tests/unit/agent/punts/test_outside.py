@@ -10,8 +10,7 @@ from tests.support.traffic import crafted
 from tests.unit.agent.scene import running, until
 
 from plait.agent.engine import Engine
-from plait.agent.punts.dispatch import Punts
-from plait.agent.punts.punted import Punted
+from plait.agent.punts.dispatch import Punted, Punts
 from plait.agent.punts.uplink_announcements import UplinkAnnouncements
 from plait.agent.punts.uplink_neighbours import UplinkNeighbours
 from plait.flows.punt import Punt

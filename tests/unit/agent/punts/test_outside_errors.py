@@ -14,8 +14,8 @@ from tests.trace.scenes.outside_scene import (
 from tests.unit.agent.punts.test_icmp_errors import heads, v4, v6
 
 from plait.agent.engine import Engine
+from plait.agent.punts.dispatch import Onward, Punted
 from plait.agent.punts.icmp_errors import IcmpErrors
-from plait.agent.punts.punted import Onward, Punted
 from plait.apps.external import CAME_BACK_IN
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK

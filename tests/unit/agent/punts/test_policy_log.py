@@ -7,8 +7,8 @@ from structlog.testing import capture_logs
 from tests.support.traffic import crafted
 
 from plait.agent.engine import Engine
+from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.policy_log import PolicyLog
-from plait.agent.punts.punted import Punted
 from plait.flows.pipeline import Table
 from plait.model.entities import Port
 from plait.model.policy import Action, Direction, Rule

@@ -6,8 +6,8 @@ import pytest
 from tests.trace.scenes.outside_scene import CLIENT, EXITS, UPLINK, VTEPS, WAN_VNI, view_of
 
 from plait.agent.engine import Engine
-from plait.agent.punts.published_errors import PublishedErrors
-from plait.agent.punts.punted import Punted
+from plait.agent.punts.dispatch import Punted
+from plait.agent.punts.icmp_forwarding import PublishedErrors
 from plait.apps.published import mark_of
 from plait.flows.actions import tunnel_to
 from plait.flows.pipeline import Table

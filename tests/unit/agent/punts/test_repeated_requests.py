@@ -3,7 +3,7 @@
 import pytest
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Onward, Punted
+from plait.agent.punts.dispatch import Onward, Punted
 from plait.agent.punts.repeated_requests import RepeatedRequests
 from plait.flows.pipeline import Table
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Transport

@@ -3,7 +3,7 @@ import asyncio
 from tests.unit.agent.scene import running
 
 from plait.agent.engine import Engine
-from plait.agent.report.deaths import Deaths
+from plait.agent.report.hosts import Deaths
 from plait.intent.cluster.silent_hosts import silent_among
 from plait.model.codec import encode
 from plait.model.entities import Host, LiveHost

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from tests.unit.agent.scene import running, until
 
-from plait.agent.switch import cached_flows
-from plait.agent.switch.cached_flows import CachedFlows
-from plait.agent.switch.link import SwitchLink
+from plait.agent.switch import datapath
+from plait.agent.switch.access import SwitchLink
+from plait.agent.switch.datapath import CachedFlows
 from plait.wire.ovsdb.jsonrpc import Reply, Request, Splitter, encode
 
 
@@ -34,7 +34,7 @@ async def asked(tmp_path: Path) -> AsyncIterator[list[str]]:
 async def test_changes_soon_after_each_other_are_followed_by_one_purge(
     tmp_path: Path, asked: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cached_flows, "AFTER_S", 0.1)
+    monkeypatch.setattr(datapath, "AFTER_S", 0.1)
     switch = SwitchLink()
     switch.sent = 1
     cached = CachedFlows(str(tmp_path), switch)

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from plait.agent.switch import packet_sockets
-from plait.agent.switch.packet_sockets import SwitchSockets
+from plait.agent.switch import datapath
+from plait.agent.switch.datapath import SwitchSockets
 
 
 @pytest.mark.parametrize(
@@ -34,8 +34,8 @@ def test_socket_failure_is_logged_once_and_a_missing_switch_is_none(
             await asyncio.to_thread(tried.acquire)
         running.cancel()
 
-    monkeypatch.setattr(packet_sockets, "tune", fails)
-    monkeypatch.setattr(packet_sockets, "DELAY_S", 0)
+    monkeypatch.setattr(datapath, "tune", fails)
+    monkeypatch.setattr(datapath, "SOCKETS_DELAY_S", 0)
     with capture_logs() as events:
         asyncio.run(look_again_and_again())
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from plait.agent.switch.version import why_not
+from plait.agent.switch.access import why_not
 
 
 @pytest.mark.parametrize("software", ["3.1.0", "3.10.2", "4.0.0", "3.1.0-2+deb12u1", "", "somebody's own"])

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from tests.trace.scenes.direct_scene import link_of, with_host
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Punted
+from plait.agent.punts.dispatch import Punted
 from plait.features.direct.connections import NumberedConnections
 from plait.features.direct.messages import Accept, Message, Offer, decode_message, encode_message
 from plait.flows.address_numbers import packed

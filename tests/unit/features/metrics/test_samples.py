@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from plait.agent.feeds.histogram import Histogram
+from plait.agent.feeds.known_store import Histogram
 from plait.features.metrics import catalogue
 from plait.features.metrics.cluster import cluster_samples
 from plait.features.metrics.exposition import Metric, histogram_samples, text

@@ -1,13 +1,15 @@
-"""Packets that port security drops: the endpoint's self-made addresses are learned, others logged once."""
+"""Packets that endpoints send from addresses which the view does not know as theirs."""
 
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.punts.claims import Claims
+from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.learning import Learning
-from plait.agent.punts.punted import Punted
 from plait.model.entities import Port
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import Key
+from plait.model.view.view import View
 from plait.wire.origin import Origin, origin_of
 
 log = structlog.get_logger("plait.punts")
@@ -16,7 +18,10 @@ _UNSPECIFIED = ("0.0.0.0", "::")
 
 
 class RefusedSenders:
-    """Sends no answers. Logs one line a port for each kind: a MAC, an IPv4 or an IPv6 address."""
+    """Learns the self-made addresses of packets that port security drops, and logs the others.
+
+    It logs one line a port for each kind: a MAC, an IPv4 or an IPv6 address.
+    """
 
     def __init__(self, engine: Engine, learning: Learning) -> None:
         self._engine = engine
@@ -26,9 +31,7 @@ class RefusedSenders:
 
     def answer(self, punted: Punted) -> None:
         """Raises MalformedMessage."""
-        view = self._engine.view
-        origin, id = origin_of(punted.frame), view.port_at(punted.ofport)
-        port = None if id is None else view.get(Port, id)
+        origin, port = origin_of(punted.frame), punted.sender(self._engine.view)
         if port is None:
             return
         kind = self._kind(port, origin)
@@ -67,3 +70,18 @@ class RefusedSenders:
             for key in dirty:
                 if key.kind == "port" and self._engine.view.get(Port, key.id) is None:
                     self._logged.pop(key.id, None)
+
+
+def note_new_sender(view: View, claims: Claims, learning: Learning, punted: Punted) -> None:
+    """Make an endpoint the owner of the address that its question comes from, if that has no known owner.
+
+    With port security the address has to be one of the port's pairs, without it one of the network's subnets.
+    The question itself is answered elsewhere. Raises MalformedMessage.
+    """
+    origin, port = origin_of(punted.frame), punted.sender(view)
+    if port is None or origin.address is None:
+        return
+    if port.security:
+        claims.claim_unowned(port, origin.address, origin.mac)
+    else:
+        learning.learn(port, origin.address, mac=origin.mac)

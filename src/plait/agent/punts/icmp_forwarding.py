@@ -1,5 +1,6 @@
-"""ICMP errors about answers of a published port: sent to the host's address, but meant for the endpoint.
+"""ICMP errors that flows can't forward alone: those for published ports, and those with an MTU.
 
+An error about the answers of a published port is sent to the host's address, but meant for the endpoint.
 Only the quoted packet identifies the connection, and flows can't match on it. So the switch sends these
 errors to the agent, which sends them on like packets to the published port. The host that tracks the
 connection checks whether it exists: the endpoint's host, or for a published service this one.
@@ -8,12 +9,23 @@ connection checks whether it exists: the endpoint's host, or for a published ser
 from ipaddress import ip_address
 
 from plait.agent.engine import Engine
-from plait.agent.punts.punted import Onward, Punted
+from plait.agent.punts.dispatch import Onward, Punted
 from plait.apps.fronts import front_of
 from plait.apps.published import PROTOCOLS, mark_of
 from plait.flows.actions import tunnel_to
 from plait.flows.pipeline import Table
-from plait.flows.registers import HAS_ICMP_MTU, ICMP_MTU, NETWORK, SERVICE
+from plait.flows.registers import (
+    FROM_TUNNEL,
+    HAS_ICMP_MTU,
+    ICMP_MTU,
+    NAT_ZONE,
+    NETWORK,
+    NEXT_HOP_V6,
+    OUT_PORT,
+    ROUTER,
+    SERVICE,
+)
+from plait.flows.zones import LAST_PORT, nat_zone
 from plait.model.entities import LiveHost, Network
 from plait.model.external import Publication
 from plait.model.view.indexes import number_outside
@@ -22,7 +34,7 @@ from plait.model.view.records import Number, ResolvedEndpoint
 from plait.model.view.view import SERVICE as SERVICE_NUMBERS
 from plait.model.view.view import SHARED_ZONE
 from plait.wire.errors import MalformedMessage
-from plait.wire.icmp import reported_mtu_bytes
+from plait.wire.icmp import reported_mtu_bytes, with_mtu
 from plait.wire.icmp_quote import quote
 from plait.wire.openflow.actions import ct, resubmit, set_field
 
@@ -81,8 +93,33 @@ class PublishedErrors:
 
 
 def _with_mtu(frame: bytes) -> bytes:
-    """Note the error's MTU before it is translated (`icmp_mtu.py`)."""
+    """Note the error's MTU before it is translated (`note_mtu`)."""
     try:
         return ICMP_MTU.set(HAS_ICMP_MTU | min(reported_mtu_bytes(frame), 0xFFFF))
     except MalformedMessage:
         return b""
+
+
+def note_mtu(punted: Punted) -> Onward:
+    """Note an IPv6 error's MTU, and send the error on to its translation. Raises MalformedMessage.
+
+    The tracker may change the MTU inside the packet (`apps/icmp_mtu.py`). So the agent notes it in a register
+    before the first translation, and writes it into the packet after the last.
+    """
+    # 16 bits hold the size of every IPv6 packet but a jumbogram.
+    noted = ICMP_MTU.set(HAS_ICMP_MTU | min(reported_mtu_bytes(punted.frame), 0xFFFF))
+    way = NETWORK.set(punted.vni)
+    if punted.table != Table.EXIT:
+        return Onward(punted.frame, noted + way + resubmit(punted.table))
+    way += ROUTER.set(punted.router)
+    if punted.ofport > LAST_PORT:
+        return Onward(punted.frame, noted + way + FROM_TUNNEL.set(1) + resubmit(punted.table))
+    way += NAT_ZONE.set(nat_zone(punted.ofport))
+    return Onward(punted.frame, noted + way + resubmit(punted.table), in_port=punted.ofport)
+
+
+def restore_mtu(punted: Punted) -> Onward:
+    """Write the MTU back into the error, and send it on to its receiver. Raises MalformedMessage."""
+    way = NETWORK.set(punted.vni) + ROUTER.set(punted.router)
+    way += NEXT_HOP_V6.set(punted.next_hop_v6) + OUT_PORT.set(punted.out_port)
+    return Onward(with_mtu(punted.frame, punted.icmp_mtu_bytes), way + resubmit(punted.table))
