@@ -6,8 +6,7 @@ from typing import Any
 
 import pytest
 
-from plait.controller.calling_switch import CallingSwitch
-from plait.controller.memory import SwitchMemory
+from plait.controller.calling_switch import CallingSwitch, SwitchMemory
 from plait.controller.switchboard import Line
 from plait.model.pool import AgentlessHost
 from plait.net.openflow import OpenFlowConnection, SwitchUnavailable

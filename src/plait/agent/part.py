@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from plait.agent.api.calls import Handler
-from plait.agent.punts.dispatch import Onward, Punts, Service
+from plait.agent.punts.dispatch import Onward, Punts, PuntService
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Port
 from plait.model.view.records import KeyKind
@@ -79,7 +79,7 @@ class Part:
         """Return its additions to the answers of earlier parts, by call."""
         return {}
 
-    def punts(self) -> Mapping[Punt, Service]:
+    def punts(self) -> Mapping[Punt, PuntService]:
         """Return its services for packets that the switch hands over, by reason."""
         return {}
 

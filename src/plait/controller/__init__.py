@@ -6,8 +6,6 @@
 
 controller.py      the process
 authority.py       the pool's CA and certificates; enrolment.py gives one to a host
-calling_switch.py  a driver's access to its switch: roles and locks keep other controllers out
-memory.py          the part of a host's view that the next controller needs, kept in the host's own OVSDB
-neighbours.py      the next hops of tunnels, resolved by OpenFlow
+calling_switch.py  a driver's access to its switch: roles and locks, and the host's state cache in OVSDB
 docker/            Docker, by a relay on the host
 """

@@ -6,19 +6,7 @@ from dataclasses import dataclass, field
 from typing import Literal, TypedDict
 
 from plait.agent.options.config import Config
-from plait.doctor.checks import (
-    agents,
-    certificates,
-    connections,
-    devices,
-    kernel,
-    membership,
-    store,
-    switch,
-    underlay,
-    verdict,
-    ways,
-)
+from plait.doctor.checks import agents, cluster, devices, paths, store, switch, underlay
 from plait.doctor.facts import FAILURES, Facts, gather
 from plait.doctor.finding import Finding, Results, Severity, Skipped, error_of
 from plait.intent.errors import IntentError
@@ -26,27 +14,27 @@ from plait.model.slips import did_you_mean
 from plait.net.namespaces import NamespaceUnusable, NoSuchNamespace
 
 CHECKS: dict[str, Callable[[Facts], Results]] = {
-    "kernel": kernel.kernel,
+    "kernel": switch.kernel,
     "disk": agents.disk,
     "switch": switch.switch,
-    "datapath": kernel.datapath,
+    "datapath": switch.datapath,
     "underlay": underlay.underlay,
     "udp-ports": underlay.udp_ports,
-    "membership": membership.membership,
-    "certificates": certificates.certificates,
+    "membership": cluster.membership,
+    "certificates": cluster.certificates,
     "store": store.store,
     "agent": agents.agent,
     "hosts": agents.hosts,
-    "tunnels": ways.tunnels,
-    "mtu": ways.mtu,
-    "clocks": ways.clocks,
-    "gossip": connections.gossip,
-    "managers": connections.managers,
+    "tunnels": paths.tunnels,
+    "mtu": paths.mtu,
+    "clocks": paths.clocks,
+    "gossip": cluster.gossip,
+    "managers": cluster.managers,
     "conntrack": switch.conntrack,
     "endpoints": devices.endpoints,
     "records": store.records,
     "leftovers": devices.leftovers,
-    "status": verdict.status,
+    "status": agents.status,
 }
 """Causes come before their effects, so the first finding is the one to fix first."""
 
@@ -128,7 +116,7 @@ async def _run_all(config: Config, checks: Collection[str], hosts: Collection[st
     if last.check == "status" and last.findings:
         fresh = [each.check for each in others if not each.skipped]
         is_explained = any(not found.is_advice for each in others for found in each.findings)
-        last.findings = list(verdict.findings(facts, fresh=fresh, is_explained=is_explained))
+        last.findings = list(agents.findings(facts, fresh=fresh, is_explained=is_explained))
     return outcomes
 
 

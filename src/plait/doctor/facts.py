@@ -1,9 +1,11 @@
 """The answers of store, agent and switch, read once for all checks. Any of the three may be unavailable."""
 
 import asyncio
+import json
+import subprocess
 from collections.abc import AsyncIterator, Awaitable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -13,7 +15,7 @@ from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
 from plait.diagnose.status import Overview, settled_overview
 from plait.doctor.finding import Skipped
-from plait.doctor.probes import Way
+from plait.doctor.probes import ProbedPath
 from plait.intent.lookup import listing
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -53,7 +55,7 @@ class Facts:
 
     `address`: the underlay address; with encryption the one outside of the mesh. `agent`: its status.
     `vswitchd`: its version. `living`: by the store, else by the state cache. `asked`: the hosts to probe, or
-    none for all. `ways`: the results of the probes, once a check has asked for them. `may_send`:
+    none for all. `paths`: the results of the probes, once a check has asked for them. `may_send`:
     whether checks may send packets.
     """
 
@@ -66,7 +68,7 @@ class Facts:
     living: Mapping[str, LiveHost]
     asked: Collection[str]
     may_send: bool = True
-    ways: list[Way] | None = None
+    paths: list[ProbedPath] | None = None
     probing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
@@ -114,27 +116,16 @@ class Facts:
 
 async def gather(config: Config, asked: Collection[str]) -> Facts:
     """Ask all at once; takes `PATIENCE_S` at most."""
-    address, cluster, agent, database, vswitchd = await asyncio.gather(
-        _answer(asyncio.to_thread(underlay_address, config.underlay_address, config.store)),
-        _answer(_cluster(config)),
-        _answer(call(config.socket, "status")),
-        _answer(_database(config)),
-        _answer(_version(config)),
+    local: Facts
+    local, cluster, agent = await asyncio.gather(
+        gather_local(config, ()), _answer(_cluster(config)), _answer(call(config.socket, "status"))
     )
     if isinstance(cluster, Exception):
         living = await asyncio.to_thread(last_living, Path(config.state_dir))
     else:
         living = [each.state.live for each in cluster.overview.hosts if each.state.live is not None]
-    return Facts(
-        config=config,
-        address=address,
-        cluster=cluster,
-        agent=agent,
-        database=database,
-        vswitchd=vswitchd,
-        living={each.name: each for each in living},
-        asked=asked,
-    )
+    hosts = {each.name: each for each in living}
+    return replace(local, cluster=cluster, agent=agent, living=hosts, asked=asked, may_send=True)
 
 
 async def gather_local(config: Config, living: Iterable[LiveHost]) -> Facts:
@@ -221,3 +212,19 @@ def last_living(state_dir: Path) -> list[LiveHost]:
         records, _ = replay((state_dir / "view").read_bytes())
         return [decode(LiveHost, value) for key, value in records.items() if key.startswith("host/")]
     return []
+
+
+async def output_of(*command: str) -> str:
+    """Return the standard output of a tool of this host; "" if it is missing, or fails."""
+    try:
+        done = await asyncio.to_thread(
+            subprocess.run, command, capture_output=True, check=True, timeout=PATIENCE_S
+        )
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    return done.stdout.decode(errors="replace")
+
+
+async def ip(*arguments: str) -> list[dict[str, Any]]:
+    """Return the rows that ip(8) lists."""
+    return [row for row in json.loads(await output_of("ip", "-json", *arguments) or "[]") if row]

@@ -40,7 +40,7 @@ Direction = Literal["to", "from"]
 
 
 @dataclass(slots=True)
-class Way:
+class ProbedPath:
     """The path between this host and another one. Without a transport that `works`, nothing else is known.
 
     `blocked`: the directions in which the other transports lose their packets. `carried_bytes`: the largest
@@ -76,67 +76,73 @@ class Prober:
         self._tunnels = tunnels
         self._numbers = count(secrets.randbits(62))
         self._waiting: dict[int, tuple[float, asyncio.Future[float]]] = {}
-        """By number: when a probe was sent, and the place for `Way.ahead_s` by its answer."""
+        """By number: when a probe was sent, and the place for `ProbedPath.ahead_s` by its answer."""
         self._sending = asyncio.Lock()
 
-    async def ways_to(self, hosts: Sequence[LiveHost], *, mtu_bytes: int) -> list[Way]:
+    async def probe(self, hosts: Sequence[LiveHost], *, mtu_bytes: int) -> list[ProbedPath]:
         """Probe hosts; the underlay has to carry `mtu_bytes`. Raises SwitchUnavailable in a group."""
         async with asyncio.TaskGroup() as tasks:
             receiving = tasks.create_task(self._receive())
-            ways = await asyncio.gather(*(tasks.create_task(self._way(each, mtu_bytes)) for each in hosts))
+            paths = await asyncio.gather(
+                *(tasks.create_task(self._probe_path(each, mtu_bytes)) for each in hosts)
+            )
             receiving.cancel()
-        return ways
+        return paths
 
-    async def _way(self, host: LiveHost, mtu_bytes: int) -> Way:
+    async def _probe_path(self, host: LiveHost, mtu_bytes: int) -> ProbedPath:
         shared = (each for each in self._here.transports if each in host.transports)
-        way = Way(host, tuple(each for each in shared if Tunnel(each, host.port(each)) in self._tunnels))
+        path = ProbedPath(
+            host, tuple(each for each in shared if Tunnel(each, host.port(each)) in self._tunnels)
+        )
         try:
-            works = way.works = await self._first_working(way)
-            for other in (each for each in way.probed if each is not works):
+            works = path.works = await self._first_working(path)
+            for other in (each for each in path.probed if each is not works):
                 trips: dict[Direction, _Trip] = {"to": _Trip(other, works), "from": _Trip(works, other)}
-                if lost := [name for name, trip in trips.items() if not await self._passes(way, trip)]:
-                    way.blocked[other] = tuple(lost)
+                if lost := [name for name, trip in trips.items() if not await self._passes(path, trip)]:
+                    path.blocked[other] = tuple(lost)
             for direction in ("to", "from"):
-                await self._measure(way, works, direction, mtu_bytes)
+                await self._measure(path, works, direction, mtu_bytes)
         except _Silent:
-            return Way(host, way.probed)
-        return way
+            return ProbedPath(host, path.probed)
+        return path
 
-    async def _first_working(self, way: Way) -> Transport:
+    async def _first_working(self, path: ProbedPath) -> Transport:
         """Return the first transport that carries a probe and its answer. Raises _Silent."""
         sent: dict[asyncio.Future[float], Transport] = {}
         rounds = round(MESH_PATIENCE_S / ROUND_S) if self._here.encryption else ROUNDS
-        for _ in range(rounds if way.probed else 0):
-            for each in way.probed:
-                sent[await self._send(way.host, _Trip(each, each))] = each
+        for _ in range(rounds if path.probed else 0):
+            for each in path.probed:
+                sent[await self._send(path.host, _Trip(each, each))] = each
             await asyncio.wait(sent, timeout=ROUND_S, return_when=asyncio.FIRST_COMPLETED)
             if (answer := next((each for each in sent if each.done()), None)) is not None:
-                way.ahead_s = answer.result()
+                path.ahead_s = answer.result()
                 return sent[answer]
         raise _Silent
 
-    async def _measure(self, way: Way, works: Transport, direction: Direction, mtu_bytes: int) -> None:
+    async def _measure(
+        self, path: ProbedPath, works: Transport, direction: Direction, mtu_bytes: int
+    ) -> None:
         """Find the largest packet of one direction by halving, unless the whole MTU passes."""
-        overhead = works.overhead_bytes(underlay_v6=way.host.vtep_is_v6)
+        overhead = works.overhead_bytes(underlay_v6=path.host.vtep_is_v6)
         wanted = min(mtu_bytes - overhead, MAX_BYTES)
         passes, fails, size = MIN_BYTES, wanted + 1, wanted
         while passes + 1 < fails:
             sizes = (size, MIN_BYTES) if direction == "to" else (MIN_BYTES, size)
-            if await self._passes(way, _Trip(works, works, *sizes)):
+            if await self._passes(path, _Trip(works, works, *sizes)):
                 passes = size
             else:
                 fails = size
             size = (passes + fails) // 2
         if passes < wanted:
-            way.carried_bytes[direction] = passes + overhead
+            path.carried_bytes[direction] = passes + overhead
 
-    async def _passes(self, way: Way, trip: _Trip) -> bool:
+    async def _passes(self, path: ProbedPath, trip: _Trip) -> bool:
         """See rule 1. Raises _Silent."""
-        assert way.works is not None
+        assert path.works is not None
         copies: list[asyncio.Future[float]] = []
         for _ in range(ROUNDS):
-            copies.append(await self._send(way.host, trip))
-            await self._follow(way.host, _Trip(way.works, way.works), copies)
+            copies.append(await self._send(path.host, trip))
+            await self._follow(path.host, _Trip(path.works, path.works), copies)
             if any(each.done() for each in copies):
                 return True
         return False

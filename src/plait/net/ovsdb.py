@@ -69,7 +69,7 @@ class OvsdbConnection:
 
     def lent(self) -> "OvsdbConnection":
         """Return this connection for a user whose `close` ends only its monitor."""
-        return _Loan(self._link, self._target, self._database)
+        return _ConnectionProxy(self._link, self._target, self._database)
 
     @property
     def target(self) -> str:
@@ -191,7 +191,7 @@ class OvsdbConnection:
         self._is_woken.set()
 
 
-class _Loan(OvsdbConnection):
+class _ConnectionProxy(OvsdbConnection):
     """A proxy whose `close` ends only its monitor; see `OvsdbConnection.lent`."""
 
     _on_lost: tuple[Callable[[], None], ...] = ()

@@ -13,7 +13,7 @@ from plait.agent.driver import Driver
 from plait.agent.last_view_journal import DiskView
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts
-from plait.agent.punts.dispatch import Service
+from plait.agent.punts.dispatch import PuntService
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
 from plait.features import PARTS
@@ -80,7 +80,7 @@ def test_all_services_for_a_reason_get_the_packet_and_the_first_answer_counts() 
         def __init__(self, answer: bytes | None) -> None:
             self._answer = answer
 
-        def punts(self) -> Mapping[Punt, Service]:
+        def punts(self) -> Mapping[Punt, PuntService]:
             return {Punt.NEIGHBOUR: lambda punted: received.append(self._answer) or self._answer}
 
     parts = Parts(Answering(None), Answering(b"first"), Answering(b"second"))

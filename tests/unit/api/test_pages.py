@@ -13,7 +13,7 @@ from tests.unit.manifest.stores import apply
 from plait.api.access import tokens
 from plait.api.access.tokens import Caller, Role
 from plait.api.rest import pages
-from plait.api.running.loan import Loan
+from plait.api.running.store_proxy import StoreProxy
 from plait.cli.main import cli
 from plait.cli.session import Session
 from plait.intent import Intent, NotFound
@@ -28,7 +28,7 @@ from plait.store.memory import MemoryStore
 OF_THE_CLUSTER = ("project list", "api token list", "cluster status", "network list --external")
 
 
-class Counting(Loan):
+class Counting(StoreProxy):
     """Counts the requests to a store, and the keys in their answers."""
 
     def __init__(self) -> None:

@@ -12,8 +12,7 @@ import msgspec
 import pytest
 
 from plait.controller.docker.channel import Channel
-from plait.controller.docker.host_side import HostSide
-from plait.controller.docker.relay import Relay
+from plait.controller.docker.relay import HostSide, Relay
 from plait.frontends.http import HttpError, serving
 from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable

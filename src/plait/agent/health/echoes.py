@@ -10,7 +10,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from plait.agent.part import Part
-from plait.agent.punts.dispatch import Onward, Punted, Service
+from plait.agent.punts.dispatch import Onward, Punted, PuntService
 from plait.agent.switch.access import SwitchLink
 from plait.apps.tunnel_probes import way_to
 from plait.flows.punt import Punt
@@ -39,7 +39,7 @@ class Echoes(Part):
         self._switch = switch
         self._open_rounds: dict[object, set[str]] = {}
 
-    def punts(self) -> Mapping[Punt, Service]:
+    def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.TUNNEL_PROBE: self._receive}
 
     def _receive(self, punted: Punted) -> None:

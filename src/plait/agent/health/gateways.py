@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.dispatch import Punted, Service
+from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
 from plait.flows.punt import Punt
 from plait.model.entities import Problem, Subnet
@@ -49,7 +49,7 @@ class GatewayProbes(Part):
         self._macs: dict[_Gateway, str | None] = {}
         """The MACs of gateways that answered the last probe, so that the next probe is unicast."""
 
-    def punts(self) -> Mapping[Punt, Service]:
+    def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.NEIGHBOUR: self.receive}
 
     def receive(self, punted: Punted) -> None:

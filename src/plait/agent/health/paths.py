@@ -15,7 +15,7 @@ from typing import NamedTuple
 from plait.agent.engine import Engine
 from plait.agent.health.echoes import echo_in
 from plait.agent.part import Part
-from plait.agent.punts.dispatch import Punted, Service
+from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
 from plait.apps.tunnel_probes import way_to
 from plait.flows.punt import Punt
@@ -58,7 +58,7 @@ class PathProbes(Part):
         self._plan: tuple[list[str], list[str], dict[Transport, int]] | None = None
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    def punts(self) -> Mapping[Punt, Service]:
+    def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.TUNNEL_PROBE: self._receive}
 
     def _receive(self, punted: Punted) -> None:

@@ -23,7 +23,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.dispatch import Punted, Service
+from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
 from plait.apps.floating import floating_here
 from plait.apps.fronts import external_of
@@ -64,7 +64,7 @@ class AddressConflicts(Part):
         self._has_begun = False
         engine.on_dirty(self._on_dirty)
 
-    def punts(self) -> Mapping[Punt, Service]:
+    def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.NEIGHBOUR: self.receive}
 
     async def checked(self) -> None:

@@ -66,7 +66,7 @@ class Onward(msgspec.Struct, frozen=True, gc=False):
     in_port: int = CONTROLLER
 
 
-Service = Callable[[Punted], bytes | tuple[bytes, ...] | Onward | None]
+PuntService = Callable[[Punted], bytes | tuple[bytes, ...] | Onward | None]
 """Returns its answer or answers, or the packet itself. Raises MalformedMessage."""
 
 
@@ -76,7 +76,7 @@ class Punts:
     `on_paused` gets those that wait in the switch's pipeline. `on_punt` gets the reason and the port of each.
     """
 
-    def __init__(self, services: Mapping[Punt, Service]) -> None:
+    def __init__(self, services: Mapping[Punt, PuntService]) -> None:
         self._services = {int(reason): service for reason, service in services.items()}
         self.on_sample: Callable[[PacketIn], None] = lambda packet: None
         self.on_paused: Callable[[OpenFlowConnection, PacketIn, Punted], None] = lambda *_: None
@@ -85,7 +85,7 @@ class Punts:
         self.answered = 0
         self.refused = 0
 
-    def serve(self, reason: Punt, service: Service) -> None:
+    def serve(self, reason: Punt, service: PuntService) -> None:
         """Add a service. All services for a reason get each packet, and the first answer is sent."""
         if reason not in self._services:
             self._services[reason] = service
@@ -124,7 +124,7 @@ class Punts:
             for frame in (answer,) if isinstance(answer, bytes) else answer:
                 await connection.packet_out(frame, _way_back(packet.userdata[0], frame, punted.ofport))
 
-    def _service_for(self, packet: PacketIn) -> Service:
+    def _service_for(self, packet: PacketIn) -> PuntService:
         service = self._services.get(packet.userdata[0]) if packet.userdata else None
         if service is None:
             raise MalformedMessage("userdata", 0, "no reason that is known")

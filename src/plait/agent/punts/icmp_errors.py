@@ -12,16 +12,16 @@ from ipaddress import IPv6Address, ip_address
 from msgspec.structs import replace
 
 from plait.agent.engine import Engine
-from plait.agent.punts.dispatch import Onward, Punted, Service
+from plait.agent.punts.dispatch import Onward, Punted, PuntService
 from plait.apps.balance import OF_ITS_FIRST_PORT
 from plait.apps.external import CAME_BACK_IN, smallest_mtu_bytes
 from plait.flows.address_numbers import ipv4_number, mac_number
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, ROUTER
-from plait.model import services
 from plait.model.entities import Network, Port, Transport
 from plait.model.external import Exit, FloatingAddress, uplink_mtu_bytes
 from plait.model.routers import Router, RouterInterface, segment_between
+from plait.model.services import Service
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import Tunnels, Uplinks
@@ -43,7 +43,7 @@ class IcmpErrors:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
 
-    def service_for(self, error: IcmpError) -> Service:
+    def service_for(self, error: IcmpError) -> PuntService:
         """Return the service that answers packets with this error."""
         return partial(self._answer, error)
 
@@ -231,11 +231,11 @@ def as_sent(view: View, punted: Punted) -> Punted:
     return replace(punted, frame=sent)
 
 
-def _service(view: View, number: int) -> tuple[services.Service, int] | None:
+def _service(view: View, number: int) -> tuple[Service, int] | None:
     """The service, and its port, to which this host gave a number."""
     for each in view.numbers(SERVICE):
         if each.number == number:
             id, _, port = each.owner.split("/")
-            service = view.get(services.Service, id)
+            service = view.get(Service, id)
             return None if service is None else (service, int(port))
     return None

@@ -21,7 +21,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.dispatch import Punted, Service
+from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
 from plait.agent.switch.access import SwitchLink
 from plait.apps.uplink import neighbour_of
@@ -64,7 +64,7 @@ class UplinkNeighbours(Part):
         self._external: dict[int, Network] | None = None
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    def punts(self) -> Mapping[Punt, Service]:
+    def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.UPLINK: self.missing, Punt.NEIGHBOUR: self.receive_answer}
 
     def missing(self, punted: Punted) -> None:

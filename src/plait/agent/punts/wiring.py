@@ -14,7 +14,7 @@ from plait.agent.part import Part
 from plait.agent.punts.address_conflicts import AddressConflicts
 from plait.agent.punts.claims import Claims
 from plait.agent.punts.dhcp import Dhcp
-from plait.agent.punts.dispatch import Onward, Punted, Service
+from plait.agent.punts.dispatch import Onward, Punted, PuntService
 from plait.agent.punts.echoes import Echoes
 from plait.agent.punts.endpoint_announcements import EndpointAnnouncements
 from plait.agent.punts.endpoint_queries import EndpointQueries
@@ -57,7 +57,7 @@ class PacketServices(Part):
             UplinkNeighbours(engine, switch.put_out, partial(packets_to_neighbours, switch)),
         )
 
-    def punts(self) -> Mapping[Punt, Service]:
+    def punts(self) -> Mapping[Punt, PuntService]:
         engine, learning, repeated_requests = self._engine, self._learning, self._repeated_requests
         dhcp = Dhcp(engine)
         errors = IcmpErrors(engine)
@@ -67,7 +67,7 @@ class PacketServices(Part):
         def unanswered(punted: Punted) -> bytes | Onward | None:
             return learning.probed(punted) or repeated_requests.answer(punted)
 
-        def after_learning(answer: Service) -> Service:
+        def after_learning(answer: PuntService) -> PuntService:
             def learn_and_answer(punted: Punted) -> bytes | tuple[bytes, ...] | Onward | None:
                 learning.asked(punted)
                 return answer(punted)

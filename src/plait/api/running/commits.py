@@ -7,13 +7,13 @@ from plait.api.access.audit import Entry
 from plait.api.access.edits import edits_of
 from plait.api.problems import Changed
 from plait.api.rights import check_edit
-from plait.api.running.loan import Loan
+from plait.api.running.store_proxy import StoreProxy
 from plait.intent.lookup.outside import external_networks
 from plait.model.numbers import Space
 from plait.store.api import Committed, Compare, Conflict, KeyAt, Revision, Store, Write
 
 
-class Audited(Loan):
+class Audited(StoreProxy):
     """A store that adds its commits to an entry of the audit log."""
 
     def __init__(self, store: Store, entry: Entry) -> None:
@@ -32,7 +32,7 @@ class Audited(Loan):
         return outcome
 
 
-class Restricted(Loan):
+class Restricted(StoreProxy):
     """A store that raises Forbidden for a commit that a member of `project` may not make."""
 
     def __init__(self, store: Store, project: str, vnis: Space) -> None:
@@ -49,7 +49,7 @@ class Restricted(Loan):
         return await self._store.commit(compares, writes)
 
 
-class Versioned(Loan):
+class Versioned(StoreProxy):
     """A store that follows the revision of one record through the commits of a request.
 
     If the record `is_fenced`, the first commit holds only while it has that revision, and raises Changed

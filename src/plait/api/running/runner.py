@@ -16,8 +16,8 @@ from plait.api.access.tokens import Caller
 from plait.api.problems import TooMany, TooSlow
 from plait.api.protocol import HEARTBEAT_S, Exit, Output
 from plait.api.running.job import Job
-from plait.api.running.loan import ThreadLoan
 from plait.api.running.orders import Ending, Order
+from plait.api.running.store_proxy import ThreadStoreProxy
 from plait.intent.ports.ports import Ports
 from plait.operations.operation import Context, is_endless
 from plait.store.api import Store
@@ -101,7 +101,7 @@ class Runner:
 
         try:
             runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
-            job = Job(order, self._server, ThreadLoan(self._store), self._audit, emit)
+            job = Job(order, self._server, ThreadStoreProxy(self._store), self._audit, emit)
             task = runner.get_loop().create_task(job.run())
             threading.Thread(target=work, daemon=True).start()
         except BaseException:

@@ -3,6 +3,5 @@
     Docker --plugin calls--> relay.py --TLS--> far_docker.py --> frontends/docker --> store
     Docker, links <--------- relay.py <------- far_docker.py <-- questions, veths
 
-channel.py    calls in both directions on the relay's connection
-host_side.py  the calls that the relay answers
+channel.py  calls in both directions on the relay's connection
 """

@@ -3,17 +3,19 @@
 import os
 import shutil
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 from plait.agent.api.calls import NoAgent
 from plait.agent.faults import STARTING
 from plait.agent.preflight import unwritable
+from plait.diagnose.problems import line_of
 from plait.diagnose.status import HostOverview
 from plait.doctor.facts import Facts
 from plait.doctor.finding import Finding, Results, error, error_of, warning
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted, some
+from plait.model.entities import Problem
 
 _LOG = "journalctl -u plait-agent"
 _REMEDIES = {
@@ -32,6 +34,10 @@ _END_IN_REMEDY = (
 )
 """Components whose state names the remedy."""
 _LEAST_FREE_BYTES = 16 << 20
+
+_EXAMINED = ("store", "cluster", "host", "path", "port")
+"""The kinds of objects whose faults the other checks explain."""
+_SHOWN = 20
 
 
 async def agent(facts: Facts) -> Results:
@@ -117,3 +123,30 @@ def _components(states: Mapping[str, str]) -> Iterator[Finding]:
             yield error_of(f"{name}: {state}")
         else:
             yield error(f"{name}: {state}", _REMEDIES.get(name, f"read the agent's log ({_LOG})"))
+
+
+async def status(facts: Facts) -> Results:
+    """Services, published ports and all else that `plait status` judges, so that both agree."""
+    for finding in findings(facts, fresh=(), is_explained=False):
+        yield finding
+
+
+def findings(facts: Facts, *, fresh: Collection[str], is_explained: bool) -> Iterator[Finding]:
+    """Yield the verdict's problems that add to the findings of the other checks. Raises Skipped.
+
+    `fresh`: the checks that have just run here, and so replace this agent's last self-checks.
+    `is_explained`: another check has a finding, of which faults of hosts, paths and ports may be effects.
+    """
+
+    def is_new(problem: Problem) -> bool:
+        if problem.kind == "host" and problem.check:
+            return problem.name != facts.config.host or problem.check not in fresh
+        return not is_explained or problem.kind not in _EXAMINED
+
+    problems = list(filter(is_new, facts.need_cluster().overview.verdict))
+    for each in problems[:_SHOWN]:
+        line = line_of(each)
+        found = error_of(line) if ": " in each.text else Finding("error", line, "see 'plait status'")
+        yield Finding("warning" if each.is_warning else "error", found.problem, found.remedy)
+    if more := len(problems[_SHOWN:]):
+        yield Finding("error", f"{counted(more, 'more problem')}", "'plait status -o json' lists all")

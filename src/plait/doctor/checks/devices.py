@@ -9,8 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from plait.doctor.commands import ip
-from plait.doctor.facts import Facts, opened_database
+from plait.doctor.facts import Facts, ip, opened_database
 from plait.doctor.finding import Finding, Results, error, warning
 from plait.intent.errors import counted, some
 from plait.net import links

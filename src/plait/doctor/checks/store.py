@@ -3,7 +3,7 @@
 from urllib.parse import urlsplit
 
 from plait.doctor import firewall
-from plait.doctor.checks.certificates import member_files
+from plait.doctor.checks.cluster import member_files
 from plait.doctor.facts import Facts, opened_store
 from plait.doctor.finding import Results, error, warning
 from plait.intent import audit

@@ -9,8 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from plait.agent.api.calls import NoAgent
-from plait.doctor.commands import ip, output_of
-from plait.doctor.facts import Facts
+from plait.doctor.facts import Facts, ip, output_of
 from plait.doctor.finding import Results, Skipped, error, error_of, warning
 from plait.model.tunnels import own_ports
 from plait.net import mesh_way, namespaces

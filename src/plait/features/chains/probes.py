@@ -20,7 +20,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.dispatch import Onward, Punted, Service
+from plait.agent.punts.dispatch import Onward, Punted, PuntService
 from plait.agent.report.own_records import OwnRecords
 from plait.agent.switch.access import SwitchLink
 from plait.features.chains.members import PROBE_ADDRESSES, PROBE_PORT, Direction, macs_into
@@ -80,7 +80,7 @@ class MemberProbes(Part):
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    def punts(self) -> Mapping[Punt, Service]:
+    def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.PROBE: self.receive}
 
     def allow_writes(self, is_allowed: bool) -> None:

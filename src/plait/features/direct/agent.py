@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.dispatch import Punted, Service
+from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
 from plait.features.direct.connections import NumberedConnections
 from plait.features.direct.flows import Here, here_of
@@ -61,7 +61,7 @@ class LinkPresence(Part):
         if link is not None:
             self._engine.components.set("direct", "waiting for the view")
 
-    def punts(self) -> Mapping[Punt, Service]:
+    def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.DIRECT_GATEWAY: self.receive_answer}
 
     def receive_answer(self, punted: Punted) -> None:

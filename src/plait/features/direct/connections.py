@@ -15,7 +15,7 @@ from typing import Literal
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.dispatch import Punted, Service
+from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
 from plait.apps.catalogue import DIRECT_CONNECTIONS
 from plait.compile import cookie, cookies_of
@@ -64,7 +64,7 @@ class NumberedConnections(Part):
         elif recalled:
             engine.change(Change(DirectConnection, each.id, None) for each in recalled)
 
-    def punts(self) -> Mapping[Punt, Service]:
+    def punts(self) -> Mapping[Punt, PuntService]:
         """Return the services, which all raise MalformedMessage."""
         return {
             Punt.DIRECT_OPENING: self._take_opening,

@@ -12,7 +12,7 @@ from typing import cast
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.dispatch import Punted, Service
+from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.outputs import Outputs
@@ -50,7 +50,7 @@ class InProcessResolver(Part):
         # Bounded by the resolver's limit of queries under way.
         self._late: asyncio.Queue[tuple[_Asker, bytes]] = asyncio.Queue()
 
-    def punts(self) -> Mapping[Punt, Service]:
+    def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.NAME: self.answer}
 
     @property

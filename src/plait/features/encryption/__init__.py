@@ -3,9 +3,9 @@
     option encryption --> membership.py  the host enters the mesh with its key and address, or leaves it
                       --> peers.py       the peers that follow from all hosts' records, by difference (pure)
                       --> mesh.py        the device and its routes, kept as they have to be
-    NATs              --> contacts.py    endpoints (questions.py) and relays, and which answer (liveness.py)
+    NATs              --> contacts.py    endpoints (questions.py) and relays, and which of them answer
     a key is due      --> rotation.py    packets take a second device: detours.py, handover.py (pure)
-    plain tunnels     --> migration.py   a running host moves into the mesh
+    plain tunnels     --> agent.py       a running host moves into the mesh
 
 The device, its peers and its routes stay when the agent ends: traffic goes on, and the next agent takes
 them over. The code for the kernel is in `net/wireguard.py` and `net/mesh_*.py`, because `plait doctor` and

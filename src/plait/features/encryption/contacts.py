@@ -19,8 +19,7 @@ from zlib import crc32
 
 import structlog
 
-from plait.features.encryption.liveness import PeerLiveness
-from plait.features.encryption.peers import KEEPALIVE_S, endpoints, guides, others
+from plait.features.encryption.peers import KEEPALIVE_S, PeerLiveness, endpoints, guides, others
 from plait.features.encryption.questions import RELAY, WHERE
 from plait.model.checks import Invalid
 from plait.model.entities import Contact

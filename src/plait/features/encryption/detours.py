@@ -14,7 +14,7 @@ from time import monotonic
 
 from plait.features.encryption import handover
 from plait.features.encryption.handover import End, Phase, Reply, Stance
-from plait.features.encryption.liveness import PeerLiveness
+from plait.features.encryption.peers import PeerLiveness
 from plait.features.encryption.questions import DETOUR, Questions
 from plait.model.mesh import MeshHost
 from plait.net import mesh_detour, mesh_way, wireguard

@@ -105,7 +105,7 @@ def _decoded(text: bytes) -> bytes:
 
 
 class Stage(StrEnum):
-    """See `migration.py`."""
+    """See `agent.py`."""
 
     PREPARED = "prepared"
     MOVED = "moved"

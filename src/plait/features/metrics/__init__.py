@@ -1,8 +1,8 @@
 """Metrics for Prometheus. They are collected when a scraper asks, so an agent without one pays nothing.
 
-agent.py       the parts that a driver gets, with the HTTP server; operations.py: `plait metrics`
+agent.py       the parts that a driver gets: the HTTP server, and the samples of the whole cluster
 catalogue.py   every metric, with its unit and meaning; document.py prints them as a page
 exposition.py  samples as Prometheus's text
-host.py        the samples of this host; switch.py: those that the switch counts
-cluster.py     the samples of the whole cluster, read from the store
+host.py        the samples of this host and its switch
+operations.py  `plait metrics`
 """

@@ -8,22 +8,28 @@ retries.
 import asyncio
 import hmac
 import os
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from functools import partial
 
 from plait.agent.driver import Driver
 from plait.agent.part import Part
-from plait.features.metrics.cluster import cluster_samples
+from plait.diagnose.status import HostOverview, settled_overview
+from plait.features.metrics import catalogue
 from plait.features.metrics.exposition import CONTENT_TYPE, Sample, text
 from plait.features.metrics.host import HostMetrics
+from plait.intent.lookup.room import address_usage
 from plait.net.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
 from plait.retry import Retry
-from plait.store.api import StoreError
+from plait.store import keys
+from plait.store.api import Store, StoreError
 
 LIMITS = HttpLimits(body_bytes=None, connections=16, request_s=5.0, connection_s=60.0)
 _HEADERS = {401: (("WWW-Authenticate", "Bearer"),), 405: (("Allow", "GET, HEAD"),)}
 
 Collect = Callable[[], Awaitable[Iterable[Sample]]]
+
+_STATES = ("ok", "degraded", "resting", "dead")
 
 
 def parts(driver: Driver) -> Iterator[Part]:
@@ -96,3 +102,28 @@ class MetricsServer(Part):
         return self._token is None or (
             scheme.lower() == b"bearer" and hmac.compare_digest(sent.strip(), self._token.encode())
         )
+
+
+async def cluster_samples(store: Store) -> list[Sample]:
+    """Return the samples of the whole cluster. Raises StoreError.
+
+    They cost a read of all hosts, ports, services and claimed addresses.
+    """
+    seen = await settled_overview(store)
+    hosts = Counter(map(_state, seen.hosts))
+    warnings = Counter(each.is_warning for each in seen.verdict)
+    subnets = await address_usage(store)
+    return [
+        catalogue.CLUSTER_PROBLEMS(warnings[False], "error"),
+        catalogue.CLUSTER_PROBLEMS(warnings[True], "warning"),
+        *(catalogue.CLUSTER_HOSTS(hosts[state], state) for state in _STATES),
+        catalogue.CLUSTER_VNIS(len((await store.snapshot(keys.VNIS)).items)),
+        catalogue.CLUSTER_ADDRESSES(max(subnets.values(), default=0)),
+        catalogue.CLUSTER_STORE_PROBLEMS(len(seen.problems)),
+    ]
+
+
+def _state(host: HostOverview) -> str:
+    if host.state.health is None or host.state.lost_by:
+        return "resting" if host.state.alive else "dead"
+    return "degraded" if host.own_problems else "ok"

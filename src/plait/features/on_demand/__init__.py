@@ -5,8 +5,7 @@ features/dns  the resolver asks ------------+--> inquiries.py -+
 networks.py   needed without any packet ----+                  +--> locations.py  where they live --> the view
 agent.py      the switch has flows for it --+
 
-hints.py  lets the receiver's host ask at the same time as the sender's
-idle.py   expires unused endpoints
+idle.py expires unused endpoints
 
 The records `Asking` and `Question` are in `model/`, because the view and the reach feed read them.
 """

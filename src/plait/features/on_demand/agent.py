@@ -16,12 +16,11 @@ from plait.agent.punts.learning import Learning
 from plait.agent.switch.access import SwitchLink
 from plait.apps.catalogue import ASKED_SERVICES, OPEN_QUESTIONS, SERVICES
 from plait.compile import cookie, cookies_of
-from plait.features.on_demand.hints import Hints
 from plait.features.on_demand.idle import Idle
 from plait.features.on_demand.inquiries import Inquiries
 from plait.features.on_demand.lookups import Listing
 from plait.features.on_demand.networks import AskedNetworks
-from plait.features.on_demand.waiting import WaitingPackets
+from plait.features.on_demand.waiting import Hints, WaitingPackets
 from plait.flows.flow import flow_key
 from plait.flows.pipeline import Table
 from plait.flows.registers import ASKED, NETWORK

@@ -61,7 +61,7 @@ which no rule judges, wait too: Open vSwitch's tracker joins only fragments that
 _LINK_LOCAL = "fe80::/64"
 
 HINT_HEADER = bytes(12) + ETH_EXPERIMENTAL.to_bytes(2, "big")
-"""The start of a hint (`hints.py`). Endpoints can't send one, because no endpoint has the MAC 0."""
+"""The start of a hint (`waiting.py`). Endpoints can't send one, because no endpoint has the MAC 0."""
 _HINT_MAX_BYTES = 128
 
 WAIT = apply(controller(userdata=bytes((Punt.ASK,)), pause=True))

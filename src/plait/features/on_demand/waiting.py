@@ -13,6 +13,7 @@ tracker reassembles fragments and forgets their size at a pause, so the agent sp
 
 import asyncio
 import secrets
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address
 from typing import NamedTuple
@@ -21,11 +22,14 @@ from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part, Turn
-from plait.agent.punts.dispatch import Punted
-from plait.features.on_demand.flows import origin_of
-from plait.features.on_demand.hints import Hints
+from plait.agent.punts.dispatch import Punted, PuntService
+from plait.agent.punts.router_advertisements import Send
+from plait.features.on_demand.flows import HINT_HEADER, hint_to, origin_of
 from plait.features.on_demand.inquiries import Inquiries
+from plait.features.on_demand.locations import Locations
 from plait.flows.pipeline import Table
+from plait.flows.punt import Punt
+from plait.intent.lookup import names
 from plait.model.asking import About, Question
 from plait.model.entities import MIN_MTU_BYTES, Endpoint, LiveHost, Network
 from plait.model.services import Service
@@ -33,14 +37,73 @@ from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection, SwitchUnavailable
 from plait.net.vswitch.types import USERSPACE
 from plait.protocols.unanswered import HELD_S
+from plait.reach.api import Place
 from plait.wire.conversation import decode_any
+from plait.wire.errors import MalformedMessage
 from plait.wire.fragment import in_fragments, may_fragment
 from plait.wire.internet import ETH_IPV6, ETHERNET_HEADER_BYTES
 from plait.wire.openflow.packets import PacketIn
 
+MAX_UNFOUND = 64
+"""Hinted ports without an endpoint that are followed at a time; further hints are ignored."""
+
 MAX_WAITING = 4096
 """Packets that wait at a time; further ones are dropped."""
 _MIN_MTU_V6_BYTES = 1280
+
+
+class Hints(Part):
+    """Hints let the receiver's host look up a sender while the sender's host is still compiling.
+
+    `senders_to` returns the ports whose packets wait for an endpoint.
+
+        a packet waits for an endpoint in groups --that is read--> a hint with the sender's port, to its host
+        a hint from a tunnel --> the port is followed
+
+    A hint is a frame to a reserved MAC (`flows.py`), with a port's id. Only the port's record in
+    `reach/` decides, so a hint that is lost costs time, and a forged one a watch.
+
+    A hint with the whole record would save a read. But tunnels are not authenticated, so any machine on the
+    underlay could then forge an endpoint's location.
+    """
+
+    def __init__(self, engine: Engine, locations: Locations, put_out: Send) -> None:
+        self._view = engine.view
+        self._locations = locations
+        self.senders_to: Callable[[Endpoint], Iterable[str]] = lambda receiver: ()
+        self._put_out = put_out
+        self._due: asyncio.Queue[tuple[bytes, bytes]] = asyncio.Queue()
+        self._unfound: set[Place] = set()
+        locations.on_found = self._found
+
+    def punts(self) -> Mapping[Punt, PuntService]:
+        return {Punt.HINT: self.receive}
+
+    async def run(self) -> None:
+        """Run for ever."""
+        while True:
+            await self._put_out(*await self._due.get())
+
+    def receive(self, punted: Punted) -> None:
+        """Follow the port of a hint. Raises MalformedMessage."""
+        port = punted.frame[len(HINT_HEADER) :].rstrip(b"\0").decode(errors="replace")
+        network = names.network_of_port(port)
+        if network is None:
+            raise MalformedMessage("hint", len(HINT_HEADER), "not a port id")
+        followed = self._unfound & self._locations.used_at.keys()
+        self._unfound = {place for place in followed if self._view.get(Endpoint, place[1]) is None}
+        if len(self._unfound) < MAX_UNFOUND and self._locations.owns(network):
+            self._unfound |= self._locations.use([(network, port)])
+
+    async def followed(self) -> None:
+        """Return when the hinted ports are read, so that their packets need no lookup."""
+        await self._locations.read(self._unfound)
+
+    def _found(self, receiver: Endpoint) -> None:
+        network, host = self._view.get(Network, receiver.network), self._view.get(LiveHost, receiver.host)
+        if receiver.groups and network is not None and host is not None and host.name != self._view.host:
+            for sender in self.senders_to(receiver):
+                self._due.put_nowait((HINT_HEADER + sender.encode(), hint_to(network.vni, host.vtep)))
 
 
 class _Paused(NamedTuple):

@@ -21,7 +21,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import Addition, Part
 from plait.agent.switch.access import SwitchLink
-from plait.features.dns.resolver.limits import RATE_PER_S
+from plait.features.dns.resolver.resolver import RATE_PER_S
 from plait.features.port_limits.fairness import Tenant, divided, flooders
 from plait.features.port_limits.flows import no_new_connections
 from plait.flows.punt import FIRST_OWN_METER, POOL_OF, RESOLVER, Pool, Punt

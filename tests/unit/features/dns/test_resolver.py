@@ -11,9 +11,8 @@ from hypothesis import strategies as st
 
 from plait.features.dns.resolver.entries import Client, NamedNetwork
 from plait.features.dns.resolver.held_queries import MAX_HELD_OF_CLIENT
-from plait.features.dns.resolver.limits import Limits
 from plait.features.dns.resolver.protocol import Changes, Configure, End, Hello, Reader, Report, encode, whole
-from plait.features.dns.resolver.resolver import LATER, Resolver, Settings
+from plait.features.dns.resolver.resolver import LATER, Limits, Resolver, Settings
 from plait.features.dns.resolver.upstream import Open, Reply, parse_answer
 from plait.model.entities import OtherNames
 from plait.wire.errors import MalformedMessage

@@ -1,6 +1,6 @@
 """Peers that don't answer are noticed by their counters, and tried by another way."""
 
-from plait.features.encryption.liveness import PATIENCE_S, RELAY_PATIENCE_S, PeerLiveness
+from plait.features.encryption.peers import PATIENCE_S, RELAY_PATIENCE_S, PeerLiveness
 from plait.net.wireguard import PeerState
 
 

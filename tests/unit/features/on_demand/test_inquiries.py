@@ -23,7 +23,7 @@ from plait.agent.switch.access import SwitchLink
 from plait.features.dns.feed import NameLookups
 from plait.features.dns.resolver.held_queries import Ask as AskOfResolver
 from plait.features.mirrors.model import Mirroring, Tapped
-from plait.features.on_demand import hints, inquiries
+from plait.features.on_demand import inquiries, waiting
 from plait.features.on_demand.agent import OnDemandLookup
 from plait.features.on_demand.flows import HINT_HEADER, hint_to
 from plait.intent import Intent, PortSpec
@@ -195,7 +195,7 @@ async def test_forged_hints_cost_a_bounded_number_of_watches(world: World) -> No
                 with suppress(MalformedMessage):
                     h1.ask.hints.receive(Punted(1, world.network.vni, HINT_HEADER + text))
         await h1.ask.hints.followed()
-        assert (h1.known(), h1.followed()[0]) == ({"own"}, 1 + hints.MAX_UNFOUND)
+        assert (h1.known(), h1.followed()[0]) == ({"own"}, 1 + waiting.MAX_UNFOUND)
 
 
 async def test_an_endpoint_that_was_asked_for_follows_moves_and_its_host_s_death(world: World) -> None:

@@ -5,7 +5,7 @@ import pytest
 from plait.agent.engine import Engine
 from plait.agent.last_view import from_disk, to_disk
 from plait.compile import compile_all
-from plait.features.dns.resolver.limits import Limits
+from plait.features.dns.resolver.resolver import Limits
 from plait.features.port_limits.fairness import Tenant, crowded
 from plait.features.port_limits.throttling import (
     THROTTLED_S,

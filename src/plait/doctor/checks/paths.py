@@ -4,11 +4,10 @@ from collections.abc import Iterator
 
 from plait.cluster.certificates import TOLERANCE_S
 from plait.doctor import firewall
-from plait.doctor.commands import ip
-from plait.doctor.facts import Facts
+from plait.doctor.facts import Facts, ip
 from plait.doctor.finding import Finding, Results, Skipped, error, warning
 from plait.doctor.openings import of_tunnel
-from plait.doctor.probes import Direction, Prober, Way
+from plait.doctor.probes import Direction, ProbedPath, Prober
 from plait.flows.pipeline import Table
 from plait.intent.errors import counted, some
 from plait.model.entities import LiveHost, Network, Transport
@@ -29,19 +28,19 @@ async def tunnels(facts: Facts) -> Results:
     """Each transport carries packets to each other host, and back."""
     for finding in (*_missing_transports(facts), *_other_families(facts)):
         yield finding
-    ways = await _ways(facts)
-    yield f"{counted(len(ways), 'other host')} probed in both directions"
-    if unprobed := {each.name for each in facts.others} - {each.host.name for each in ways}:
+    paths = await _paths(facts)
+    yield f"{counted(len(paths), 'other host')} probed in both directions"
+    if unprobed := {each.name for each in facts.others} - {each.host.name for each in paths}:
         yield f"not {some('host', sorted(unprobed))}, with an earlier agent or another underlay"
-    if silent := [each.host for each in ways if each.probed and each.works is None]:
+    if silent := [each.host for each in paths if each.probed and each.works is None]:
         yield await _silence(facts, silent)
     blocked: dict[tuple[Tunnel, Direction], list[str]] = {}
-    for way in ways:
-        for transport, directions in way.blocked.items():
+    for path in paths:
+        for transport, directions in path.blocked.items():
             for direction in directions:
-                receiver = way.host if direction == "to" else facts.living[facts.config.host]
+                receiver = path.host if direction == "to" else facts.living[facts.config.host]
                 tunnel = Tunnel(transport, receiver.port(transport))
-                blocked.setdefault((tunnel, direction), []).append(way.host.name)
+                blocked.setdefault((tunnel, direction), []).append(path.host.name)
     for (tunnel, direction), names in blocked.items():
         yield await _blockage(facts, tunnel, f"{direction} {_named(names)}")
 
@@ -51,12 +50,12 @@ async def mtu(facts: Facts) -> Results:
     for finding in (*_small_hosts(facts), *_small_for_ipv6(facts)):
         yield finding
     narrow: dict[tuple[Direction, int], list[str]] = {}
-    ways = await _answered(facts)
-    if ways:
+    paths = await _answered(facts)
+    if paths:
         yield f"probed with {_mtu_bytes(facts)} bytes"
-    for way in ways:
-        for carried in way.carried_bytes.items():
-            narrow.setdefault(carried, []).append(way.host.name)
+    for path in paths:
+        for carried in path.carried_bytes.items():
+            narrow.setdefault(carried, []).append(path.host.name)
     for (direction, size), names in narrow.items():
         yield error(
             f"packets of more than {size} bytes are lost on the path {direction} {_named(names)}",
@@ -70,35 +69,35 @@ async def clocks(facts: Facts) -> Results:
     known = () if isinstance(facts.cluster, Exception) else facts.cluster.overview.hosts
     # A controller answers for these, with its own clock.
     agentless = {each.state.host.name for each in known if each.state.agentless is not None}
-    ways = [each for each in await _answered(facts) if each.host.name not in agentless]
-    yield f"compared with {counted(len(ways), 'other host')}"
+    paths = [each for each in await _answered(facts) if each.host.name not in agentless]
+    yield f"compared with {counted(len(paths), 'other host')}"
     for sign, side in ((1, "ahead of"), (-1, "behind")):
-        offsets = {each.host.name: sign * each.ahead_s for each in ways}
+        offsets = {each.host.name: sign * each.ahead_s for each in paths}
         if off := {name: offset_s for name, offset_s in offsets.items() if offset_s > _CLOCKS_DIFFER_S}:
             finding = error if max(off.values()) > TOLERANCE_S else warning
-            wrong = "this host" if len(off) > max(1, len(ways) / 2) else _named(list(off))
+            wrong = "this host" if len(off) > max(1, len(paths) / 2) else _named(list(off))
             yield finding(
                 f"the clock of {_named(list(off))} is {max(off.values()):,.0f} s {side} this host's",
                 f"have {wrong} follow a time server (timedatectl set-ntp true)",
             )
 
 
-async def _ways(facts: Facts) -> list[Way]:
+async def _paths(facts: Facts) -> list[ProbedPath]:
     """Probe the other hosts, once for all checks. Raises Skipped."""
     async with facts.probing:
-        if facts.ways is None:
-            facts.ways = await _probe(facts)
-        return facts.ways
+        if facts.paths is None:
+            facts.paths = await _probe(facts)
+        return facts.paths
 
 
-async def _answered(facts: Facts) -> list[Way]:
-    ways = await _ways(facts)
-    if ways and not any(each.works for each in ways):
+async def _answered(facts: Facts) -> list[ProbedPath]:
+    paths = await _paths(facts)
+    if paths and not any(each.works for each in paths):
         raise Skipped("no other host answers")
-    return [each for each in ways if each.works]
+    return [each for each in paths if each.works]
 
 
-async def _probe(facts: Facts) -> list[Way]:
+async def _probe(facts: Facts) -> list[ProbedPath]:
     facts.need_bridge()
     here = facts.living.get(facts.config.host)
     if here is None:
@@ -108,10 +107,10 @@ async def _probe(facts: Facts) -> list[Way]:
     hosts = [each for each in facts.others if _answers(each, here)]
     if unable := set(facts.asked) - {each.name for each in hosts}:
         raise Skipped(f"{_named(sorted(unable))} can't be probed: name other hosts whose agents run")
-    ways = await _send_probes(facts, here, hosts) if hosts else []
-    if ways and isinstance(facts.agent, Exception) and not any(each.works for each in ways):
+    paths = await _send_probes(facts, here, hosts) if hosts else []
+    if paths and isinstance(facts.agent, Exception) and not any(each.works for each in paths):
         raise Skipped(_NOT_ALIVE)  # Its lease may have ended meanwhile.
-    return ways
+    return paths
 
 
 def _answers(host: LiveHost, here: LiveHost) -> bool:
@@ -119,7 +118,7 @@ def _answers(host: LiveHost, here: LiveHost) -> bool:
     return is_alike and ANSWERS_PROBES in host.abilities
 
 
-async def _send_probes(facts: Facts, here: LiveHost, hosts: list[LiveHost]) -> list[Way]:
+async def _send_probes(facts: Facts, here: LiveHost, hosts: list[LiveHost]) -> list[ProbedPath]:
     config = facts.config
     try:
         switch = await OpenFlowConnection.connect(config.openflow, ssl=config.tls)
@@ -127,7 +126,7 @@ async def _send_probes(facts: Facts, here: LiveHost, hosts: list[LiveHost]) -> l
             if not await switch.dump_flows(table=Table.CLASSIFY, match=match(eth_dst=MAC)):
                 raise Skipped("the switch has no flows for probes until this version's agent runs")
             prober = Prober(switch, here, tunnel_ofports(facts.need_database(), config.bridge))
-            return await prober.ways_to(hosts, mtu_bytes=_mtu_bytes(facts))
+            return await prober.probe(hosts, mtu_bytes=_mtu_bytes(facts))
         finally:
             await switch.close()
     except* (SwitchUnavailable, SwitchRefused) as failures:
@@ -159,8 +158,8 @@ async def _silence(facts: Facts, silent: list[LiveHost]) -> Finding:
     return await _dropped(facts, problem, remedy, *offered)
 
 
-async def _blockage(facts: Facts, tunnel: Tunnel, way: str) -> Finding:
-    problem = f"{tunnel} are dropped on the path {way}"
+async def _blockage(facts: Facts, tunnel: Tunnel, where: str) -> Finding:
+    problem = f"{tunnel} are dropped on the path {where}"
     remedy = f"allow {of_tunnel(tunnel)} in all firewalls on that path"
     if facts.is_encrypted:  # Only the firewalls of the two hosts see inside the mesh.
         remedy = f"on both hosts run: {firewall.OPEN}"

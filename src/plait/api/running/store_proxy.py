@@ -1,4 +1,4 @@
-"""The server's store, lent to one operation."""
+"""Proxies of the server's store, each for one operation."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
@@ -10,7 +10,7 @@ from plait.store.api import Batch, Committed, Compare, Conflict, LeaseId, Revisi
 R = TypeVar("R")
 
 
-class Loan:
+class StoreProxy:
     """A store that passes each call on to another one, which stays open. Subclasses change some calls."""
 
     def __init__(self, store: Store) -> None:
@@ -53,8 +53,8 @@ class Loan:
         pass
 
 
-class ThreadLoan(Loan):
-    """A store for the event loop of another thread: each call runs in the loop that made the loan."""
+class ThreadStoreProxy(StoreProxy):
+    """A store for the event loop of another thread: each call runs in the loop that made the proxy."""
 
     def __init__(self, store: Store) -> None:
         super().__init__(store)
