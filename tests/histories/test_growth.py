@@ -17,7 +17,7 @@ from plait.agent.agent import Agent
 from plait.agent.last_view_journal import DiskView
 from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping
-from plait.agent.report.exits import Exits
+from plait.agent.report.snat_addresses import SnatAddresses
 from plait.agent.switch import database, tunnel_ports
 from plait.agent.switch.underlay import Vtep
 from plait.features import PARTS
@@ -123,7 +123,7 @@ class Host:
             agent.planes.plane,
             agent.reach,
             agent.reporting,
-            *(part for part in agent.parts if isinstance(part, Exits) or _sends_packets(part)),
+            *(part for part in agent.parts if isinstance(part, SnatAddresses) or _sends_packets(part)),
         )
         tasks = [asyncio.create_task(part.run()) for part in parts]
         here = LiveHost(name="h1", vtep="192.0.2.1")

@@ -12,14 +12,14 @@ from tests.lab.test_shares import dropped
 from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
 
+from plait.features.fastpath.bpf.libbpf import LIBRARY
+from plait.features.fastpath.bpf.programs import is_taken_by_kernel
 from plait.intent import PortSpec
 from plait.lab.answering import UDP_PORT, Answering, client_socket
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.net.fastpath.libbpf import LIBRARY
-from plait.net.fastpath.programs import is_taken_by_kernel
 from plait.net.netlink import has_kernel_datapath
 
 RATE = 2 if has_kernel_datapath() else 20

@@ -15,6 +15,7 @@ from tests.lab.outside.ways import external
 from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
 
+from plait.features.fastpath.bpf.programs import is_taken_by_kernel
 from plait.flows.alias import SERVICES_MAC
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, client_socket, connect
@@ -23,7 +24,6 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Logged, Protocol
 from plait.model.services import ServicePort
-from plait.net.fastpath.programs import is_taken_by_kernel
 from plait.net.netlink import has_kernel_datapath
 from plait.wire.internet import PROTO_IGMP
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from plait.net.fastpath.entries import SIZES
-from plait.net.fastpath.libbpf import OBJECT
-from plait.net.fastpath.programs import Programs
+from plait.features.fastpath.bpf.entries import SIZES
+from plait.features.fastpath.bpf.libbpf import OBJECT
+from plait.features.fastpath.bpf.programs import Programs
 
 SOURCES = OBJECT.with_suffix(".c"), OBJECT.with_name("shares.bpf.h")
 COMPILE = Path(__file__).parents[2] / "scripts/fastpath"

@@ -13,11 +13,12 @@ import pytest
 from tests.net.conftest import run, wait_for
 
 from plait.agent.report.small_mtus import narrow_route
+from plait.features.encryption.kernel import mesh_path
+from plait.features.encryption.kernel.mesh_guards import Guards
+from plait.features.encryption.kernel.mesh_path import MeshPath
 from plait.model.entities import LiveHost
 from plait.model.mesh import NEW_NETWORK
-from plait.net import links, mesh_way
-from plait.net.mesh_guards import Guards
-from plait.net.mesh_way import MeshPath
+from plait.net import links
 from plait.net.namespaces import NamespaceUnusable, inside
 
 HOST = f"guards-{os.getpid()}"
@@ -41,7 +42,7 @@ def guards() -> Iterator[Guards]:
             done
             ip address add 192.0.2.1/24 dev eth0; ip route add default via 192.0.2.254""")
         made = Guards(WAY)
-        inside(HOST, lambda: (made.ensure_route(), made.ensure_table(), mesh_way.lead_in(WAY, 1420)))
+        inside(HOST, lambda: (made.ensure_route(), made.ensure_table(), mesh_path.lead_in(WAY, 1420)))
         yield made
     finally:
         run("ip", "netns", "del", HOST)
@@ -108,7 +109,7 @@ def test_a_host_that_leaves_removes_its_own_policy_only(guards: Guards) -> None:
     before = sh("ip xfrm policy")
     inside(HOST, guards.ensure_policy)
     assert sh("ip xfrm policy") != before
-    inside(HOST, lambda: mesh_way.remove(WAY.digest, WAY.network))
+    inside(HOST, lambda: mesh_path.remove(WAY.digest, WAY.network))
     assert sh("ip xfrm policy") == before
 
 
@@ -140,7 +141,7 @@ def test_a_host_whose_table_can_not_be_restored_gives_up_its_address(
 )
 def test_overlaps_are_found_in_all_routing_tables(change: str, prefix: str | None) -> None:
     sh(change)
-    found = inside(HOST, lambda: mesh_way.rival(WAY.network, WAY.digest))
+    found = inside(HOST, lambda: mesh_path.rival(WAY.network, WAY.digest))
     assert (found and found.prefix) == prefix
 
 
@@ -176,7 +177,9 @@ def test_networkd_leaves_the_route_and_plaits_devices_alone(tmp_path: Path) -> N
 
 def test_a_sandboxed_agent_removes_the_namespace_of_the_mesh() -> None:
     """systemd's ProtectSystem=strict makes /run/netns read-only."""
-    remove = f"from plait.net.mesh_way import *; remove({WAY.digest!r}, {WAY.network!r})"
+    remove = (
+        f"from plait.features.encryption.kernel.mesh_path import *; remove({WAY.digest!r}, {WAY.network!r})"
+    )
     machine = f"""mount -t tmpfs tmpfs /run; ip netns add {WAY.namespace}
         unshare --mount --propagation slave sh -ec 'mount -o remount,bind,ro /run/netns; exec "$@"' sh "$@"
         ls /run/netns; true"""

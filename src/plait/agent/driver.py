@@ -29,10 +29,10 @@ from plait.agent.part import Part, Parts, Task
 from plait.agent.planes import ReachPlanes
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.report.barriers import BarrierReport
-from plait.agent.report.exits import Exits
 from plait.agent.report.hosts import Deaths, HostRecord
 from plait.agent.report.ports import Reporting
 from plait.agent.report.presence import NAME, Presence, Tenure
+from plait.agent.report.snat_addresses import SnatAddresses
 from plait.agent.switch.access import SwitchAccess, SwitchLink
 from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SOURCE as PORTS
@@ -194,7 +194,7 @@ class Driver:
         self.parts.add(
             BarrierReport(engine, self.switch, self.rundir, on_confirmed=self.presence.confirm),
             Deaths(engine, store),
-            Exits(engine, store, physicals={each.physical for each in config.bridge_mappings}),
+            SnatAddresses(engine, store, physicals={each.physical for each in config.bridge_mappings}),
             self.reporting,
             self._record_of_host,
             self.presence,

@@ -1,11 +1,11 @@
 """`plait controller`: one process drives the switches of many hosts that have no agent.
 
-    hosts call by TLS --> switchboard.py --callers--> membership.py <--> store: controllers, claims
-                               |                           | sharing.py
+    hosts call by TLS --> listener.py --callers--> membership.py <--> store: controllers, claims
+                               |                           | assignment.py
                                +--------lines--------> driven_host.py: a `Driver` for each claim
 
 controller.py      the process
 authority.py       the pool's CA and certificates; enrolment.py gives one to a host
-calling_switch.py  a driver's access to its switch: roles and locks, and the host's state cache in OVSDB
+remote_switch.py  a driver's access to its switch: roles and locks, and the host's state cache in OVSDB
 docker/            Docker, by a relay on the host
 """

@@ -52,7 +52,7 @@ class ControllerProcess:
         """
         options, notifier = self._options, Notifier()
         self._authority.refuse_other((await read_pool(self._store)).controllers.values())
-        listening = self._membership.switchboard.listening(
+        listening = self._membership.listener.listening(
             options.listen,
             self._authority.server_context(options.address, time.time()),
             openflow_port=options.openflow_port,
@@ -96,7 +96,7 @@ class ControllerProcess:
                     await asyncio.wait(ending)
                 for name in self._held.keys() - self._drivers.keys():
                     host, tenure = self._held[name]
-                    line = self._membership.switchboard.lines[name]
+                    line = self._membership.listener.lines[name]
                     driven = DrivenHost(host, line, tenure, store=self._store, options=self._options)
                     self._drivers[name] = tenure, tasks.create_task(driven.run())
 

@@ -17,10 +17,10 @@ from plait.agent.switch import flows
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.database import SwitchTrouble
 from plait.agent.switch.underlay import REFRESH_S, Vtep
-from plait.controller.calling_switch import CallingSwitch, SwitchMemory
-from plait.controller.docker.far_docker import FarDocker
+from plait.controller.docker.remote_docker import RemoteDocker
+from plait.controller.listener import HostConnections
 from plait.controller.options import Options
-from plait.controller.switchboard import Line
+from plait.controller.remote_switch import RemoteSwitch, SwitchMemory
 from plait.features import PARTS
 from plait.flows.actions import tunnel_to
 from plait.model.checks import Invalid
@@ -60,16 +60,14 @@ class DrivenHost:
     """Runs a `Driver` for `host`, by its `line`. `AgentlessHost.lacks` names what OpenFlow can't do there."""
 
     def __init__(
-        self, host: AgentlessHost, line: Line, tenure: Tenure, *, store: Store, options: Options
+        self, host: AgentlessHost, line: HostConnections, tenure: Tenure, *, store: Store, options: Options
     ) -> None:
         self._host = host
         self._line = line
         self._tenure = tenure
         self._store = store
         self._options = options
-        self._access = CallingSwitch(
-            host, line, generation=tenure.claim.revision, is_claimed=self._is_claimed
-        )
+        self._access = RemoteSwitch(host, line, generation=tenure.claim.revision, is_claimed=self._is_claimed)
 
     async def run(self) -> None:
         """Run until cancelled. A failure here ends no other host's driver."""
@@ -113,7 +111,7 @@ class DrivenHost:
         return [TunnelNeighbours(driver.engine, driver.switch, driver.vtep.address)] if is_userspace else []
 
     def _frontends(self, driver: Driver) -> list[Part]:
-        return [FarDocker(driver.site, self._line)] if self._host.docker else []
+        return [RemoteDocker(driver.site, self._line)] if self._host.docker else []
 
     async def _recall(self) -> SwitchMemory:
         memory = SwitchMemory(self._access)

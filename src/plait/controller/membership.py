@@ -1,7 +1,7 @@
 """This controller's record and claims, and the hosts that have disconnected from all controllers.
 
     the pool's records or the callers change --> read the pool --> write the own record
-                                                               --> claim the own share (sharing.py)
+                                                               --> claim the own share (assignment.py)
 
 Rule 1: a claim is taken by compare-and-swap, also from a live controller, and ends with the taker's lease.
 Rule 2: a host's live record has no lease, so other hosts keep their flows while controllers come and go. Any
@@ -18,8 +18,8 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.report.presence import Tenure
-from plait.controller.sharing import shares
-from plait.controller.switchboard import Switchboard
+from plait.controller.assignment import assign_hosts
+from plait.controller.listener import HostListener
 from plait.intent.cluster.pool import Pool, read_pool
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.codec import encode
@@ -65,7 +65,7 @@ class Membership:
         on_held: Callable[[Held], None],
     ) -> None:
         self._wake = asyncio.Event()
-        self.switchboard = Switchboard(self._wake.set)
+        self.listener = HostListener(self._wake.set)
         self._store = store
         self._record = record
         self._grace_s = grace_s
@@ -122,7 +122,7 @@ class Membership:
 
     async def _settle(self, pool: Pool) -> None:
         """Take one step; each write comes back as a change, which causes the next."""
-        self.switchboard.admit(pool.hosts)
+        self.listener.admit(pool.hosts)
         self._held = {
             name: (host, tenure)
             for name, (host, tenure) in self._held.items()
@@ -133,10 +133,10 @@ class Membership:
             return
         lease = await self._lease.ensure()
         if await self._appear(pool, lease):
-            wanted = shares(pool.hosts, pool.controllers.values(), pool.claims)
+            wanted = assign_hosts(pool.hosts, pool.controllers.values(), pool.claims)
             own = {host for host, controller in wanted.items() if controller == self._record.name}
             await self._claim(pool, sorted(own - self._held.keys())[:_AT_ONCE], lease)
-            await self._bury(pool, pool.hosts.keys() - wanted.keys())
+            await self._remove_dead(pool, pool.hosts.keys() - wanted.keys())
 
     def _has_rival(self, pool: Pool) -> bool:
         """Whether another controller has this name. One at this address was this process's predecessor."""
@@ -149,7 +149,7 @@ class Membership:
 
     async def _appear(self, pool: Pool, lease: LeaseId) -> bool:
         """Write the own record if it differs; return whether `pool` has it already."""
-        callers, half_callers = self.switchboard.callers()
+        callers, half_callers = self.listener.callers()
         record = replace(self._record, callers=callers, half_callers=half_callers)
         stored = pool.as_read(keys.controller(record.name))
         if stored == self._written and pool.controllers.get(record.name) == record:
@@ -173,7 +173,7 @@ class Membership:
                 self._held[host] = pool.hosts[host], Tenure(KeyAt(keys.claim(host), outcome.revision), lease)
             self._on_held(self._held)
 
-    async def _bury(self, pool: Pool, silent: set[str]) -> None:
+    async def _remove_dead(self, pool: Pool, silent: set[str]) -> None:
         """Remove the live records of the hosts that have been disconnected for the grace period."""
         now = asyncio.get_running_loop().time()
         self._dead_at = {host: self._dead_at.get(host, now + self._grace_s) for host in silent}

@@ -12,11 +12,11 @@ from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
 from plait.cluster.etcd import ETCD_PORT, PEER_PORT
 from plait.cluster.join_protocol import JOIN_PORT
+from plait.features.encryption.kernel import mesh_path
 from plait.model.entities import LiveHost
 from plait.model.host_uplink import version_of
 from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, QUESTIONS_PORT, Encryption
 from plait.model.tunnels import Tunnel, own_ports
-from plait.net import mesh_way
 from plait.net.firewall.openings import Needs, Opening
 from plait.net.firewall.rules import Packet
 from plait.net.host_services import digest_of
@@ -51,7 +51,7 @@ def needs(config: Config, living: Collection[LiveHost], *, is_manager: bool = Fa
     digest = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
     devices = {
         Opening(device=name): [Packet(each.protocol, each.port, name, str(config.mesh[1])) for each in inside]
-        for name in mesh_way.entries(digest)
+        for name in mesh_path.entries(digest)
     }
     return {**on_underlay(config, ports), **devices}
 

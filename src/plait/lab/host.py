@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from plait.agent.api.calls import call
+from plait.features.encryption.kernel.mesh_path import namespace_of
 from plait.lab import netns
 from plait.lab.errors import LabError
 from plait.lab.journal import Journal
@@ -24,7 +25,6 @@ from plait.lab.switch import Switch, run
 from plait.lab.waiting import wait_until
 from plait.model.mesh import NEW_NETWORK, NEW_PORT
 from plait.net.host_services import Place, digest_of, place_of
-from plait.net.mesh_way import namespace_of
 from plait.net.vswitch.types import USERSPACE
 
 UNDERLAY_LINK = "underlay"

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from plait.agent.api.calls import CallFailed
+from plait.features.fastpath.bpf.programs import is_taken_by_kernel
 from plait.intent import PortSpec
 from plait.intent.egress import enable_host_uplink
 from plait.lab import directory as directories
@@ -34,7 +35,6 @@ from plait.lab.settings import Settings
 from plait.lab.storage import Storage, client_address
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.entities import AddressPair, DhcpOption, Network, Transport, TransportChoice
-from plait.net.fastpath.programs import is_taken_by_kernel
 from plait.net.netlink import has_kernel_datapath
 from plait.net.vswitch import PortIo
 from plait.net.vswitch.types import KERNEL, USERSPACE

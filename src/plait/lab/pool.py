@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from plait.controller.assignment import assign_hosts
 from plait.controller.authority import Authority
 from plait.controller.enrolment import commands, enrol
-from plait.controller.sharing import shares
 from plait.intent.cluster.pool import Pool, read_pool
 from plait.lab.errors import LabError
 from plait.lab.host import OUTSIDE_BRIDGE, PHYSICAL, POOL, LabHost, plait_command
@@ -122,7 +122,7 @@ class LabPool:
             pool = self.records()
             controllers = pool.controllers.values()
             are_called = all(self.process(each.name) and {*hosts} <= {*each.callers} for each in controllers)
-            wanted = shares(pool.hosts, controllers, pool.claims)
+            wanted = assign_hosts(pool.hosts, controllers, pool.claims)
             return bool(controllers) and are_called and wanted.items() <= pool.claims.items()
 
         wait_until(is_settled, "the controllers share their hosts", timeout_s=timeout_s, every_s=0.05)

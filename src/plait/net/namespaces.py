@@ -124,6 +124,12 @@ def run(*command: str, lines: str = "", may_fail: bool = False) -> None:
     output(*command, lines=lines, may_fail=may_fail)
 
 
+def batch(*lines: str, namespace: str | None = None) -> None:
+    """Run commands of ip(8) in one process. Raises NamespaceUnusable."""
+    into = () if namespace is None else ("-n", namespace)
+    run("ip", *into, "-batch", "-", lines="\n".join(lines) + "\n")
+
+
 def output(*command: str, lines: str = "", may_fail: bool = False) -> str:
     """As `run`; return the command's standard output."""
     try:

@@ -16,6 +16,9 @@ from tests.lab.fast_path.test_fast_path import STREAM_BYTES, goes_past_the_switc
 from tests.lab.policy.conftest import MakeGroup, MakeRule, removed
 
 import plait
+from plait.features.fastpath.bpf.libbpf import left_maps
+from plait.features.fastpath.bpf.programs import LEASE_MS, OBJECT
+from plait.features.fastpath.bpf.veth import BEHIND_CUTTER, CUTTER
 from plait.lab import fabric, netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import UNDERLAY_BRIDGE, UNDERLAY_LINK
@@ -23,9 +26,6 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.policy import Direction, Protocol, Rule
 from plait.net import links
-from plait.net.fastpath.libbpf import left_maps
-from plait.net.fastpath.programs import LEASE_MS, OBJECT
-from plait.net.fastpath.veth import BEHIND_CUTTER, CUTTER
 
 LARGEST_MAP = 65536
 

@@ -4,12 +4,12 @@ from collections.abc import Callable
 from ipaddress import IPv4Network
 from typing import TypeVar
 
+from plait.features.encryption.kernel import mesh_path
+from plait.features.encryption.kernel.mesh_path import MeshPath
 from plait.lab import netns
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.model.mesh import NEW_NETWORK
-from plait.net import mesh_way
-from plait.net.mesh_way import MeshPath
 from plait.net.vswitch.types import USERSPACE
 
 T = TypeVar("T")
@@ -34,4 +34,4 @@ def way_of(lab: Lab, host: LabHost) -> MeshPath:
 def at_device(lab: Lab, host: LabHost, work: Callable[[str], T]) -> T:
     """Return the result of `work`, which gets the name of the host's WireGuard device."""
     way = way_of(lab, host)
-    return netns.inside(host.namespace, lambda: mesh_way.of_device(way, lambda: work(way.device)))
+    return netns.inside(host.namespace, lambda: mesh_path.of_device(way, lambda: work(way.device)))

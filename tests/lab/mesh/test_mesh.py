@@ -11,6 +11,7 @@ from tests.lab.mesh.devices import NETWORK, address_of, at_device, way_of
 from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
 
+from plait.features.encryption.kernel import mesh_path, wireguard
 from plait.intent import IntentError
 from plait.lab import netns
 from plait.lab.errors import CommandError
@@ -20,7 +21,6 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.net import mesh_way, wireguard
 from plait.net.vswitch.types import KERNEL
 
 
@@ -135,7 +135,7 @@ def test_tunnels_stay_in_the_mesh_without_its_routes_when_the_default_route_is_o
     wait_until(lambda: "User:" in routes(), "the agent has given the switch its route")
     host.kill_agent()
     try:
-        host.run("ip", "route", "del", str(NETWORK), "dev", mesh_way.BRIDGE)
+        host.run("ip", "route", "del", str(NETWORK), "dev", mesh_path.BRIDGE)
         wait_until(lambda: f"Cached: {NETWORK}" not in routes(), "the switch has read the routes again")
         host.run("ovs-appctl", "revalidator/purge")
         with Wire(host.namespace, "provider") as provider, Wire(host.namespace, "br-wan") as bridge:

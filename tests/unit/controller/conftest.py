@@ -38,9 +38,9 @@ class Member:
         self.membership = Membership(
             pool.store, self.record, lease_ttl_s=300, grace_s=grace_s, on_held=self._hold
         )
-        self.switchboard = self.membership.switchboard
+        self.listener = self.membership.listener
         context = pool.authority.server_context(HERE, time.time())
-        self.listening = self.switchboard.listening(HERE, context, **ports)
+        self.listening = self.listener.listening(HERE, context, **ports)
         self.task = asyncio.create_task(self.membership.run())
 
     def _hold(self, held: Held) -> None:
@@ -81,7 +81,7 @@ class Scene:
         record = AgentlessHost(name=host, certificate=pinned, underlay_address="192.0.2.1")
         await add_host(self.store, record, replaces=True)
         for member in self._members:
-            board = member.switchboard
+            board = member.listener
             await until(lambda board=board: host in board.lines and board.lines[host].certificate == pinned)
         return self.files(identity)
 

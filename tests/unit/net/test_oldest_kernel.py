@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from plait.net.fastpath import programs
+from plait.features.fastpath.bpf import programs
 
 
 @pytest.mark.parametrize(

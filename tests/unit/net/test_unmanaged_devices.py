@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from plait.net import mesh_way
-from plait.net.fastpath import veth
-from plait.net.fastpath.veth import FastPathLink
+from plait.features.encryption.kernel import mesh_path
+from plait.features.fastpath.bpf import veth
+from plait.features.fastpath.bpf.veth import FastPathLink
 from plait.net.host_services import digest_of, place_of
 from plait.net.host_uplink import link
 
@@ -22,7 +22,7 @@ AGENT = {"ovsdb": "unix:db.sock", "bridge": "br-int", "host": "h1"}
     [("05-plait.network", r"Name=(\S+)"), ("85-plait-unmanaged.rules", r'KERNEL=="(.+?)"')],
 )
 def test_the_patterns_match_plaits_devices_only(file: str, pattern: str) -> None:
-    way = mesh_way.MeshPath(digest_of(**AGENT), "", IPv4Network("198.19.0.0/18"), is_userspace=True)
+    way = mesh_path.MeshPath(digest_of(**AGENT), "", IPv4Network("198.19.0.0/18"), is_userspace=True)
     fast_link = FastPathLink("h1", "tap0")
     ours = [
         *(*way.devices, way.entry, way.link, link.DEVICE, link.TO_SWITCH, place_of(**AGENT).device),

@@ -1,7 +1,7 @@
 """Conflicts between this host's addresses on physical networks and those of other machines there.
 
     a new address here --> Withheld --> probes --no answer--> answered for, and announced
-    an answer or a request with another MAC --> Withheld, with its holder --> `report/exits.py`
+    an answer or a request with another MAC --> Withheld, with its holder --> `report/snat_addresses.py`
 
 The host's own kernel is such a machine: it answers on the bridge of the uplink.
 

@@ -3,5 +3,5 @@
 ports.py        the state of each port, which port_state.py judges: to other hosts, then to statuses.py
 own_records.py  the rules by which statuses.py, and the health of backends, get into the store
 presence.py     the host itself, alive under a lease; hosts.py has its addresses, and others' deaths
-exits.py        the host's SNAT addresses on external networks
+snat_addresses.py  the host's SNAT addresses on external networks
 """

@@ -21,7 +21,7 @@ from plait.model.view.records import Attachment, Key, Tunnels, Uplinks
 
 
 class Devices(Protocol):
-    """The part that plugs devices in, as far as `Judge` needs it."""
+    """The part that plugs devices in, as far as `PortEvaluator` needs it."""
 
     def problem(self, port: Port) -> str | None: ...
 
@@ -37,7 +37,7 @@ class Verdict(msgspec.Struct, frozen=True):
 GONE = Verdict(None, None)
 
 
-class Judge:
+class PortEvaluator:
     """`is_group_complete`: whether a security group is fully read. `reported`: the last reported status."""
 
     def __init__(

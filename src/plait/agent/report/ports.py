@@ -14,7 +14,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part, Turn
-from plait.agent.report.port_state import Devices, Judge, Verdict
+from plait.agent.report.port_state import Devices, PortEvaluator, Verdict
 from plait.agent.report.statuses import Statuses
 from plait.model.entities import Endpoint, Port, PortState, PortStatus
 from plait.model.view.records import Key
@@ -41,7 +41,7 @@ class Reporting(Part):
         self._engine = engine
         self._reach = reach
         self.statuses = Statuses(engine, store, self._judge_again)
-        self._judge = Judge(engine, devices, is_group_complete, self.statuses.stored)
+        self._judge = PortEvaluator(engine, devices, is_group_complete, self.statuses.stored)
         self._dirty: set[str] = set()
         self._waiting: set[str] = set()
         self._wake = asyncio.Event()
@@ -84,7 +84,7 @@ class Reporting(Part):
         self.statuses.read_again()
 
     def check_all(self) -> None:
-        """Judge all ports again."""
+        """PortEvaluator all ports again."""
         self._judge_again({port.id for port in self._engine.view.all(Port)} | self._announced.keys())
 
     def _judge_again(self, ports: Iterable[str]) -> None:

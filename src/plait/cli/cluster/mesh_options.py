@@ -7,9 +7,9 @@ import click
 from plait.agent.options.config import Config, load, sources
 from plait.agent.options.option import ConfigError
 from plait.cluster.options import MeshOptions
+from plait.features.encryption.kernel import mesh_path
 from plait.model.host_uplink import RESERVED_V4
 from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption
-from plait.net import mesh_way
 from plait.net.host_services import digest_of
 
 
@@ -42,7 +42,7 @@ def refuse_overlap(host: str, encryption: str, mesh: MeshOptions, remedy: str) -
         return
     config = options_with({"host": host, **mesh.as_options()})
     digest = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=host)
-    if (rival := mesh_way.rival(config.mesh, digest)) is not None:
+    if (rival := mesh_path.rival(config.mesh, digest)) is not None:
         raise click.ClickException(
             f"the mesh {config.mesh} overlaps {rival.prefix}, which this host has on {rival.device}: {remedy}"
         )

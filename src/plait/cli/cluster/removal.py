@@ -10,15 +10,16 @@ from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError
 from plait.cli.cluster import firewall
 from plait.features.dns.launcher import socket_of
+from plait.features.encryption.kernel import mesh_path
+from plait.features.encryption.kernel.mesh_guards import remove_switch_route
+from plait.features.fastpath.bpf import veth
 from plait.frontends.host_networks import interface_of
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.mesh import Encryption
-from plait.net import links, mesh_way, namespaces
+from plait.net import links, namespaces
 from plait.net.appctl import AppctlError
-from plait.net.fastpath import veth
 from plait.net.host_services import digest_of, place_of
 from plait.net.host_uplink import link
-from plait.net.mesh_guards import remove_switch_route
 from plait.net.namespaces import NamespaceUnusable, run
 from plait.net.vswitch.index import OWNED
 
@@ -51,8 +52,8 @@ def leave_mesh(config: Config) -> None:
         namespaces.remove(place_of(**agent).namespace)
         if config.encryption is not Encryption.OFF:
             asyncio.run(remove_switch_route(config.ovs_rundir))
-            mesh_way.remove(digest_of(**agent), config.mesh)
-            run(*_vsctl(config), "--if-exists", "del-br", mesh_way.BRIDGE)
+            mesh_path.remove(digest_of(**agent), config.mesh)
+            run(*_vsctl(config), "--if-exists", "del-br", mesh_path.BRIDGE)
     except (NamespaceUnusable, AppctlError, OSError) as error:
         raise click.ClickException(
             f"this host has left, but its mesh devices could not be removed: {error}"

@@ -1,7 +1,7 @@
 """Docker on a host without an agent: the agent's frontend runs in the controller, and a relay on the host.
 
-    Docker --plugin calls--> relay.py --TLS--> far_docker.py --> frontends/docker --> store
-    Docker, links <--------- relay.py <------- far_docker.py <-- questions, veths
+    Docker --plugin calls--> relay.py --TLS--> remote_docker.py --> frontends/docker --> store
+    Docker, links <--------- relay.py <------- remote_docker.py <-- questions, veths
 
 channel.py  calls in both directions on the relay's connection
 """

@@ -1,7 +1,7 @@
 """The external network of a connectivity test.
 
-Rule 1: hosts keep the addresses that they claim outside (`agent/report/exits.py`). So a test uses only an
-external network on which all its hosts have them already, unless the user names the network.
+Rule 1: hosts keep the addresses that they claim outside (`agent/report/snat_addresses.py`). So a test uses
+only an external network on which all its hosts have them already, unless the user names the network.
 """
 
 from collections.abc import Sequence

@@ -11,9 +11,9 @@ from typing import Any
 
 from plait.doctor.facts import Facts, ip, opened_database
 from plait.doctor.finding import Finding, Results, error, warning
+from plait.features.fastpath.bpf import veth
 from plait.intent.errors import counted, some
 from plait.net import links
-from plait.net.fastpath import veth
 from plait.net.host_services import place_of
 from plait.net.isolation import is_sealed, seal
 from plait.net.namespaces import NoSuchNamespace, inside

@@ -11,8 +11,9 @@ from typing import Any
 from plait.agent.api.calls import NoAgent
 from plait.doctor.facts import Facts, ip, output_of
 from plait.doctor.finding import Results, Skipped, error, error_of, warning
+from plait.features.encryption.kernel import mesh_path
 from plait.model.tunnels import own_ports
-from plait.net import mesh_way, namespaces
+from plait.net import namespaces
 from plait.net.host_services import digest_of
 from plait.net.netlink import device_with_address
 from plait.net.udp_ports import in_use
@@ -89,7 +90,7 @@ async def udp_ports(facts: Facts) -> Results:
 async def _mesh(facts: Facts) -> Results:
     config = facts.config
     digest = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
-    if (route := mesh_way.rival(config.mesh, digest)) is not None:
+    if (route := mesh_path.rival(config.mesh, digest)) is not None:
         problem = f"the route to {route.prefix} by {route.device} overlaps the mesh, {config.mesh}"
         yield error(problem, "remove it, or choose another mesh_network on all hosts")
 

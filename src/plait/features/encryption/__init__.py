@@ -8,6 +8,5 @@
     plain tunnels     --> agent.py       a running host moves into the mesh
 
 The device, its peers and its routes stay when the agent ends: traffic goes on, and the next agent takes
-them over. The code for the kernel is in `net/wireguard.py` and `net/mesh_*.py`, because `plait doctor` and
-`plait cluster leave` need it without an agent.
+them over. All code that touches the kernel is in `kernel/`.
 """

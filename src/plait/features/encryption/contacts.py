@@ -19,6 +19,7 @@ from zlib import crc32
 
 import structlog
 
+from plait.features.encryption.kernel.wireguard import DeviceState, Peer
 from plait.features.encryption.peers import KEEPALIVE_S, PeerLiveness, endpoints, guides, others
 from plait.features.encryption.questions import RELAY, WHERE
 from plait.model.checks import Invalid
@@ -31,7 +32,6 @@ from plait.model.mesh import (
     endpoint_text,
 )
 from plait.net.process_id import ProcessId
-from plait.net.wireguard import DeviceState, Peer
 from plait.own_modules import environment
 from plait.retry import Retry
 from plait.tasks import until_one_ends
@@ -198,7 +198,7 @@ def _is_endpoint(text: str) -> bool:
 
 
 class Relays:
-    """The relays on this host, each a process for a pair of public keys: see `net/mesh_relay.py`.
+    """The relays on this host, each a process for a pair of public keys: see `kernel/mesh_relay.py`.
 
     They outlive the agent, and each has a file in the state directory by which the next one finds it:
     `relay-PORT`, with the process's id and start, and the two public keys.
@@ -230,7 +230,7 @@ class Relays:
     def _start(self, entrance: socket.socket, pair: list[str]) -> int:
         number, port = entrance.fileno(), int(entrance.getsockname()[1])
         child = subprocess.Popen(
-            [sys.executable, "-m", "plait.net.mesh_relay", str(number), *pair],
+            [sys.executable, "-m", "plait.features.encryption.kernel.mesh_relay", str(number), *pair],
             pass_fds=[number],
             stdin=subprocess.DEVNULL,
             start_new_session=True,

@@ -1,4 +1,4 @@
-"""This host's ends of all handovers (`handover.py`), carried out on the detour (`net/mesh_detour.py`).
+"""This host's ends of all handovers (`handover.py`), carried out on the detour (`kernel/mesh_detour.py`).
 
 Rule 1: each round begins with the kernel's state, so the next agent goes on where a killed one was.
 Rule 2: a peer that does not answer on the detour is removed, and its pair begins again: it may have booted.
@@ -14,13 +14,13 @@ from time import monotonic
 
 from plait.features.encryption import handover
 from plait.features.encryption.handover import End, Phase, Reply, Stance
+from plait.features.encryption.kernel import mesh_detour, mesh_path, wireguard
+from plait.features.encryption.kernel.mesh_path import MeshPath
+from plait.features.encryption.kernel.wireguard import DeviceState, Peer
 from plait.features.encryption.peers import PeerLiveness
 from plait.features.encryption.questions import DETOUR, Questions
 from plait.model.mesh import MeshHost
-from plait.net import mesh_detour, mesh_way, wireguard
-from plait.net.mesh_way import MeshPath
 from plait.net.threads import to_its_end
-from plait.net.wireguard import DeviceState, Peer
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -146,7 +146,7 @@ def _install(installed: Installed, ends: Mapping[str, End], *, device: DeviceSta
     path = installed.path
     diverted = {address for address, end in ends.items() if end.is_diverted}
     mesh_detour.divert(path, added=diverted - routed, removed=routed - diverted)
-    main = mesh_way.of_device(path, partial(wireguard.state, path.device)).peers
+    main = mesh_path.of_device(path, partial(wireguard.state, path.device)).peers
     peers: dict[str, Peer | None] = dict.fromkeys(device.peers.keys() - {e.peer_key for e in ends.values()})
     endpoints = {}
     for address, end in ends.items():
@@ -160,5 +160,5 @@ def _install(installed: Installed, ends: Mapping[str, End], *, device: DeviceSta
             endpoints[key] = on_detour.endpoint
         else:
             peers[end.peer_key] = Peer(address, on_main.endpoint)
-    mesh_way.of_device(path, partial(wireguard.set_peers, path.detour, peers))
-    mesh_way.of_device(path, partial(wireguard.set_endpoints, path.device, endpoints))
+    mesh_path.of_device(path, partial(wireguard.set_peers, path.detour, peers))
+    mesh_path.of_device(path, partial(wireguard.set_endpoints, path.device, endpoints))

@@ -21,17 +21,17 @@ from msgspec.structs import replace
 
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import Vtep
+from plait.features.encryption.kernel import mesh_path
+from plait.features.encryption.kernel.mesh_guards import remove_switch_route
+from plait.features.encryption.kernel.mesh_path import UNUSABLE
 from plait.intent.cluster.host_states import host_states
 from plait.intent.cluster.mesh import join_mesh, leave_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost
 from plait.model.mesh import IN_FRAGMENTS, Encryption, MeshHost, endpoint_text
-from plait.net import mesh_way
 from plait.net.appctl import AppctlError
 from plait.net.host_services import digest_of
-from plait.net.mesh_guards import remove_switch_route
-from plait.net.mesh_way import UNUSABLE
 from plait.net.threads import to_its_end
 from plait.reach.gossip.secrets_on_disk import read_secret, write_secret
 from plait.retry import Retry
@@ -173,7 +173,7 @@ class MeshVtep(Vtep):
     @property
     def next_hops(self) -> dict[str, str | None]:
         plain = super().next_hops if self.accepts_plain else {}
-        return {self.membership.here.address: mesh_way.gateway_of(self.settings.network), **plain}
+        return {self.membership.here.address: mesh_path.gateway_of(self.settings.network), **plain}
 
     def describe(self, here: LiveHost, kind: str) -> LiveHost:
         """Return the host's record with its encryption, by this `kind` of WireGuard."""
@@ -239,7 +239,7 @@ async def _membership(store: Store, host: str, settings: MeshSettings) -> Member
     is_ours = kept is not None and (kept.here.name, kept.here.public_key) == (host, key)
     if kept is not None and is_ours and ip_address(kept.here.address) in settings.network:
         return replace(kept, here=replace(kept.here, endpoints=endpoints, key_made_at=key_made_at))
-    if (rival := mesh_way.rival(settings.network, settings.digest)) is not None:
+    if (rival := mesh_path.rival(settings.network, settings.digest)) is not None:
         raise OSError(
             f"the mesh {settings.network} overlaps {rival.prefix}, which this host has by {rival.device}: "
             "choose another prefix for all hosts (option mesh_network)"
@@ -271,7 +271,7 @@ async def _leave(store: Store, config: Config, settings: MeshSettings) -> None:
         return
     try:
         await remove_switch_route(config.ovs_rundir)
-        await to_its_end(partial(mesh_way.remove, settings.digest, settings.network))
+        await to_its_end(partial(mesh_path.remove, settings.digest, settings.network))
         await leave_mesh(store, config.host)
         settings.stage_file.unlink(missing_ok=True)
         settings.file.unlink()

@@ -30,6 +30,10 @@ from plait.agent.part import Part
 from plait.agent.switch.database import SwitchTrouble
 from plait.features.encryption.contacts import Contacts, Relays
 from plait.features.encryption.detours import Detours, Installed
+from plait.features.encryption.kernel import mesh_detour, mesh_guards, mesh_path, wireguard
+from plait.features.encryption.kernel.mesh_guards import Guards
+from plait.features.encryption.kernel.mesh_path import UNUSABLE, MeshPath
+from plait.features.encryption.kernel.wireguard import DeviceState, Peer
 from plait.features.encryption.membership import (
     AGAIN_S,
     Membership,
@@ -46,15 +50,12 @@ from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost
 from plait.model.mesh import MeshHost, endpoint
-from plait.net import links, mesh_detour, mesh_guards, mesh_way, netlink, nftables, wireguard
+from plait.net import links, netlink, nftables
 from plait.net.appctl import AppctlError
-from plait.net.mesh_guards import Guards
-from plait.net.mesh_way import UNUSABLE, MeshPath
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.stream import Unreachable
 from plait.net.threads import to_its_end
 from plait.net.vswitch import SwitchMisconfigured, Underlay, Vswitch
-from plait.net.wireguard import DeviceState, Peer
 from plait.retry import LAST_RETRY_S, Retry
 from plait.store import keys
 from plait.store.api import StoreError
@@ -145,7 +146,7 @@ class Mesh(Part):
                 self._carried_bytes = await to_its_end(self._find_mtu)
                 self._routes_read_at = monotonic()
             mtu_bytes = self._carried_bytes
-            missing = await to_its_end(partial(mesh_way.faults, path, mtu_bytes))
+            missing = await to_its_end(partial(mesh_path.faults, path, mtu_bytes))
             if missing or self._existing is None:
                 await self._make(path, mtu_bytes)
                 log.info("the way into the mesh is there", by=self.kind, mtu=mtu_bytes, missing=missing)
@@ -181,7 +182,7 @@ class Mesh(Part):
 
     async def _make(self, path: MeshPath, mtu_bytes: int) -> None:
         make = partial(
-            mesh_way.ensure_device,
+            mesh_path.ensure_device,
             path,
             key_file=self._settings.key_file,
             port=self._settings.port,
@@ -200,15 +201,15 @@ class Mesh(Part):
         await to_its_end(partial(mesh_detour.make, path, mtu_bytes))
         await self._set_peers(path)
         if path.is_userspace:
-            is_new = await to_its_end(partial(mesh_way.join, path, mtu_bytes))
+            is_new = await to_its_end(partial(mesh_path.join, path, mtu_bytes))
             assert self._vswitch is not None
-            await self._vswitch.lead_out(mesh_way.BRIDGE, path.link, is_new=is_new)
-        await to_its_end(partial(mesh_way.lead_in, path, mtu_bytes))
+            await self._vswitch.lead_out(mesh_path.BRIDGE, path.link, is_new=is_new)
+        await to_its_end(partial(mesh_path.lead_in, path, mtu_bytes))
 
     def _at_device(self, work: Callable[[], T]) -> Callable[[], T]:
         """Return the same work, done where the device is."""
         assert self._path is not None
-        return partial(mesh_way.of_device, self._path, work)
+        return partial(mesh_path.of_device, self._path, work)
 
     def _take_over(self, path: MeshPath) -> frozenset[str] | None:
         """Return the peers of the last agent's device; None if it had other options, and is removed."""
@@ -392,7 +393,7 @@ class Mesh(Part):
                 self._here = here
                 self._remember()
                 with suppress(*UNUSABLE):
-                    await to_its_end(partial(mesh_way.remove, self._settings.digest, self._settings.network))
+                    await to_its_end(partial(mesh_path.remove, self._settings.digest, self._settings.network))
                 self._driver.restart()
 
     async def _write_record(self) -> MeshHost:
@@ -475,7 +476,7 @@ class Mesh(Part):
 
 def _diversion(path: MeshPath) -> str:
     """Return the problem of a host whose routing rules override the mesh's route; "" without one."""
-    if mesh_way.has_route(path):
+    if mesh_path.has_route(path):
         return ""
     return (
         f"another route or rule of this host takes the packets to {path.network}, so they are dropped: "

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from plait.agent.engine import Engine
 from plait.features.encryption.detours import Installed
+from plait.features.encryption.kernel.mesh_path import UNUSABLE
 from plait.intent.errors import some
 from plait.model.entities import LiveHost
 from plait.model.mesh import (
@@ -24,7 +25,6 @@ from plait.model.mesh import (
     QUESTIONS_PORT,
     KeyRequest,
 )
-from plait.net.mesh_way import UNUSABLE
 from plait.reach.refusals import Refusals
 from plait.store import keys
 from plait.store.api import Store

@@ -5,6 +5,5 @@ links.py          the veth pairs between endpoints and the switch, and which por
 wires.py          the devices towards other hosts and physical networks
 openings.py       connections that opened on the fast path, added to the switch's conntrack
 packet_sizes.py   larger packets between containers of this host
-
-The programs and their maps are in `net/fastpath`, because per-port limits and `plait doctor` use them, too.
+bpf/              the programs and their maps, which per-port limits use, too
 """

@@ -1,4 +1,4 @@
-"""The fast path beside the userspace datapath: what its programs may repeat, and when; see net/fastpath.
+"""The fast path beside the userspace datapath: what its programs may repeat, and when; see bpf/.
 
     flows were confirmed           --> what was learned is forgotten
     the switch's cache was flushed --> the programs learn again
@@ -25,6 +25,9 @@ from plait.agent.engine import Engine
 from plait.agent.options.switch import FastPathMode
 from plait.agent.part import Addition, Part, Turn
 from plait.agent.switch.datapath import SwitchSockets
+from plait.features.fastpath.bpf import entries, veth
+from plait.features.fastpath.bpf.entries import WIRE, Total, unmapped
+from plait.features.fastpath.bpf.programs import Programs, stop_left
 from plait.features.fastpath.links import FastPathLinks
 from plait.features.fastpath.openings import Openings
 from plait.features.fastpath.packet_sizes import PacketSizes
@@ -37,9 +40,6 @@ from plait.model.entities import LiveHost, Port, Transport
 from plait.model.view.lens import Lens
 from plait.model.view.records import Uplinks
 from plait.net.appctl import AppctlError, appctl
-from plait.net.fastpath import entries, veth
-from plait.net.fastpath.entries import WIRE, Total, unmapped
-from plait.net.fastpath.programs import Programs, stop_left
 from plait.net.openflow import OpenFlowConnection
 from plait.net.stream import Unreachable
 from plait.net.vswitch import PortIo, Underlay

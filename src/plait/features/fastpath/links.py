@@ -1,4 +1,4 @@
-"""Fast path links: the veth pairs that connect endpoints to the switch with a fast path; see net/fastpath.
+"""Fast path links: the veth pairs that connect endpoints to the switch with a fast path; see bpf/.
 
     a port is plugged in --> its device gets a link, and the switch the link's end
     the device comes or goes --> so does the link
@@ -21,6 +21,9 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import Part, SwitchOnly
 from plait.apps.qos import dscp, is_limited
+from plait.features.fastpath.bpf import veth
+from plait.features.fastpath.bpf.programs import Programs
+from plait.features.fastpath.bpf.veth import FastPathLink, Indexes
 from plait.model import qos
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
@@ -30,9 +33,6 @@ from plait.model.view.metering import FLOATING
 from plait.model.view.records import Key, Uplinks
 from plait.model.view.view import View
 from plait.net import links
-from plait.net.fastpath import veth
-from plait.net.fastpath.programs import Programs
-from plait.net.fastpath.veth import FastPathLink, Indexes
 from plait.net.links import LinkState, LinkUnusable
 from plait.net.threads import to_its_end
 from plait.net.vswitch import PlugRequest, PortIo

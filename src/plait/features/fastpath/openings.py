@@ -1,4 +1,4 @@
-"""Add long-lived connections that opened on the fast path to the switch's conntrack; see net/fastpath.
+"""Add long-lived connections that opened on the fast path to the switch's conntrack; see bpf/.
 
     every quarter of a second  --> those that have lasted for a while are introduced
     flows change               --> all are, because their packets ask the switch from now on
@@ -15,10 +15,10 @@ from contextlib import suppress
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
+from plait.features.fastpath.bpf.programs import Programs
+from plait.features.fastpath.bpf.veth import BEHIND_CUTTER
 from plait.model.policy import Action, Group, Rule
 from plait.model.view.records import Key, Observed
-from plait.net.fastpath.programs import Programs
-from plait.net.fastpath.veth import BEHIND_CUTTER
 from plait.tasks import wait_at_most
 
 TICK_S = 0.25

@@ -15,7 +15,7 @@ from contextlib import suppress
 from functools import partial
 
 from plait.agent.part import Part
-from plait.net.fastpath.programs import Programs
+from plait.features.fastpath.bpf.programs import Programs
 from plait.net.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
 from plait.net.threads import to_its_end
 

@@ -1,4 +1,4 @@
-"""Wires: the fast path's devices towards other hosts and physical networks; see net/fastpath.
+"""Wires: the fast path's devices towards other hosts and physical networks; see bpf/.
 
     the underlay, the UDP port of tunnels, uplinks --> their devices get the programs
                                                    --> the switch's sockets of them get a filter
@@ -14,10 +14,10 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.switch.datapath import SwitchSockets
+from plait.features.fastpath.bpf.programs import Programs
+from plait.features.fastpath.bpf.veth import ensure_cutter
 from plait.model.entities import LiveHost, Network
 from plait.model.view.records import DirectHere, Key
-from plait.net.fastpath.programs import Programs
-from plait.net.fastpath.veth import ensure_cutter
 from plait.net.links import LinkUnusable
 from plait.net.vswitch import Underlay
 

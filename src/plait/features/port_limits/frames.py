@@ -1,4 +1,4 @@
-"""Rate limits of ports' frames, by the fast path's programs or else by a guard; see net/fastpath/guard.py.
+"""Rate limits of ports' frames, by the fast path's programs or else by a guard; see fastpath/bpf/guard.py.
 
     the switch has a port's device --> the device gets the guard, and the port its limits
     the device is recreated        --> the same, because the kernel's datapath takes it without a notification
@@ -25,13 +25,13 @@ from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Addition, Part, Turn
 from plait.agent.switch.datapath import SwitchSockets
+from plait.features.fastpath.bpf import guard, veth
+from plait.features.fastpath.bpf.guard import LEASE_S, Guard
+from plait.features.fastpath.bpf.shares import Rates, Shares
 from plait.features.fastpath.links import FastPathLinks
 from plait.model.entities import LiveHost, Port
 from plait.model.view.records import Key, ResolvedEndpoint
 from plait.net import links
-from plait.net.fastpath import guard, veth
-from plait.net.fastpath.guard import LEASE_S, Guard
-from plait.net.fastpath.shares import Rates, Shares
 from plait.net.threads import to_its_end
 from plait.net.vswitch import Underlay
 from plait.tasks import wait_at_most

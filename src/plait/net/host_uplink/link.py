@@ -14,8 +14,7 @@ from typing import Any
 
 from plait.model.host_uplink import GATEWAY, GATEWAY_MAC, PROXY
 from plait.net import links
-from plait.net.mesh_way import batch
-from plait.net.namespaces import output
+from plait.net.namespaces import batch, output
 from plait.net.offloads import checksum_offload_off
 
 DEVICE, TO_SWITCH = "plait-host", "plait-uplink"

@@ -17,9 +17,15 @@ from contextlib import suppress
 from ipaddress import IPv4Network
 from pathlib import Path
 
+from plait.features.encryption.kernel.mesh_path import (
+    BRIDGE,
+    LAST_RESORT,
+    MeshPath,
+    blocked_addresses,
+    exempt_from_policy,
+)
 from plait.net import links, nftables
 from plait.net.appctl import appctl
-from plait.net.mesh_way import BRIDGE, LAST_RESORT, MeshPath, blocked_addresses, exempt_from_policy
 from plait.net.namespaces import NamespaceUnusable, run
 from plait.net.netlink_messages import messages
 from plait.net.stream import Unreachable
@@ -31,40 +37,40 @@ _OWN = re.compile(rf"^User: (\S+) dev {BRIDGE} GW (\S+) SRC (\S+)", re.MULTILINE
 class Guards:
     """Keeps the guards of a host in the mesh. Calls block."""
 
-    def __init__(self, way: MeshPath) -> None:
-        self._way = way
-        self._table = nftables.Table(way.filter_table)
+    def __init__(self, path: MeshPath) -> None:
+        self._path = path
+        self._table = nftables.Table(path.filter_table)
 
     def ensure_route(self) -> None:
         """Write the route; this changes nothing if it exists. Raises OSError."""
-        links.make_unreachable(self._way.network, metric=LAST_RESORT)
+        links.make_unreachable(self._path.network, metric=LAST_RESORT)
 
     def ensure_policy(self) -> None:
         """Write the policy, unless it exists. Raises NamespaceUnusable, OSError."""
-        way = self._way
-        for device in ("lo", way.entry, way.detour):
+        path = self._path
+        for device in ("lo", path.entry, path.detour):
             exempt_from_policy(device)
-        if way.address not in blocked_addresses(way.network):
-            run("ip", "xfrm", "policy", "update", "dst", way.address, "dir", "in", "action", "block")
+        if path.address not in blocked_addresses(path.network):
+            run("ip", "xfrm", "policy", "update", "dst", path.address, "dir", "in", "action", "block")
 
     def ensure_table(self) -> None:
         """Write the table, unless it is intact. Raises NamespaceUnusable."""
-        way = self._way
+        path = self._path
         if self._table.is_intact():
             return
-        own = f'{{ "lo", "{way.entry}", "{way.detour}" }}'
+        own = f'{{ "lo", "{path.entry}", "{path.detour}" }}'
         # The source is part of the rule, because a VPN of the host may have other addresses of the prefix.
-        leave = f"ip saddr {way.address} ip daddr {way.network} oifname != {own} drop"
-        come = f"ip daddr {way.address} iifname != {own} drop"
+        leave = f"ip saddr {path.address} ip daddr {path.network} oifname != {own} drop"
+        come = f"ip daddr {path.address} iifname != {own} drop"
         script = nftables.script(
-            way.filter_table,
+            path.filter_table,
             f"chain come {{ type filter hook prerouting priority raw; {come}; }}",
             f"chain leave {{ type filter hook postrouting priority filter; {leave}; }}",
         )
         try:
             self._table.write(script, is_intact=False)
         except NamespaceUnusable as error:
-            run("ip", "address", "del", way.own, "dev", way.entry, may_fail=True)
+            run("ip", "address", "del", path.own, "dev", path.entry, may_fail=True)
             reason = " ".join(str(error).split())
             raise NamespaceUnusable(
                 f"the mesh is closed, because its filter can't be written ({reason}): "
@@ -84,8 +90,8 @@ def is_concerned(changes: socket.socket, digest: str, network: IPv4Network) -> b
     return any(kind == _RTM_DELROUTE and prefix in body for kind, body in messages(notice))
 
 
-async def set_switch_route(rundir: Path, way: MeshPath | None) -> None:
-    """Give the switch exactly the route of `way`; None removes it. Raises AppctlError, Unreachable.
+async def set_switch_route(rundir: Path, path: MeshPath | None) -> None:
+    """Give the switch exactly the route of `path`; None removes it. Raises AppctlError, Unreachable.
 
     The userspace datapath routes tunnels by a copy of the kernel's routes, which leaves out `unreachable`
     ones, and its packets never pass nftables. Without the kernel's route into the mesh, it would send tunnels
@@ -93,12 +99,12 @@ async def set_switch_route(rundir: Path, way: MeshPath | None) -> None:
     ones, and lasts as long as the process. Source: Open vSwitch, lib/route-table.c and lib/ovs-router.c.
     """
     actual = _OWN.findall(await appctl(rundir, "ovs/route/show"))
-    if actual == ([] if way is None else [(str(way.network), way.gateway, way.address)]):
+    if actual == ([] if path is None else [(str(path.network), path.gateway, path.address)]):
         return
     for prefix, _, _ in actual:
         await appctl(rundir, "ovs/route/del", prefix)
-    if way is not None:
-        await appctl(rundir, "ovs/route/add", str(way.network), BRIDGE, way.gateway)
+    if path is not None:
+        await appctl(rundir, "ovs/route/add", str(path.network), BRIDGE, path.gateway)
 
 
 async def remove_switch_route(rundir: Path) -> None:

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from plait.controller.calling_switch import CallingSwitch, SwitchMemory
-from plait.controller.switchboard import Line
+from plait.controller.listener import HostConnections
+from plait.controller.remote_switch import RemoteSwitch, SwitchMemory
 from plait.model.pool import AgentlessHost
 from plait.net.openflow import OpenFlowConnection, SwitchUnavailable
 from plait.net.ovsdb import OvsdbConnection
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.lab
 HOST = AgentlessHost(name="h1", certificate="", underlay_address="192.0.2.1")
 WRITE = update("Open_vSwitch", [], {"system_type": "changed"})
 
-Connect = Callable[..., Awaitable[CallingSwitch]]
+Connect = Callable[..., Awaitable[RemoteSwitch]]
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ async def connect(switch: Any) -> AsyncIterator[Connect]:
     await vswitch.close()
     async with AsyncExitStack() as stack:
 
-        async def make(generation: int, *, is_claimed: bool) -> CallingSwitch:
+        async def make(generation: int, *, is_claimed: bool) -> RemoteSwitch:
             database = await OvsdbConnection.connect(switch.target)
             stack.push_async_callback(database.close)
             bridge = await OpenFlowConnection.connect(f"unix:{switch.rundir}/{HOST.bridge}.mgmt")
@@ -43,8 +43,8 @@ async def connect(switch: Any) -> AsyncIterator[Connect]:
             async def ask_store() -> bool:
                 return is_claimed
 
-            line = Line(HOST.name, "", database, bridge)
-            return CallingSwitch(HOST, line, generation=generation, is_claimed=ask_store)
+            line = HostConnections(HOST.name, "", database, bridge)
+            return RemoteSwitch(HOST, line, generation=generation, is_claimed=ask_store)
 
         yield make
 

@@ -1,6 +1,6 @@
 """A relay for two hosts of the mesh whose NATs keep them apart: a process of its own, which has no keys.
 
-    python -m plait.net.mesh_relay FD PUBLIC_KEY PUBLIC_KEY     FD: a bound UDP socket
+    python -m plait.features.encryption.kernel.mesh_relay FD PUBLIC_KEY PUBLIC_KEY     FD: a bound UDP socket
 
 A handshake identifies its receiver by a checksum (mac1) that takes the receiver's public key. So the relay
 learns where the two are, also when a NAT gives one another port, and passes on what stays encrypted.

@@ -14,11 +14,19 @@ from pathlib import Path
 
 import msgspec
 
-from plait.net.fastpath import entries
-from plait.net.fastpath.entries import ANY_PORT, WIRE, ConnectionClass, Flow, Opening, Total, unmapped
-from plait.net.fastpath.guard import Guard
-from plait.net.fastpath.introduction import opening_frame
-from plait.net.fastpath.libbpf import OBJECT, BpfObject, Direction, Map, left_maps
+from plait.features.fastpath.bpf import entries
+from plait.features.fastpath.bpf.entries import (
+    ANY_PORT,
+    WIRE,
+    ConnectionClass,
+    Flow,
+    Opening,
+    Total,
+    unmapped,
+)
+from plait.features.fastpath.bpf.guard import Guard
+from plait.features.fastpath.bpf.introduction import opening_frame
+from plait.features.fastpath.bpf.libbpf import OBJECT, BpfObject, Direction, Map, left_maps
 
 LEASE_MS = 20_000
 """How long an entry is valid without the switch. After half of it, one packet revalidates the entry."""

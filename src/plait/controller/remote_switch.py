@@ -19,7 +19,7 @@ from typing import ClassVar
 from plait.agent.last_view import is_own
 from plait.agent.switch.access import SwitchAccess
 from plait.agent.switch.database import SwitchTrouble
-from plait.controller.switchboard import Line
+from plait.controller.listener import HostConnections
 from plait.model.pool import AgentlessHost
 from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
@@ -37,7 +37,7 @@ PAUSE_S = 0.05
 _TABLE, _COLUMN, _PREFIX = "Open_vSwitch", "external_ids", "plait/"
 
 
-class CallingSwitch:
+class RemoteSwitch:
     """The `SwitchAccess` by a host's `line`, under the claim with this `generation`.
 
     `is_claimed` asks the store whether that claim still holds.
@@ -46,7 +46,12 @@ class CallingSwitch:
     is_local: ClassVar[bool] = False
 
     def __init__(
-        self, host: AgentlessHost, line: Line, *, generation: int, is_claimed: Callable[[], Awaitable[bool]]
+        self,
+        host: AgentlessHost,
+        line: HostConnections,
+        *,
+        generation: int,
+        is_claimed: Callable[[], Awaitable[bool]],
     ) -> None:
         self._host = host
         self._target = f"host {host.name}"

@@ -9,7 +9,7 @@ from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import on_each_state, running, until
 
 from plait.agent.engine import Engine
-from plait.agent.report.exits import MAX_CONFLICTS, Exits
+from plait.agent.report.snat_addresses import MAX_CONFLICTS, SnatAddresses
 from plait.intent import Intent, audit
 from plait.intent.external.claiming import claim_exit, exits_of_host
 from plait.model.entities import Network
@@ -33,7 +33,7 @@ class Host:
         self.engine.gate.on_ready(self.engine.open_gate)
         self.states: list[str] = []
         on_each_state(self.engine, self.states.append)
-        self.exits = Exits(self.engine, store, physicals=physicals)
+        self.exits = SnatAddresses(self.engine, store, physicals=physicals)
         self.store = store
 
     def open(self) -> None:

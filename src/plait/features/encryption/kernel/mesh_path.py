@@ -21,11 +21,12 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import TypeVar
 
-from plait.net import links, namespaces, netlink, wireguard
+from plait.features.encryption.kernel import wireguard
+from plait.features.encryption.kernel.wireguard import WireguardUnusable
+from plait.net import links, namespaces, netlink
 from plait.net.links import Reached
-from plait.net.namespaces import NamespaceUnusable, inside, make, output, run
+from plait.net.namespaces import NamespaceUnusable, batch, inside, make, output, run
 from plait.net.udp_ports import in_use
-from plait.net.wireguard import WireguardUnusable
 
 T = TypeVar("T")
 
@@ -133,20 +134,20 @@ def namespace_of(digest: str) -> str:
     return f"plait-mesh-{digest}"
 
 
-def ensure_device(way: MeshPath, *, key_file: Path, port: int, mtu_bytes: int) -> bool:
+def ensure_device(path: MeshPath, *, key_file: Path, port: int, mtu_bytes: int) -> bool:
     """Make the WireGuard device if it is missing, without peers; return whether it was.
 
     Raises WireguardUnusable, NamespaceUnusable, OSError.
     """
-    if way.is_userspace:
-        make(way.namespace)
-    is_new = not has_device(way)
+    if path.is_userspace:
+        make(path.namespace)
+    is_new = not has_device(path)
     if is_new:
-        make_device(way, way.device, key=key_file.read_text(), port=port, mtu_bytes=mtu_bytes)
+        make_device(path, path.device, key=key_file.read_text(), port=port, mtu_bytes=mtu_bytes)
     return is_new
 
 
-def make_device(way: MeshPath, device: str, *, key: str, port: int, mtu_bytes: int) -> None:
+def make_device(path: MeshPath, device: str, *, key: str, port: int, mtu_bytes: int) -> None:
     """Make a WireGuard device in its place; its UDP socket stays with the host. Raises `UNUSABLE`."""
     # It may be half made, or on the other side if the datapath has changed.
     wireguard.remove(device)
@@ -156,8 +157,8 @@ def make_device(way: MeshPath, device: str, *, key: str, port: int, mtu_bytes: i
         exempt_from_policy(device)
         wireguard.set_device(device, key=key, port=port)
         run("ip", "link", "set", device, "mtu", str(mtu_bytes), "up")
-        if way.is_userspace:
-            run("ip", "link", "set", device, "netns", way.namespace)
+        if path.is_userspace:
+            run("ip", "link", "set", device, "netns", path.namespace)
     except UNUSABLE:
         wireguard.remove(device)
         raise
@@ -184,50 +185,52 @@ def rival(network: IPv4Network, digest: str) -> Reached | None:
     return None
 
 
-def of_device(way: MeshPath, work: Callable[[], T]) -> T:
+def of_device(path: MeshPath, work: Callable[[], T]) -> T:
     """Return the result of `work`, run where the WireGuard device is. Raises OSError, and as `work`."""
-    return inside(way.namespace, work) if way.is_userspace else work()
+    return inside(path.namespace, work) if path.is_userspace else work()
 
 
-def has_device(way: MeshPath) -> bool:
+def has_device(path: MeshPath) -> bool:
     """Whether the WireGuard device is where it belongs."""
-    return links.exists(way.device, way.place)
+    return links.exists(path.device, path.place)
 
 
-def join(way: MeshPath, mtu_bytes: int) -> bool:
+def join(path: MeshPath, mtu_bytes: int) -> bool:
     """Join the namespace to the host by a pair of devices, and route between the pair and the mesh.
 
     Return whether the pair is new. Raises NamespaceUnusable, OSError.
     """
-    is_new = not links.exists(way.link)
+    is_new = not links.exists(path.link)
     if is_new:
-        inner = f"peer name {_INNER} address {way.mac} netns {way.namespace} mtu {mtu_bytes}"
-        run("ip", "link", "add", *f"{way.link} mtu {mtu_bytes} type veth {inner}".split())
-    inside(way.namespace, _write_settings)
+        inner = f"peer name {_INNER} address {path.mac} netns {path.namespace} mtu {mtu_bytes}"
+        run("ip", "link", "add", *f"{path.link} mtu {mtu_bytes} type veth {inner}".split())
+    inside(path.namespace, _write_settings)
     batch(
-        f"link set {way.device} mtu {mtu_bytes} up",
+        f"link set {path.device} mtu {mtu_bytes} up",
         f"link set {_INNER} mtu {mtu_bytes} up",
-        f"addr replace {way.gateway}/32 dev {_INNER}",
-        f"route replace {way.address}/32 dev {_INNER}",
-        f"route replace {way.network} dev {way.device}",
-        namespace=way.namespace,
+        f"addr replace {path.gateway}/32 dev {_INNER}",
+        f"route replace {path.address}/32 dev {_INNER}",
+        f"route replace {path.network} dev {path.device}",
+        namespace=path.namespace,
     )
     # With ARP the kernel would answer for the bridge by this device's MAC, and tunnels would miss the bridge.
-    batch(f"link set {way.link} mtu {mtu_bytes} arp off up")
+    batch(f"link set {path.link} mtu {mtu_bytes} arp off up")
     return is_new
 
 
-def lead_in(way: MeshPath, mtu_bytes: int) -> None:
+def lead_in(path: MeshPath, mtu_bytes: int) -> None:
     """Give the host its address in the mesh, and routes there. Raises NamespaceUnusable, OSError."""
-    exempt_from_policy(way.entry)
-    lines = [f"link set {way.entry} up" if way.is_userspace else f"link set {way.entry} mtu {mtu_bytes} up"]
+    exempt_from_policy(path.entry)
+    lines = [
+        f"link set {path.entry} up" if path.is_userspace else f"link set {path.entry} mtu {mtu_bytes} up"
+    ]
     # The kernel announces even an address that replaces itself, which costs the userspace datapath packets.
-    if way.own not in links.addresses(way.entry):
-        flags = " noprefixroute" if way.is_userspace else ""
-        lines.insert(0, f"addr replace {way.own} dev {way.entry}{flags}")
-    if way.is_userspace:
+    if path.own not in links.addresses(path.entry):
+        flags = " noprefixroute" if path.is_userspace else ""
+        lines.insert(0, f"addr replace {path.own} dev {path.entry}{flags}")
+    if path.is_userspace:
         lines.append(
-            f"route replace {way.network} via {way.gateway} dev {way.entry} onlink src {way.address}"
+            f"route replace {path.network} via {path.gateway} dev {path.entry} onlink src {path.address}"
         )
     batch(*lines)
 
@@ -247,26 +250,26 @@ def blocked_addresses(network: IPv4Network) -> list[str]:
     return [each for each in found if ip_address(each) in network]
 
 
-def faults(way: MeshPath, mtu_bytes: int) -> list[str]:
+def faults(path: MeshPath, mtu_bytes: int) -> list[str]:
     """Return what is missing, in words."""
-    found = [] if has_device(way) else [f"no device {way.device}"]
-    if way.is_userspace and not links.exists(way.link):
-        found.append(f"no device {way.link}")
+    found = [] if has_device(path) else [f"no device {path.device}"]
+    if path.is_userspace and not links.exists(path.link):
+        found.append(f"no device {path.link}")
     if found:
         return found  # The rest goes by them.
-    if way.own not in links.addresses(way.entry):
-        return [f"{way.entry} does not have the address {way.own}"]
-    if netlink.device_mtu_bytes(way.link if way.is_userspace else way.device) != mtu_bytes:
+    if path.own not in links.addresses(path.entry):
+        return [f"{path.entry} does not have the address {path.own}"]
+    if netlink.device_mtu_bytes(path.link if path.is_userspace else path.device) != mtu_bytes:
         return [f"an MTU that is not {mtu_bytes}"]
-    return [] if has_route(way) else [f"no route to {way.network}"]
+    return [] if has_route(path) else [f"no route to {path.network}"]
 
 
-def has_route(way: MeshPath) -> bool:
+def has_route(path: MeshPath) -> bool:
     """Return whether the host routes the mesh by its device. Connecting a datagram socket sends nothing."""
     try:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-            probe.connect((way.gateway, _DISCARD_PORT))
-            return bool(probe.getsockname()[0] == way.address)
+            probe.connect((path.gateway, _DISCARD_PORT))
+            return bool(probe.getsockname()[0] == path.address)
     except OSError:
         return False
 
@@ -274,25 +277,19 @@ def has_route(way: MeshPath) -> bool:
 def remove(digest: str, network: IPv4Network) -> None:
     """Remove all of it but the bridge. Raises NamespaceUnusable, OSError."""
     namespaces.remove(namespace_of(digest))
-    way = MeshPath(digest, "", network, is_userspace=False)
-    for device in way.devices:
+    path = MeshPath(digest, "", network, is_userspace=False)
+    for device in path.devices:
         wireguard.remove(device)
-    run("nft", f"delete table {way.detour_table}", may_fail=True)
+    run("nft", f"delete table {path.detour_table}", may_fail=True)
     run("ip", "-4", "addr", "flush", "dev", BRIDGE, "to", str(network), may_fail=True)
     run("ip", "route", "del", "unreachable", str(network), "metric", str(LAST_RESORT), may_fail=True)
-    run("nft", f"delete table {way.filter_table}", may_fail=True)
+    run("nft", f"delete table {path.filter_table}", may_fail=True)
     for address in blocked_addresses(network):
         run("ip", "xfrm", "policy", "delete", "dst", address, "dir", "in")
 
 
 def _write_settings() -> None:
     for setting, value in _SETTINGS.items():
-        path = _SYSCTL / setting
-        if path.exists():
-            path.write_text(value)
-
-
-def batch(*lines: str, namespace: str | None = None) -> None:
-    """Run commands of ip(8) in one process. Raises NamespaceUnusable."""
-    into = () if namespace is None else ("-n", namespace)
-    run("ip", *into, "-batch", "-", lines="\n".join(lines) + "\n")
+        file = _SYSCTL / setting
+        if file.exists():
+            file.write_text(value)

@@ -3,7 +3,7 @@
 import base64
 import hashlib
 
-from plait.net.mesh_relay import Relay
+from plait.features.encryption.kernel.mesh_relay import Relay
 
 ONE, TWO, STRANGER = (base64.b64encode(bytes([number]) * 32).decode() for number in (1, 2, 3))
 HERE, THERE, ELSEWHERE = ("192.0.2.1", 1), ("192.0.2.2", 2), ("192.0.2.3", 3)

@@ -5,7 +5,7 @@ from collections import Counter
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from plait.controller.sharing import shares
+from plait.controller.assignment import assign_hosts
 from plait.model.pool import Controller
 
 HOSTS = tuple(f"h{number:02}" for number in range(20))
@@ -17,26 +17,26 @@ def controller(name: str, callers: tuple[str, ...] = HOSTS, half: tuple[str, ...
 
 
 def test_only_the_hosts_of_a_dead_controller_move() -> None:
-    before = shares(HOSTS, [controller(name) for name in NAMES], {})
+    before = assign_hosts(HOSTS, [controller(name) for name in NAMES], {})
     assert Counter(before.values()) == dict.fromkeys(NAMES, 5)
-    after = shares(HOSTS, [controller(name) for name in NAMES[1:]], before)
+    after = assign_hosts(HOSTS, [controller(name) for name in NAMES[1:]], before)
     assert sorted(Counter(after.values()).values()) == [6, 7, 7]
     assert {before[host] for host in HOSTS if before[host] != after[host]} == {"c1"}
 
 
 def test_a_new_controller_gets_its_share_and_no_other_host_moves() -> None:
-    before = shares(HOSTS, [controller(name) for name in NAMES[1:]], {})
-    after = shares(HOSTS, [controller(name) for name in NAMES], before)
+    before = assign_hosts(HOSTS, [controller(name) for name in NAMES[1:]], {})
+    after = assign_hosts(HOSTS, [controller(name) for name in NAMES], before)
     assert [after[host] for host in HOSTS if before[host] != after[host]] == ["c1"] * 5
 
 
 def test_a_host_goes_where_it_calls_by_both_protocols() -> None:
     half, whole = controller("c1", (), ("h00", "h01")), controller("c2", ("h00",))
-    assert shares(HOSTS, [half, whole], {"h00": "c1"}) == {"h00": "c2", "h01": "c1"}
+    assert assign_hosts(HOSTS, [half, whole], {"h00": "c1"}) == {"h00": "c2", "h01": "c1"}
 
 
 def test_a_caller_that_the_store_does_not_have_goes_nowhere() -> None:
-    assert shares(["h00"], [controller("c1")], {"h01": "c1"}) == {"h00": "c1"}
+    assert assign_hosts(["h00"], [controller("c1")], {"h01": "c1"}) == {"h00": "c1"}
 
 
 @settings(derandomize=True, max_examples=100, deadline=None)
@@ -48,8 +48,8 @@ def test_a_caller_that_the_store_does_not_have_goes_nowhere() -> None:
 def test_controllers_that_claim_in_any_order_come_to_rest(callers, claims, chance) -> None:
     controllers = [controller(name, tuple(hosts)) for name, hosts in callers.items()]
     for _ in range(4 * len(HOSTS)):
-        wanted = shares(HOSTS, controllers, claims)
-        assert wanted == shares(HOSTS, controllers[::-1], claims)
+        wanted = assign_hosts(HOSTS, controllers, claims)
+        assert wanted == assign_hosts(HOSTS, controllers[::-1], claims)
         eager = sorted({name for host, name in wanted.items() if claims.get(host) != name})
         if not eager:
             break

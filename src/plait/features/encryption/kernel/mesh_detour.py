@@ -19,10 +19,11 @@ from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
-from plait.net import links, mesh_way, nftables, wireguard
-from plait.net.mesh_way import MeshPath
+from plait.features.encryption.kernel import mesh_path, wireguard
+from plait.features.encryption.kernel.mesh_path import MeshPath
+from plait.features.encryption.kernel.wireguard import DeviceState
+from plait.net import links, namespaces, nftables
 from plait.net.namespaces import run
-from plait.net.wireguard import DeviceState
 
 _MARK = "@th,80,16"
 """Behind the UDP header, the kind of message and one reserved byte; offset and length in bits."""
@@ -34,29 +35,29 @@ _LOOSE = "2"
 """With this `rp_filter` a host's packets may arrive by one device while answers take the other."""
 
 
-def make(way: MeshPath, mtu_bytes: int) -> None:
+def make(path: MeshPath, mtu_bytes: int) -> None:
     """Make the device if it is missing."""
-    if not links.exists(way.detour, way.place):
-        mesh_way.make_device(way, way.detour, key="", port=_free_port(), mtu_bytes=mtu_bytes)
+    if not links.exists(path.detour, path.place):
+        mesh_path.make_device(path, path.detour, key="", port=_free_port(), mtu_bytes=mtu_bytes)
 
 
-def is_open(way: MeshPath) -> bool:
+def is_open(path: MeshPath) -> bool:
     """Return whether the detour has a key."""
-    return links.exists(way.detour, way.place) and bool(_state(way).public_key)
+    return links.exists(path.detour, path.place) and bool(_state(path).public_key)
 
 
-def ensure_open(way: MeshPath, *, mesh_port: int, mtu_bytes: int) -> DeviceState:
+def ensure_open(path: MeshPath, *, mesh_port: int, mtu_bytes: int) -> DeviceState:
     """Make what is missing of the detour, and return its state. Its private key is in the device only."""
-    make(way, mtu_bytes)
+    make(path, mtu_bytes)
     # A device without an address checks sources strictly, whatever `rp_filter` is (fib_frontend.c).
-    address, bare = (way.gateway, way.devices) if way.is_userspace else (way.address, (way.detour,))
+    address, bare = (path.gateway, path.devices) if path.is_userspace else (path.address, (path.detour,))
     addresses = (f"addr replace {address}/32 dev {device}" for device in bare)
-    mesh_way.batch(*addresses, f"link set {way.detour} mtu {mtu_bytes} up", namespace=way.place)
-    mesh_way.of_device(way, partial(_check_loosely, way.devices))
-    if not (found := _state(way)).public_key:
-        mesh_way.of_device(way, partial(wireguard.set_device, way.detour, key=wireguard.new_key()))
-        found = _state(way)
-    run("nft", _rules(way.detour_table, mesh_port=mesh_port, detour_port=found.port))
+    namespaces.batch(*addresses, f"link set {path.detour} mtu {mtu_bytes} up", namespace=path.place)
+    mesh_path.of_device(path, partial(_check_loosely, path.devices))
+    if not (found := _state(path)).public_key:
+        mesh_path.of_device(path, partial(wireguard.set_device, path.detour, key=wireguard.new_key()))
+        found = _state(path)
+    run("nft", _rules(path.detour_table, mesh_port=mesh_port, detour_port=found.port))
     return found
 
 
@@ -83,44 +84,44 @@ def _rules(table: str, *, mesh_port: int, detour_port: int) -> str:
     )
 
 
-def close(way: MeshPath) -> None:
+def close(path: MeshPath) -> None:
     """Close a detour that has no peers. The key is last, because the next agent looks for it."""
-    run("nft", f"delete table {way.detour_table}", may_fail=True)
-    mesh_way.batch(f"addr flush dev {way.detour}", namespace=way.place)
-    mesh_way.of_device(way, partial(wireguard.set_device, way.detour, key=""))
+    run("nft", f"delete table {path.detour_table}", may_fail=True)
+    namespaces.batch(f"addr flush dev {path.detour}", namespace=path.place)
+    mesh_path.of_device(path, partial(wireguard.set_device, path.detour, key=""))
 
 
-def diverted(way: MeshPath) -> frozenset[str]:
+def diverted(path: MeshPath) -> frozenset[str]:
     """Return the addresses of the hosts to which packets take the detour."""
-    routes = mesh_way.of_device(way, links.reached)
-    prefixes = (each.prefix for each in routes if each.device == way.detour)
+    routes = mesh_path.of_device(path, links.reached)
+    prefixes = (each.prefix for each in routes if each.device == path.detour)
     return frozenset(prefix.removesuffix("/32") for prefix in prefixes if prefix.endswith("/32"))
 
 
-def divert(way: MeshPath, *, added: Iterable[str], removed: Iterable[str]) -> None:
+def divert(path: MeshPath, *, added: Iterable[str], removed: Iterable[str]) -> None:
     """Route more addresses by the detour, and others by the main device again."""
-    lines = [f"route replace {address}/32 dev {way.detour}" for address in added]
-    lines += [f"route del {address}/32 dev {way.detour}" for address in removed]
+    lines = [f"route replace {address}/32 dev {path.detour}" for address in added]
+    lines += [f"route del {address}/32 dev {path.detour}" for address in removed]
     if lines:
-        mesh_way.batch(*lines, namespace=way.place)
+        namespaces.batch(*lines, namespace=path.place)
 
 
-def sender(way: MeshPath, device: str) -> socket.socket:
+def sender(path: MeshPath, device: str) -> socket.socket:
     """Return a socket whose datagrams leave by one of the two devices, whatever the routes are."""
-    made = mesh_way.of_device(way, partial(socket.socket, type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
+    made = mesh_path.of_device(path, partial(socket.socket, type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
     try:
         # The namespace of the userspace datapath does not have the host's address.
         made.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
         made.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, device.encode())
-        made.bind((way.address, 0))
+        made.bind((path.address, 0))
     except OSError:
         made.close()
         raise
     return made
 
 
-def _state(way: MeshPath) -> DeviceState:
-    return mesh_way.of_device(way, partial(wireguard.state, way.detour))
+def _state(path: MeshPath) -> DeviceState:
+    return mesh_path.of_device(path, partial(wireguard.state, path.detour))
 
 
 def _free_port() -> int:

@@ -1,6 +1,6 @@
 """SYNs of connections that opened on the fast path, rebuilt for the switch's connection tracker."""
 
-from plait.net.fastpath.entries import OUTER_BYTES, WIRE, Flow, FlowActions, unmapped
+from plait.features.fastpath.bpf.entries import OUTER_BYTES, WIRE, Flow, FlowActions, unmapped
 from plait.wire.datagram import Datagram, encode_datagram, encode_opening
 
 _VXLAN = b"\x08\0\0\0"

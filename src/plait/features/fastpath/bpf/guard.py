@@ -11,8 +11,8 @@ from contextlib import suppress
 from struct import Struct
 from typing import Self
 
-from plait.net.fastpath.libbpf import OBJECT, PRIORITY, BpfObject, Direction, Part, detach, left_maps
-from plait.net.fastpath.shares import Shares
+from plait.features.fastpath.bpf.libbpf import OBJECT, PRIORITY, BpfObject, Direction, Part, detach, left_maps
+from plait.features.fastpath.bpf.shares import Shares
 
 LEASE_S = 60
 """The guard drops frames for this long after an agent has last renewed it."""

@@ -48,7 +48,7 @@ _RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"uplinks", "exit", "gateways to
 _OF_NETWORKS: frozenset[KeyKind] = frozenset({"network", "subnets"})
 
 
-class Exits(Part):
+class SnatAddresses(Part):
     """Claims and releases the SNAT addresses. `physicals` are the physical networks with an uplink."""
 
     def __init__(

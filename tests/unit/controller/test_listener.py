@@ -24,7 +24,7 @@ async def hung_up(reader: asyncio.StreamReader) -> None:
 async def refused(scene: Scene, member: Member, tls: TlsFiles) -> None:
     with suppress(Unreachable):
         await hung_up((await scene.call(member, tls))[0])
-    assert member.switchboard.callers() == ((), ())
+    assert member.listener.callers() == ((), ())
 
 
 async def test_a_call_counts_for_the_host_of_its_certificate_alone(scene: Scene) -> None:
@@ -32,7 +32,7 @@ async def test_a_call_counts_for_the_host_of_its_certificate_alone(scene: Scene)
     await scene.add("h1")
     await scene.call(member, await scene.add("h2"))
     await until(lambda: member.held)
-    assert (list(member.held), member.switchboard.callers()) == (["h2"], ((), ("h2",)))
+    assert (list(member.held), member.listener.callers()) == (["h2"], ((), ("h2",)))
 
 
 async def test_a_certificate_is_refused_for_another_host_that_the_store_gives_it_to(scene: Scene) -> None:
@@ -73,7 +73,7 @@ async def test_a_new_call_of_a_host_ends_its_former_one(scene: Scene) -> None:
     await until(lambda: member.held)
     await scene.call(member, tls)
     await hung_up(former)
-    assert member.switchboard.callers() == ((), ("h1",))
+    assert member.listener.callers() == ((), ("h1",))
 
 
 async def test_a_host_s_certificate_is_no_good_for_a_server(scene: Scene) -> None:

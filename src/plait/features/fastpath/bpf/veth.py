@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from plait.features.fastpath.bpf.libbpf import Direction, detach
 from plait.net import links
 from plait.net.appctl import control_socket
-from plait.net.fastpath.libbpf import Direction, detach
 from plait.net.netlink import device_mtu_bytes
 from plait.net.packet_sizes import set_joined
 from plait.net.packet_sockets import tune

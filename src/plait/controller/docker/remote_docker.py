@@ -11,7 +11,7 @@ import structlog
 from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.controller.docker.channel import Channel
-from plait.controller.switchboard import Line
+from plait.controller.listener import HostConnections
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.plugin import Docker
 from plait.frontends.engines.settling import ServiceReconciler
@@ -28,7 +28,7 @@ COMPONENT = "docker"
 class _RelayedLinks(HostLinks):
     """The links of the host on `line`. Every method raises OSError while its relay is disconnected."""
 
-    def __init__(self, line: Line) -> None:
+    def __init__(self, line: HostConnections) -> None:
         self._line = line
 
     async def exists(self, device: str) -> bool:
@@ -60,10 +60,10 @@ class _RelayedLinks(HostLinks):
         yield
 
 
-class FarDocker(Part):
+class RemoteDocker(Part):
     """Serves the relay of the host on `line`, each time that it connects."""
 
-    def __init__(self, site: Site, line: Line) -> None:
+    def __init__(self, site: Site, line: HostConnections) -> None:
         self._site = site = dataclasses.replace(site, links=_RelayedLinks(line), ask_docker=self._ask_engine)
         self._line = line
         self._attachments = Attachments(site)
@@ -113,7 +113,7 @@ class FarDocker(Part):
                 await relay.call("end_request", request)
 
 
-def _relay(line: Line) -> Channel:
+def _relay(line: HostConnections) -> Channel:
     if line.relay is None:
         raise ConnectionError(f"Docker's relay on host {line.host!r} is not connected")
     return line.relay

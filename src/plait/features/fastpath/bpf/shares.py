@@ -26,7 +26,7 @@ from ipaddress import IPv4Network, ip_network
 from struct import Struct
 from typing import NamedTuple
 
-from plait.net.fastpath.libbpf import BpfObject
+from plait.features.fastpath.bpf.libbpf import BpfObject
 
 
 class Share(IntEnum):

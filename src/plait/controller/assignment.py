@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping
 from plait.model.pool import Controller
 
 
-def shares(
+def assign_hosts(
     hosts: Collection[str], controllers: Collection[Controller], claims: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the controller for each of `hosts` that is connected to any. `claims` has the current ones."""

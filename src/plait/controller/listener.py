@@ -36,7 +36,7 @@ _BACKLOG = 1024
 
 
 @dataclass(slots=True)
-class Line:
+class HostConnections:
     """The present connections of one host, which has shown `certificate`."""
 
     host: str
@@ -54,17 +54,17 @@ class Line:
         return self.relay
 
 
-Serve = Callable[[Line, asyncio.Transport, str], Coroutine[Any, Any, None]]
+Serve = Callable[[HostConnections, asyncio.Transport, str], Coroutine[Any, Any, None]]
 """Serves a connection of a line, from the peer with this address, until it ends."""
 
 
-class Switchboard:
+class HostListener:
     """The listener for hosts' connections. `on_change` is called when connections open or close."""
 
     def __init__(self, on_change: Callable[[], None]) -> None:
-        self.lines: dict[str, Line] = {}
+        self.lines: dict[str, HostConnections] = {}
         self._on_change = on_change
-        self._calls: dict[asyncio.Task[None], tuple[Line, Serve]] = {}
+        self._calls: dict[asyncio.Task[None], tuple[HostConnections, Serve]] = {}
         self._refused: set[str] = set()
 
     def admit(self, hosts: Mapping[str, AgentlessHost]) -> None:
@@ -89,7 +89,7 @@ class Switchboard:
             stack.push_async_callback(self._hang_up)
             for port, serve in ((openflow_port, self._serve_bridge), (ovsdb_port, self._serve_database)):
                 server = await loop.create_server(
-                    lambda serve=serve: _Door(self._answer, serve),  # type: ignore[misc]
+                    lambda serve=serve: _Handshake(self._answer, serve),  # type: ignore[misc]
                     address,
                     port,
                     ssl=context,
@@ -99,9 +99,13 @@ class Switchboard:
                 stack.callback(server.close)
             yield
 
-    def _line_of(self, host: str, certificate: str) -> Line:
+    def _line_of(self, host: str, certificate: str) -> HostConnections:
         line = self.lines.get(host)
-        return line if line is not None and line.certificate == certificate else Line(host, certificate)
+        return (
+            line
+            if line is not None and line.certificate == certificate
+            else HostConnections(host, certificate)
+        )
 
     def _answer(self, transport: asyncio.Transport, serve: Serve) -> None:
         tls = transport.get_extra_info("ssl_object")
@@ -132,7 +136,7 @@ class Switchboard:
         self._calls[call] = line, serve
         call.add_done_callback(ended)
 
-    async def _serve_database(self, line: Line, transport: asyncio.Transport, peer: str) -> None:
+    async def _serve_database(self, line: HostConnections, transport: asyncio.Transport, peer: str) -> None:
         connection = line.database = OvsdbConnection.over(transport, peer, keepalive_s=PROBE_S)
         try:
             self._on_change()
@@ -141,7 +145,7 @@ class Switchboard:
             if line.database is connection:
                 line.database = None
 
-    async def _serve_bridge(self, line: Line, transport: asyncio.Transport, peer: str) -> None:
+    async def _serve_bridge(self, line: HostConnections, transport: asyncio.Transport, peer: str) -> None:
         try:
             connection = await OpenFlowConnection.over(transport, peer, probe_s=PROBE_S)
             await connection.stand_by()
@@ -156,7 +160,7 @@ class Switchboard:
             if line.bridge is connection:
                 line.bridge = None
 
-    async def _serve_relay(self, line: Line, transport: asyncio.Transport, peer: str) -> None:
+    async def _serve_relay(self, line: HostConnections, transport: asyncio.Transport, peer: str) -> None:
         reader = asyncio.StreamReader()
         protocol = asyncio.StreamReaderProtocol(reader)
         hand_over(transport, protocol)
@@ -173,7 +177,7 @@ class Switchboard:
         await asyncio.gather(*calls, return_exceptions=True)
 
 
-class _Door(asyncio.Protocol):
+class _Handshake(asyncio.Protocol):
     """The protocol of a connection from the end of its handshake until `serve` gives it another."""
 
     def __init__(self, answer: Callable[[asyncio.Transport, Serve], None], serve: Serve) -> None:
