@@ -10,7 +10,7 @@ from tests.api.client import events
 from tests.api.tour import BUILD, LISTED, OUTSIDE, TOUR, Step, bring_up, build, provide
 
 from plait.api.resources import RESOURCES
-from plait.api.rest.operations import Operation
+from plait.api.rest.operations import RestOperation
 
 pytestmark = pytest.mark.xdist_group("api")
 
@@ -67,7 +67,7 @@ def leaks(text: str, theirs) -> list[str]:
 
 def with_their_objects(step: Step, theirs):
     """Yield the step with each of its references turned to the other project, in each spelling."""
-    operation = Operation(step.resource)
+    operation = RestOperation(step.resource)
     for kind, places in REFERRING.items():
         for ref in (theirs[kind]["id"], f"{THEIRS}/{theirs[kind]['name']}"):
             for place in set(places) & set(operation.placeholders):
@@ -90,7 +90,7 @@ def test_every_resource_of_another_project_is_forbidden(served, member):
 
 def test_every_resource_of_the_cluster_is_forbidden(member):
     for resource in RESOURCES:
-        fields = Operation(resource).fields
+        fields = RestOperation(resource).fields
         if resource.is_secret or not resource.is_of_project:
             required = {name: "admin" for name, field in fields.items() if field.is_required}
             assert Step(resource.command, "x", required).send(member).status_code == 403, resource

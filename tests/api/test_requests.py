@@ -5,7 +5,7 @@ from tests.api.client import serving
 from tests.api.tour import LISTED, OUTSIDE, Step, build, provide
 
 from plait.api.resources import RESOURCES
-from plait.api.rest.operations import Operation
+from plait.api.rest.operations import RestOperation
 
 pytestmark = pytest.mark.xdist_group("api")
 
@@ -124,7 +124,7 @@ def test_an_answer_that_is_sent_back_in_a_request_or_file_is_the_same_object(mem
     assert settings(removed[0]).items() <= first.items()
     pattern = path.replace("grp", "{group}")
     [resource] = (each for each in RESOURCES if each.method == "POST" and each.path.endswith(f"}}/{pattern}"))
-    taken = {name: first[name] for name in Operation(resource).field_names if name in first}
+    taken = {name: first[name] for name in RestOperation(resource).field_names if name in first}
     assert "rules" not in path or taken == first
     assert settings(member.ok("POST", path, taken)) == first
     assert member.ok("POST", "diff", {"files": [as_file(path, taken)]})["changes"] == []
@@ -177,7 +177,7 @@ def test_an_error_names_fields_instead_of_options(member, path, fields, says):
 
 
 def test_a_command_in_an_error_keeps_its_options():
-    operation = Operation(Step("port create").resource)
+    operation = RestOperation(Step("port create").resource)
     message = "it can't wait without --host: 'plait port set p --host h' moves it"
     assert (
         operation.in_fields(message) == "it can't wait without 'host': 'plait port set p --host h' moves it"

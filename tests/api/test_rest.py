@@ -1,6 +1,5 @@
 """The resources of a real server."""
 
-from fnmatch import fnmatchcase
 from pathlib import Path
 
 import click
@@ -13,11 +12,10 @@ from plait.api.document import document
 from plait.api.http import MAX_BODY_BYTES
 from plait.api.problems import Changed
 from plait.api.resources import RESOURCES
-from plait.api.rest.operations import Operation
-from plait.api.running.etags import Subject, versioned
+from plait.api.rest.operations import RestOperation
+from plait.api.running.stores import Precondition, versioned
 from plait.cli.document import commands
 from plait.cli.main import cli
-from plait.cli.remote.command_line import LOCAL
 from plait.intent import Intent
 from plait.store.memory import MemoryStore
 
@@ -31,15 +29,9 @@ def member(served):
     return client
 
 
-def test_every_command_has_a_resource_unless_it_works_with_its_own_machine():
-    served = {Operation(each).command for each in RESOURCES}
-    wrong = [
-        name
-        for name, command in commands("", cli)
-        if not isinstance(command, click.Group)
-        and (getattr(command, "operation", None) in served) == any(fnmatchcase(name, each) for each in LOCAL)
-    ]
-    assert wrong == []
+def test_every_operation_has_a_resource():
+    operations = {command.operation for _, command in commands("", cli) if hasattr(command, "operation")}
+    assert operations == {each.operation for each in RESOURCES}
 
 
 def test_the_page_of_resources_is_current():
@@ -48,7 +40,7 @@ def test_the_page_of_resources_is_current():
 
 
 def test_no_resource_opens_a_file_of_the_server():
-    kinds = [param.type for each in RESOURCES for param in Operation(each).command.params]
+    kinds = [param.type for each in RESOURCES for param in RestOperation(each).command.params]
     assert not [each for each in kinds if isinstance(each, click.File | click.Path)]
 
 
@@ -109,8 +101,8 @@ def test_a_stale_etag_changes_nothing(served, member):
 async def test_an_etag_holds_against_a_writer_that_comes_between_check_and_commit():
     rival = Intent(MemoryStore())
     await rival.networks.create("web")
-    tag = (await versioned(rival, Subject("networks", "web", "*"))).revision
-    checked = Intent(await versioned(rival, Subject("networks", "web", f'"{tag}"')))
+    tag = (await versioned(rival, Precondition("networks", "web", "*"))).revision
+    checked = Intent(await versioned(rival, Precondition("networks", "web", f'"{tag}"')))
     await rival.networks.set("web", title="first")
     with pytest.raises(Changed):
         await checked.networks.set("web", title="second")

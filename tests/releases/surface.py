@@ -45,7 +45,8 @@ def _commands(command: click.Command, path: str) -> Iterator[str]:
 def _routes() -> Iterator[str]:
     if find_spec("plait.api") is None:
         return
-    operation = import_module("plait.api.rest.operations").Operation
+    rest = import_module("plait.api.rest.operations")
+    operation = getattr(rest, "RestOperation", None) or rest.Operation
     for resource in import_module("plait.api.resources").RESOURCES:
         route = f"route {resource.method} {resource.path.replace(':path', '')}"
         yield route

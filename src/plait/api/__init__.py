@@ -5,10 +5,10 @@ parameters, the response is the value of its result, and OpenAPI is generated fr
 
 server.py            sockets, TLS, start and stop
 app.py               all routes
-rest/                requests to orders, results to responses; OpenAPI
+rest/                requests to invocations, results to responses; OpenAPI
 http.py              the steps that all requests share
 running/             an operation with the caller's view of the store
-live/                topology and events, from one watch for all clients
+live.py              topology and events, from one watch for all clients
 rights.py            the rights of each role
 resources.py         the method and path of each operation
 token_operations.py  the operations on tokens

@@ -14,24 +14,24 @@ from starlette.routing import Route
 
 from plait.api import protocol
 from plait.api.access.audit import AuditLog
-from plait.api.access.gate import Gate
+from plait.api.access.gate import Authenticator
 from plait.api.access.tokens import Caller
 from plait.api.http import (
     COOKIE,
     SESSION,
+    AdmittedRequest,
     Endpoint,
-    Exchange,
     Handler,
     error_response,
     is_encrypted,
     json_response,
 )
-from plait.api.live import Live
+from plait.api.live import LiveTopology
 from plait.api.problems import Malformed
 from plait.api.resources import RESOURCES, ROOT
 from plait.api.rest import handlers, openapi
-from plait.api.rest.operations import Operation
-from plait.api.running.orders import Terminals
+from plait.api.rest.operations import RestOperation
+from plait.api.running.job import Terminals
 from plait.api.running.runner import Runner
 from plait.intent.errors import NotFound
 from plait.operations.operation import Context
@@ -60,14 +60,14 @@ class Api:
         self.runner = Runner(settings, store, audit)
         self.stopping = asyncio.Event()
         self._terminals = terminals
-        self._gate = Gate(store, rate)
-        self._live = Live(store)
-        self._operations = [Operation(each) for each in RESOURCES]
+        self._authenticator = Authenticator(store, rate)
+        self._live = LiveTopology(store)
+        self._operations = [RestOperation(each) for each in RESOURCES]
 
     async def run(self) -> None:
         """Follow the store, for ever."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._gate.run())
+            tasks.create_task(self._authenticator.run())
             tasks.create_task(self._live.run())
 
     def app(self, anonymous: Caller | None) -> Starlette:
@@ -83,7 +83,7 @@ class Api:
         paths[f"{ROOT}/problems"] = {"GET": self._problems}
         paths[f"{ROOT}/events"] = {"GET": self._events}
         routes = [
-            Route(path, Endpoint(methods, self._gate, anonymous, self.stopping))
+            Route(path, Endpoint(methods, self._authenticator, anonymous, self.stopping))
             for path, methods in paths.items()
         ]
         routes += [Route(f"{ROOT}/openapi.json", self._openapi), *_page()]
@@ -91,19 +91,19 @@ class Api:
         app.router.redirect_slashes = False
         return app
 
-    async def _topology(self, exchange: Exchange) -> Response:
-        handlers.refuse_misplaced(exchange)
-        return await self._live.topology(exchange.request, exchange.caller.project)
+    async def _topology(self, admitted: AdmittedRequest) -> Response:
+        handlers.refuse_misplaced(admitted)
+        return await self._live.topology(admitted.request, admitted.caller.project)
 
-    async def _problems(self, exchange: Exchange) -> Response:
-        handlers.refuse_misplaced(exchange)
-        return await self._live.problems(exchange.caller.project)
+    async def _problems(self, admitted: AdmittedRequest) -> Response:
+        handlers.refuse_misplaced(admitted)
+        return await self._live.problems(admitted.caller.project)
 
-    async def _events(self, exchange: Exchange) -> Response:
-        handlers.refuse_misplaced(exchange, query=("after",))
-        if len(set(exchange.request.query_params.getlist("after"))) > 1:
+    async def _events(self, admitted: AdmittedRequest) -> Response:
+        handlers.refuse_misplaced(admitted, query=("after",))
+        if len(set(admitted.request.query_params.getlist("after"))) > 1:
             raise Malformed("field 'after' is given twice", "give it once")
-        return await self._live.events(exchange.request, exchange.caller.project)
+        return await self._live.events(admitted.request, admitted.caller.project)
 
     async def _openapi(self, request: Request) -> Response:
         return json_response(self._description)
@@ -113,23 +113,23 @@ class Api:
         return openapi.document(self._operations)
 
 
-async def _caller(exchange: Exchange) -> Response:
-    handlers.refuse_misplaced(exchange)
-    return json_response(exchange.caller)
+async def _caller(admitted: AdmittedRequest) -> Response:
+    handlers.refuse_misplaced(admitted)
+    return json_response(admitted.caller)
 
 
-async def _sign_in(exchange: Exchange) -> Response:
-    response = await _caller(exchange)
-    if exchange.token is not None:
-        is_tls = is_encrypted(exchange.request)
+async def _sign_in(admitted: AdmittedRequest) -> Response:
+    response = await _caller(admitted)
+    if admitted.token is not None:
+        is_tls = is_encrypted(admitted.request)
         response.set_cookie(
-            COOKIE, exchange.token, path=None, secure=is_tls, httponly=True, samesite="strict"
+            COOKIE, admitted.token, path=None, secure=is_tls, httponly=True, samesite="strict"
         )
     return response
 
 
-async def _sign_out(exchange: Exchange) -> Response:
-    response = await _caller(exchange)
+async def _sign_out(admitted: AdmittedRequest) -> Response:
+    response = await _caller(admitted)
     response.set_cookie(COOKIE, max_age=0, path=None)
     return response
 

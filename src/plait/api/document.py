@@ -2,7 +2,7 @@
 
 from plait.api.resource import P
 from plait.api.resources import RESOURCES, ROOT
-from plait.api.rest.operations import Operation
+from plait.api.rest.operations import RestOperation
 
 HEAD = f"""\
 # Resources of the API
@@ -19,10 +19,10 @@ the field `a`, as answers and files have it, can stand for `b`.
 
 def document() -> str:
     """Return the reference of API resources as Markdown."""
-    return HEAD + "".join(_row(Operation(each)) for each in RESOURCES)
+    return HEAD + "".join(_row(RestOperation(each)) for each in RESOURCES)
 
 
-def _row(operation: Operation) -> str:
+def _row(operation: RestOperation) -> str:
     resource = operation.resource
     path = resource.path.replace(P, "P").replace(":path", "")
     fields = " ".join(f"**{name}**" if each.is_required else name for name, each in operation.fields.items())

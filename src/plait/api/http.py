@@ -16,7 +16,7 @@ from starlette.responses import Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from plait.api import problems
-from plait.api.access.gate import Gate
+from plait.api.access.gate import Authenticator
 from plait.api.access.tokens import Caller, Role
 from plait.api.problems import Problem, Refusal, TooLarge, TooSlow, WrongMethod
 from plait.api.resources import ROOT
@@ -32,7 +32,7 @@ OWNER = Caller("(socket)", Role.ADMIN, None)
 
 
 @dataclass(frozen=True, slots=True)
-class Exchange:
+class AdmittedRequest:
     """A request that was admitted. `token` is its text."""
 
     request: Request
@@ -42,17 +42,21 @@ class Exchange:
     token: str | None
 
 
-Handler = Callable[[Exchange], Awaitable[Response]]
+Handler = Callable[[AdmittedRequest], Awaitable[Response]]
 
 
 class Endpoint:
     """The ASGI application of one path. `anonymous`: the caller of requests without a token."""
 
     def __init__(
-        self, handlers: Mapping[str, Handler], gate: Gate, anonymous: Caller | None, stopping: asyncio.Event
+        self,
+        handlers: Mapping[str, Handler],
+        authenticator: Authenticator,
+        anonymous: Caller | None,
+        stopping: asyncio.Event,
     ) -> None:
         self._handlers = handlers
-        self._gate = gate
+        self._authenticator = authenticator
         self._anonymous = anonymous
         self._stopping = stopping
 
@@ -64,11 +68,11 @@ class Endpoint:
             try:
                 handle = self._handler(request)
                 if text is not None or (caller := self._anonymous) is None:
-                    token = await self._gate.admit(text, address)
-                    stack.enter_context(self._gate.opened(token))
+                    token = await self._authenticator.admit(text, address)
+                    stack.enter_context(self._authenticator.opened(token))
                     caller = token.caller
-                exchange = Exchange(request, await _body(request), caller, address, text)
-                response = await _first(handle(exchange), _departure(receive))
+                admitted = AdmittedRequest(request, await _body(request), caller, address, text)
+                response = await _first(handle(admitted), _departure(receive))
             except problems.EXPECTED as error:
                 response = error_response(error)
             if not isinstance(response, StreamingResponse):
@@ -76,7 +80,7 @@ class Endpoint:
                 return
             ends = [self._stopping.wait(), _departure(receive)]
             if token and text:
-                ends.append(self._gate.outlive(token, text))
+                ends.append(self._authenticator.outlive(token, text))
             await _stream(response, send, *ends, is_head=request.method == "HEAD")
 
     def _handler(self, request: Request) -> Handler:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from plait.operations.operation import Operation, Operations
 
 if TYPE_CHECKING:
-    from plait.api.access.edits import Edit
+    from plait.api.access.audit import Edit
 
 P = "/projects/{project}"
 

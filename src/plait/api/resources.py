@@ -24,7 +24,6 @@ from plait.operations.diagnose.who import who
 from plait.operations.diagnose.why import why
 from plait.operations.operation import Operation
 from plait.operations.project.addresses import addresses
-from plait.operations.project.backends import backend
 from plait.operations.project.connections import connect, connections, disconnect
 from plait.operations.project.floating import floating
 from plait.operations.project.groups import group
@@ -36,7 +35,7 @@ from plait.operations.project.published import publish, published, unpublish
 from plait.operations.project.qos import qos
 from plait.operations.project.routers import router
 from plait.operations.project.rules import rule
-from plait.operations.project.services import service
+from plait.operations.project.services import backend, service
 from plait.operations.project.subnets import subnet
 
 ROOT = "/api/v1"

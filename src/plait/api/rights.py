@@ -10,7 +10,7 @@ Rule 3 is checked on the records of each commit, so it holds for every command a
 from collections.abc import Collection, Iterator
 
 from plait import features
-from plait.api.access.edits import Edit
+from plait.api.access.audit import Edit
 from plait.api.access.tokens import Caller, Role
 from plait.api.problems import Forbidden
 from plait.api.resource import Resource

@@ -16,7 +16,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from plait.api.access.audit import AuditLog
 from plait.api.app import HEADERS, Api
 from plait.api.http import OWNER
-from plait.api.running.orders import Terminals
+from plait.api.running.job import Terminals
 from plait.intent import Intent
 from plait.model.checks import Invalid
 from plait.net.notify import Notifier

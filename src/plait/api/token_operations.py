@@ -1,21 +1,18 @@
 """`plait api token`."""
 
 import time
-from collections.abc import Sequence
 from typing import TypedDict
 
 import click
 
 from plait.api.access import tokens
 from plait.api.access.tokens import Caller, Role, Token
-from plait.intent import Intent
 from plait.intent.cluster.silent_hosts import utc_text
-from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.operation import DEFAULT_PROJECT, Context, Operations
 from plait.operations.parameters import SECONDS, OneOf
 from plait.operations.results import Columns, Result, deleted
 from plait.store import keys
-from plait.store.api import Reader
 
 _LONGEST_S = 3650 * 86400
 
@@ -87,15 +84,11 @@ async def create(
 )
 async def list_(listed: Listing) -> Result[list[TokenRow]]:
     """List all tokens."""
-
-    async def work(store: Reader, _: str | None) -> list[TokenRow]:
-        return [_row(each) for each in await tokens.every(store)]
-
-    async def of_page(_: Intent, some: Sequence[Token]) -> list[TokenRow]:
-        return [_row(each) for each in some]
-
-    listed.pages = Pages(lambda walk: walk.records(Token, keys.API_TOKENS), of_page)
-    return await listed.read(work)
+    return await listed.read(
+        lambda store, _: tokens.every(store),
+        lambda walk: walk.records(Token, keys.API_TOKENS),
+        row_by_row(_row),
+    )
 
 
 @token.operation("delete", "plait api token delete ci")

@@ -4,7 +4,7 @@ Most commands are operations of `plait.operations`, which the API offers, too. T
 work with the machine on which they are typed.
 
 main.py       all commands by name, and exit codes
-lazy.py       groups of commands, and an operation as a command
+commands.py   groups of commands, an operation as a command, and the declaration of other commands
 session.py    options that every command has: store, project, output
 output.py     results as tables, JSON and YAML
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import click
 
-from plait.cli.lazy import LazyGroup, load
 from plait.cli.main import cli
 
 PAGE = Path("docs/reference/cli.md")
@@ -97,11 +96,10 @@ def document() -> str:
 
 
 def commands(path: str, group: click.Group) -> Iterator[tuple[str, click.Command]]:
-    """Yield all installed commands below a group, each group before its own commands."""
+    """Yield all commands below a group, each group before its own commands."""
     context = click.Context(group, info_name=path)
     for name in group.list_commands(context):
-        lazy = group.lazy.get(name) if isinstance(group, LazyGroup) else None
-        command = load(lazy[0]) if lazy is not None else group.get_command(context, name)
+        command = group.get_command(context, name)
         if command is None or command.hidden:
             continue
         yield f"{path}{name}", command

@@ -9,8 +9,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 import click
 
-from plait.cli.declare import refuse_given
-from plait.cli.lazy import given
+from plait.cli.commands import given, refuse_given
 from plait.cli.output import Printer, remark
 from plait.cli.session import Session, output_options
 from plait.lab import directory
@@ -39,19 +38,6 @@ _which = click.option(
 _new_name = click.option(
     "--name", metavar="LAB", help="The lab's name [default: the first free one of lab, lab2 and so on]."
 )
-
-
-def _one_line_errors(command: Callable[P, R]) -> Callable[P, R]:
-    """Turn an error of the lab into one line; errors of the store and of intent are shown so already."""
-
-    @wraps(command)
-    def run(*args: P.args, **kwargs: P.kwargs) -> R:
-        try:
-            return command(*args, **kwargs)
-        except LabError as error:
-            raise click.ClickException(str(error)) from None
-
-    return run
 
 
 def _with_lab(command: Callable[Concatenate[Lab, P], R]) -> Callable[P, R]:
@@ -121,7 +107,6 @@ def lab(ctx: click.Context) -> None:
     default=0,
     help="Run this many controllers instead of an agent on each host.",
 )
-@_one_line_errors
 def up(
     hosts: int,
     name: str | None,
@@ -182,7 +167,6 @@ def up(
 @click.option(
     "--all", "everything", is_flag=True, help="Remove all labs of this machine, including incomplete ones."
 )
-@_one_line_errors
 def down(name: str | None, everything: bool) -> None:
     """Stop every process and remove every namespace and file of a lab."""
     require()
@@ -212,7 +196,6 @@ def down(name: str | None, everything: bool) -> None:
     type=click.IntRange(2, 9),
     help="Run this many controllers instead of an agent on each host.",
 )
-@_one_line_errors
 def demo(name: str | None, controllers: int | None) -> None:
     """Demonstrate Plait on three hosts in a temporary lab, and verify each step."""
     from plait.lab.demo.__main__ import main as play
@@ -223,7 +206,6 @@ def demo(name: str | None, controllers: int | None) -> None:
 
 @lab.command("list", epilog=examples("plait lab list"))
 @output_options
-@_one_line_errors
 def list_labs() -> None:
     """List the labs of this machine."""
     rows = []
@@ -254,7 +236,6 @@ def list_labs() -> None:
 @_which
 @click.argument("where")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
-@_one_line_errors
 @_with_lab
 def exec_(lab: Lab, where: str, command: tuple[str, ...]) -> None:
     """Run COMMAND in WHERE: the name of a host or an endpoint, or 'far' for the machine outside.
@@ -271,7 +252,6 @@ def exec_(lab: Lab, where: str, command: tuple[str, ...]) -> None:
 @lab.command(epilog=examples("plait lab env --name lab2"))
 @output_options
 @_which
-@_one_line_errors
 @_with_lab
 def env(lab: Lab) -> None:
     """Print the variables that point plait at the lab's store and h1's agent: eval $(plait lab env)."""
@@ -308,7 +288,6 @@ def endpoint() -> None:
 @click.option(
     "--multicast", multiple=True, metavar="GROUP", help="A multicast group to subscribe to; repeatable."
 )
-@_one_line_errors
 @_with_lab
 def add(
     lab: Lab, endpoint: str, network: str, host: str, addresses: tuple[str, ...], multicast: tuple[str, ...]
@@ -324,7 +303,6 @@ def add(
 @output_options
 @_which
 @click.argument("endpoints", nargs=-1, required=True)
-@_one_line_errors
 @_with_lab
 def remove(lab: Lab, endpoints: tuple[str, ...]) -> None:
     """Stop containers and delete their ports."""
@@ -338,7 +316,6 @@ def remove(lab: Lab, endpoints: tuple[str, ...]) -> None:
 @_which
 @click.argument("endpoint")
 @click.option("--host", required=True, metavar="HOST", help="Host to move to.")
-@_one_line_errors
 @_with_lab
 def move(lab: Lab, endpoint: str, host: str) -> None:
     """Move a container to another host. It keeps its MAC and IP addresses."""

@@ -18,7 +18,7 @@ from pathlib import Path
 import click
 
 from plait.cli import interrupts
-from plait.cli.lazy import LazyGroup
+from plait.cli.commands import LazyGroup
 from plait.cli.output import printable
 from plait.cli.session import CLUSTER_FILE, Session, shared_options
 from plait.features import FEATURES, Placed, merged
@@ -53,7 +53,7 @@ _CORE_COMMANDS = {
     ),
     "service": ("plait.operations.project.services:service", "Load balancers with health checks."),
     "backend": (
-        "plait.operations.project.backends:backend",
+        "plait.operations.project.services:backend",
         "Add, drain and remove the backends of services.",
     ),
     "connect": (
@@ -108,7 +108,7 @@ _CORE_COMMANDS = {
     "api": ("plait.cli.cluster.api:api", "Serve the REST API and web UI; manage tokens."),
     "config": ("plait.cli.cluster.config:config", "The settings of this host, and where each comes from."),
     "docker": ("plait.cli.cluster.docker:docker", "Set up this host's Docker to use Plait."),
-    "podman": ("plait.cli.cluster.podman:podman", "Set up this host's podman to use Plait."),
+    "podman": ("plait.cli.cluster.cni:podman", "Set up this host's podman to use Plait."),
     "resolver": ("plait.features.dns.process:resolver", ""),
     "lab": ("plait.cli.lab:lab", "Run a cluster on this machine, to try Plait."),
     "completion": ("plait.cli.completion:completion", "Print the completion script of a shell."),
@@ -183,7 +183,7 @@ def cli() -> None:
 class _CompletingSession(Session):
     def names(self, kind: str, incomplete: str) -> list[str]:
         """Return the names of the objects of a kind that begin like `incomplete`, for the shell."""
-        from plait.cli.complete import names
+        from plait.cli.completion import names
 
         return names(self, kind, incomplete)
 
@@ -275,10 +275,11 @@ def _fail(message: str, code: int) -> int:
 def _is_expected(error: Exception) -> bool:
     """Whether `error` is a refusal, and not a bug. The imports are here because only errors need them."""
     from plait.intent.errors import IntentError
+    from plait.lab.errors import LabError
     from plait.model.checks import Invalid
     from plait.store.api import StoreError
 
-    return isinstance(error, IntentError | Invalid | StoreError)
+    return isinstance(error, IntentError | Invalid | StoreError | LabError)
 
 
 if __name__ == "__main__":

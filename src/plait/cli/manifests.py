@@ -7,19 +7,17 @@ from typing import Any, TypedDict
 import click
 
 from plait.api.protocol import Output
-from plait.cli.declare import answers
-from plait.cli.lazy import OperationCommand
+from plait.cli.commands import OperationCommand, local_command
 from plait.cli.output import remark
-from plait.cli.session import Session, shared_options
+from plait.cli.session import Session
 from plait.intent import Intent
-from plait.manifest import validating
+from plait.manifest import applying
 from plait.manifest.applying import Application, Unapproved
 from plait.manifest.kinds.objects import Key
 from plait.manifest.plan.changes import Report, is_destructive, key_of
-from plait.manifest.text.schema import schema as json_schema
-from plait.operations.operation import examples
-from plait.operations.project import manifests, plans
-from plait.operations.project.manifest_files import Texts
+from plait.manifest.text.writing import schema as json_schema
+from plait.operations.project import manifests
+from plait.operations.project.manifests import Texts
 
 
 class Validation(TypedDict):
@@ -70,26 +68,20 @@ class _Apply(OperationCommand):
 apply = _Apply(manifests.apply)
 
 
-@click.command(epilog=examples("plait validate -f net.yaml", "plait validate -f networks/"))
-@shared_options
+@local_command("plait validate -f net.yaml", "plait validate -f networks/")
 @manifests.files_option
-@answers(Validation)
-@click.pass_obj
 def validate(session: Session, *, files: Sequence[Texts], more_files: Sequence[Texts]) -> None:
     """Check files for 'plait apply' as a whole project, without a store."""
     with session.progress():
         statements = manifests.statements_of(session, (*files, *more_files), prune=False)
-    report = session.wait(validating.validate(statements, session.project))
+    report = session.wait(applying.validate(statements, session.project))
     result = Validation(objects=len(report["changes"]), warnings=report["warnings"])
     session.printer.answer(
-        result, [*plans.warnings(report), f"the files are valid: {result['objects']} objects"]
+        result, [*manifests.warnings(report), f"the files are valid: {result['objects']} objects"]
     )
 
 
-@click.command(epilog=examples("plait schema > plait.schema.json"))
-@shared_options
-@answers(dict[str, Any])
-@click.pass_obj
+@local_command("plait schema > plait.schema.json")
 def schema(session: Session) -> None:
     """Print the JSON Schema with which editors complete and check files for 'plait apply'."""
     session.printer.data(json_schema())
@@ -124,7 +116,7 @@ def _ask(report: Report) -> list[Key]:
         return []
     others = [each for each in report["changes"] if not is_destructive(each)]
     # The destructive changes come last, where a long plan does not scroll them away.
-    for line in (line for each in (*others, *destructive) for line in plans.planned(each)):
+    for line in (line for each in (*others, *destructive) for line in manifests.planned(each)):
         remark(line)
     question = (
         f"{len(destructive)} of {len(report['changes'])} changes delete objects or addresses. Apply them?"

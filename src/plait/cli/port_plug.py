@@ -4,11 +4,10 @@ from typing import Any, TypedDict
 
 import click
 
-from plait.cli.declare import answers, refuse_given
-from plait.cli.lazy import extended
-from plait.cli.session import Session, shared_options, socket_option
+from plait.cli.commands import extended, local_command, refuse_given
+from plait.cli.session import Session, socket_option
 from plait.fields.table import NamedRow
-from plait.operations.operation import examples, names_of
+from plait.operations.operation import object_option
 from plait.operations.project import ports
 from plait.operations.results import deleted, named
 
@@ -25,22 +24,12 @@ class Unplugged(TypedDict):
     name: str
 
 
-@click.command(
-    epilog=examples(
-        "plait port plug web-1 --network web --netns /run/netns/web-1",
-        "plait port plug vm-1 --network web --tap",
-    )
+@local_command(
+    "plait port plug web-1 --network web --netns /run/netns/web-1", "plait port plug vm-1 --network web --tap"
 )
-@shared_options
 @socket_option
 @click.argument("name")
-@click.option(
-    "--network",
-    metavar="NETWORK",
-    required=True,
-    shell_complete=names_of("network"),
-    help="The port's network: name or id.",
-)
+@object_option("--network", required=True, help="The port's network: name or id.")
 @click.option("--netns", metavar="PATH", help="The container's network namespace: its path or name.")
 @click.option("--pid", type=int, metavar="PID", help="A process in that namespace, instead of --netns.")
 @click.option("--tap", is_flag=True, help="Create a tap device for a virtual machine, instead of --netns.")
@@ -59,17 +48,13 @@ class Unplugged(TypedDict):
     help="Address of the port [default: one of each IP version]; repeatable.",
 )
 @click.option("--mac", metavar="MAC", help="MAC address of the port [default: generated].")
-@click.option(
+@object_option(
     "--group",
     "groups",
     multiple=True,
-    metavar="GROUP",
-    shell_complete=names_of("group"),
     help="A security group whose rules filter the port's traffic; repeatable.",
 )
 @click.option("--alias", "aliases", multiple=True, metavar="NAME", help="Additional DNS name; repeatable.")
-@answers(Plugged)
-@click.pass_obj
 def plug(
     session: Session, /, name: str, *, netns: str | None, pid: int | None, tap: bool, **options: Any
 ) -> None:
@@ -89,12 +74,9 @@ def plug(
     session.send(named(plugged))
 
 
-@click.command(epilog=examples("plait port unplug web-1"))
-@shared_options
+@local_command("plait port unplug web-1")
 @socket_option
 @click.argument("name")
-@answers(list[Unplugged])
-@click.pass_obj
 def unplug(session: Session, name: str) -> None:
     """Undo 'plait port plug': remove the interface, the port, and everything that belongs to the port."""
     if not _ask(session, "unplug", name=name)["was_plugged"]:

@@ -148,6 +148,16 @@ class HealthRow(TypedDict):
     fall: int
 
 
+HEALTH_PARTS = {
+    "port": "health_port",
+    "interval_s": "interval",
+    "timeout_s": "timeout",
+    "rise": "rise",
+    "fall": "fall",
+}
+"""The parts of a `HealthRow` besides `check` and `path`, with the fields that set them."""
+
+
 class BackendRow(TypedDict):
     """A backend of a service. `said_by` is the host that checked its health."""
 

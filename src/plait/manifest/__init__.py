@@ -4,8 +4,7 @@
                                  +--> desired objects --> steps --rehearsal--> commits --> the store
     the store --> actual objects-+
 
-validating.py checks files without a store
-applying.py   plans and applies files
+applying.py   validates, plans and applies files
 plan/         the difference, its order, and its commits
 project.py    a project's objects as the store has them, and those that belong to engines
 text/         YAML and JSON: read, written, and described by a schema

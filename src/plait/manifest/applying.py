@@ -1,32 +1,34 @@
-"""Planning and applying files.
+"""Validating, planning and applying files.
 
 Rule 1: the whole change is rehearsed on a copy of the store, so a file that is refused changes nothing.
 Rule 2: nothing is remembered between two runs, so an interrupted one is finished by repeating it.
 Rule 3: a plan ends at its first pause for the hosts, or when subnets have grown. The rest is planned anew.
 """
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from plait.fields.table import fields_of
 from plait.intent import Intent, IntentError, Stale
 from plait.intent.policy.barriers import confirming_hosts, wait_for_members
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.objects import Key
-from plait.manifest.plan.changes import Report, is_destructive, key_of, report
-from plait.manifest.plan.commits import Merged, Schedule, commit_all, schedule
-from plait.manifest.plan.copy import StoreCopy
+from plait.manifest.kinds.objects import HOST_UPLINK, Key, Object
+from plait.manifest.kinds.outside import FloatingObject, PublishedObject
+from plait.manifest.plan.changes import Growth, Report, add_growths, growths, is_destructive, key_of, report
+from plait.manifest.plan.commits import MergedCommit, Schedule, commit_all, schedule
 from plait.manifest.plan.desired import Desired, Prune, desired
-from plait.manifest.plan.growth import Growth, add_growths, growths
-from plait.manifest.plan.orders import PAUSES, Order, orders, regrouping_order
-from plait.manifest.plan.regrouping import Pause, Regrouping
-from plait.manifest.plan.rehearsal import Rehearsal
+from plait.manifest.plan.orders import PAUSES, Order, Pause, Regrouping, orders, regrouping_order
+from plait.manifest.plan.rehearsal import Rehearsal, StoreCopy
 from plait.manifest.project import Project
 from plait.manifest.text.reading import Blank, Statement
+from plait.model import host_uplink
 from plait.model.checks import Invalid
+from plait.model.entities import MAX_VNI
 from plait.store import keys
 from plait.store.api import ABSENT, Snapshot, Store
+from plait.store.memory import MemoryStore
 
 ATTEMPTS = 16
 """Plans that other writers may spoil before applying gives up."""
@@ -50,7 +52,7 @@ class Plan(NamedTuple):
     """A difference, and the commits that remove it from the store as it was in `snapshot`, up to `pause`."""
 
     report: Report
-    commits: Sequence[Merged] = ()
+    commits: Sequence[MergedCommit] = ()
     snapshot: Snapshot = Snapshot(ABSENT, {})
     pause: Pause | None = None
 
@@ -151,7 +153,7 @@ class Application:
         later = await copy.snapshot(keys.ROOT)
         rest = await self._plan(later, Project(Entities(self.intent.project, later.items)))
         add_growths(rest.report, grown)
-        commits = [Merged([each]) for each in copy.commits]
+        commits = [MergedCommit([each]) for each in copy.commits]
         return Plan(rest.report, commits, snapshot, Pause((), ()) if rest.commits else None)
 
     async def _plan(self, snapshot: Snapshot, project: Project) -> Plan:
@@ -229,3 +231,46 @@ def _joined(first: Report, later: Report) -> Report:
         if (key_of(each), each["action"]) not in known and key_of(each) not in created
     )
     return first
+
+
+async def validate(read: Sequence[Statement | Blank], project: str) -> Report:
+    """Return the report of creating the objects of files in an empty project in memory. Raises Misstated.
+
+    The hosts that the files name and the host uplink are taken to exist. Other projects can't be known, so
+    the objects that refer to them are only read.
+    """
+    statements = [each for each in read if isinstance(each, Statement)]
+    intent = Intent(MemoryStore(), project=project)
+    for host in sorted({host for each in statements for host in _hosts(each.object)}):
+        await intent.hosts.create(host)
+    await Intent(intent.store, project=host_uplink.PROJECT).networks.create(
+        host_uplink.NAME,
+        vni=MAX_VNI,
+        subnets=tuple(host_uplink.SUBNETS.values()),
+        physical=host_uplink.PHYSICAL,
+    )
+    has_foreign_address = any(
+        isinstance(each.object, FloatingObject) and _is_foreign(each.object) for each in statements
+    )
+    checked: list[Statement] = []
+    unchecked: list[Statement] = []
+    for each in statements:
+        is_at_foreign = (
+            has_foreign_address and isinstance(each.object, PublishedObject) and each.object.address
+        )
+        (unchecked if is_at_foreign or _is_foreign(each.object) else checked).append(each)
+    report = (await Application(intent, checked).plan()).report
+    report["warnings"] += (
+        f"{each.place}: this depends on another project, so only 'plait diff' can check it"
+        for each in unchecked
+    )
+    return report
+
+
+def _hosts(thing: Object) -> Iterator[str]:
+    yield from filter(None, (getattr(thing, "host", None), *getattr(thing, "via_hosts", ())))
+
+
+def _is_foreign(thing: Object) -> bool:
+    values = (getattr(thing, each.attribute) for each in fields_of(type(thing)).values() if each.refers_to)
+    return any(isinstance(each, str) and "/" in each and each != HOST_UPLINK for each in values)

@@ -7,7 +7,7 @@ operation.py   the declaration of an operation, and the context in which it runs
 results.py     a result: the value for programs, and the text for people
 parameters.py  types of parameters; files.py and batch.py have those that are files
 objects.py     the flags, `list`, `show` and `delete` that follow from an object's table in `plait.fields`
-lists.py       the parameters of every list: filters and order (selection.py), --watch (watching.py)
+lists.py       the parameters of every list: filters and order (selection.py), pages, --watch
 
 project/       a project's objects: networks, ports, routers, security groups, services
 cluster/       hosts, their keys, the store, gossip and BGP

@@ -1,10 +1,11 @@
 """The options that all lists share: filters, `--sort`, `--watch`, `--all-projects`.
 
-An operation declares them by `list_options`, and hands its `Listing` a function that reads the rows.
+An operation declares them by `list_options`. It hands its `Listing` a function that finds all objects, the
+index in which a page of them is found, and a function that makes their rows.
 """
 
 import re
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial, wraps
 from itertools import groupby
@@ -13,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
 
 import click
 
-from plait.operations.operation import Context, Work
+from plait.operations.operation import Context, Page, Work
 from plait.operations.parameters import OneOf
 from plait.operations.results import ChangedRows, Columns, Result, Row, Table
 
@@ -25,6 +26,10 @@ if TYPE_CHECKING:
 
 Rows = Sequence[Row]
 R = TypeVar("R", bound=Row)
+E = TypeVar("E")
+RowsOf = Callable[["Intent", Sequence[E]], Awaitable[Sequence[R]]]
+"""Returns one row for each of some objects."""
+Index = Callable[["Walk"], "Batches"]
 
 _FILTERS = {
     "state": ("STATE", "Only rows in this state"),
@@ -51,6 +56,10 @@ sort_option = click.option(
 )
 watch_option = click.option("-w", "--watch", is_flag=True, help="Keep printing changes until Ctrl-C.")
 
+POLL_S = 1.0
+_SAME = "remains"
+"""As long as the longest other change, which keeps the columns in place."""
+
 
 class ListOf(NamedTuple):
     """The description of a list."""
@@ -70,17 +79,13 @@ class ListOf(NamedTuple):
     """Turns a row into the one for tables."""
 
 
-class Pages(NamedTuple):
-    """How a list reads one page of its rows without reading the others."""
+def row_by_row(row: Callable[[E], R]) -> RowsOf[E, R]:
+    """Return the function for rows that need nothing but their objects."""
 
-    walk: "Callable[[Walk], Batches]"
-    """Chooses the index."""
-    rows: "Callable[[Intent, Sequence[Any]], Awaitable[Rows]]"
-    """Returns one row for each of some objects of the intent's project."""
-    keeps: Callable[[Any], bool] = lambda thing: True
-    """Whether an object passes those options of the list that have no index."""
-    order: Callable[[Any], Any] = itemgetter("name")
-    """The key by which the rows of one page are sorted."""
+    async def rows(_: "Intent", things: Sequence[E]) -> list[R]:
+        return [row(each) for each in things]
+
+    return rows
 
 
 class Listing:
@@ -100,28 +105,40 @@ class Listing:
         """Whether the rows change without a change of the store."""
         self.document: Callable[[Rows], Any] = list
         """Builds the JSON or YAML document from the rows."""
-        self.pages: Pages | None = None
+        self.keeps: Callable[[Any], bool] = lambda thing: True
+        """Whether an object passes those options of the list that have no index."""
+        self.order: Callable[[Any], Any] = itemgetter("name")
+        """The key by which the rows of one page are sorted."""
 
-    async def read(self, rows: "Callable[[Reader, str | None], Awaitable[Sequence[R]]]") -> Result[list[R]]:
-        """Return the `rows` of a project, or of all (None). Starts faster than `run`."""
-        project = None if self.all_projects else self.context.project
-        return await self._of_store(lambda intent: rows(intent.store, project))
+    async def read(
+        self, find: "Callable[[Reader, str | None], Awaitable[Iterable[E]]]", index: Index, rows: RowsOf[E, R]
+    ) -> Result[list[R]]:
+        """Return the rows of the objects of a project, or of all (None). Starts faster than `run`."""
 
-    async def run(self, rows: "Callable[[Intent], Awaitable[Sequence[R]]]") -> Result[list[R]]:
-        """Return the `rows` of an intent's project; with `--all-projects` it is called for each."""
-        from plait.intent import Intent
+        async def whole(intent: "Intent") -> Rows:
+            found = await find(intent.store, None if self.all_projects else intent.project)
+            return await rows(intent, list(filter(self.keeps, found)))
+
+        return await self._of_store(whole, index, rows)
+
+    async def run(
+        self, find: "Callable[[Intent], Awaitable[Iterable[E]]]", index: Index | None, rows: RowsOf[E, R]
+    ) -> Result[list[R]]:
+        """Return the rows of the objects of an intent's project; with `--all-projects` of each in turn."""
         from plait.intent.lookup.listing import projects
 
-        async def of_all(intent: Intent) -> Rows:
-            intents = [Intent(intent.store, project=each) for each in await projects(intent.store)]
-            return [row for each in intents for row in await rows(each)]
+        async def whole(intent: "Intent") -> Rows:
+            intents = map(intent.within, await projects(intent.store)) if self.all_projects else [intent]
+            return [
+                row
+                for each in intents
+                for row in await rows(each, list(filter(self.keeps, await find(each))))
+            ]
 
-        return await self._of_store(of_all if self.all_projects else rows)
+        return await self._of_store(whole, index, rows)
 
     async def ask(self, rows: Callable[[], Awaitable[Rows]]) -> Result[Any]:
         """Return `rows` that come from the agent of this host."""
-        from plait.operations.watching import polled
-
         if self._watch:
             await self._follow(polled(rows))
         return self._result(self._selected_rows(await rows()))
@@ -131,33 +148,27 @@ class Listing:
         """Whether a person reads one project's whole list, once."""
         return self.context.is_for_people and not (self._watch or self.all_projects or self._selection)
 
-    @property
-    def _is_paged(self) -> bool:
-        return self.context.page is not None and self.pages is not None
-
-    async def _page(self, intent: "Intent") -> Rows:
+    async def _page(self, page: Page, index: Index, rows: RowsOf[Any, Row], intent: "Intent") -> Rows:
         """Return the rows of the caller's page. If filters reject rows, read on until the page is full."""
         from plait.intent.paging import Walk
 
-        page, pages = self.context.page, self.pages
-        assert page is not None
-        assert pages is not None
         if not re.fullmatch(r"[\w.:/-]*", page.after, re.ASCII):
             raise click.UsageError("field 'after' is not the 'next' of a page of this list: begin without it")
         # One more row shows whether a next page exists.
         walk = Walk(intent.store, None if self.all_projects else intent.project, page.after, page.size + 1)
         found: dict[str, Row] = {}
-        async for batch in pages.walk(walk):
-            found |= await self._selected(intent, pages, [each for each in batch if pages.keeps(each.thing)])
+        async for batch in index(walk):
+            found |= await self._selected(intent, rows, [each for each in batch if self.keeps(each.thing)])
             if len(found) > page.size:
                 break
         positions = list(found)[: page.size]
         page.is_cut, page.next = True, positions[-1] if len(found) > page.size else None
-        return sorted((found[each] for each in positions), key=pages.order)
+        return sorted((found[each] for each in positions), key=self.order)
 
-    async def _selected(self, intent: "Intent", pages: Pages, entries: "Sequence[Entry]") -> dict[str, Row]:
+    async def _selected(
+        self, intent: "Intent", rows: RowsOf[Any, Row], entries: "Sequence[Entry]"
+    ) -> dict[str, Row]:
         """Return the rows of those entries that pass the filters, by position."""
-        from plait.intent import Intent
         from plait.store.api import MAX_COMMIT_OPS
 
         found: dict[str, Row] = {}
@@ -165,16 +176,17 @@ class Listing:
         for first in range(0, len(entries), MAX_COMMIT_OPS):
             for project, run in groupby(entries[first : first + MAX_COMMIT_OPS], attrgetter("project")):
                 some = list(run)
-                of_project = Intent(intent.store, project=project or intent.project)
-                rows = await pages.rows(of_project, [each.thing for each in some])
-                found |= {each.position: row for each, row in zip(some, rows, strict=True)}
+                made = await rows(intent.within(project or intent.project), [each.thing for each in some])
+                found |= {each.position: row for each, row in zip(some, made, strict=True)}
         return {at: row for at, row in found.items() if self._selection is None or self._selection.of([row])}
 
-    async def _of_store(self, rows: "Callable[[Intent], Awaitable[Rows]]") -> Result[Any]:
-        read = partial(self._page if self._is_paged else rows, self.context.intent)
+    async def _of_store(
+        self, whole: "Callable[[Intent], Awaitable[Rows]]", index: Index | None, rows: RowsOf[Any, Row]
+    ) -> Result[Any]:
+        page, intent = self.context.page, self.context.intent
+        read = partial(partial(self._page, page, index, rows) if page and index else whole, intent)
         if self._watch:
             from plait.intent.lookup.rereading import reread
-            from plait.operations.watching import polled
 
             self.context.refuse_missing_store()
             await self._follow(polled(read) if self.is_polled else reread(self.context.store, read))
@@ -184,9 +196,10 @@ class Listing:
         return self._result(self._selected_rows(found))
 
     async def _follow(self, states: AsyncGenerator[Rows, None]) -> NoReturn:
-        """Send the first state, and each one that differs from the one before."""
-        from plait.operations.watching import marked
+        """Send the first state, and each one that differs from the one before.
 
+        Programs get the whole list again, so they keep no state. People get the rows that changed.
+        """
         before: Rows | None = None
         async with aclosing(states):
             while True:
@@ -254,3 +267,33 @@ def _options(of: ListOf) -> Iterator[Callable[[Work], Work]]:
     if "project" in of.row.__annotations__:
         yield click.option("-A", "--all-projects", is_flag=True, help="List the rows of all projects.")
     yield watch_option
+
+
+async def polled(read: Callable[[], Awaitable[Rows]]) -> AsyncGenerator[Rows, None]:
+    """Yield answers of an agent, which announces no changes, for ever."""
+    import asyncio
+
+    while True:
+        yield await read()
+        await asyncio.sleep(POLL_S)
+
+
+def marked(before: Rows | None, after: Rows, key: Sequence[str]) -> tuple[list[Row], list[int]]:
+    """Return the rows of two states of a list with a field `change`, and the indexes of those that differ.
+
+    `before` is None at the start. The fields `key` identify a row within its project.
+    """
+    old, new = (
+        {tuple(row.get(field) for field in ("project", *key)): row for row in rows}
+        for rows in (before or (), after)
+    )
+
+    def change(at: tuple[object, ...]) -> str:
+        if at not in new:
+            return "removed"
+        if at not in old:
+            return "present" if before is None else "added"
+        return _SAME if old[at] == new[at] else "changed"
+
+    rows: list[Row] = [{**row, "change": change(at)} for at, row in (old | new).items()]
+    return rows, [index for index, row in enumerate(rows) if row["change"] != _SAME]

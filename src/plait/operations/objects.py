@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from enum import StrEnum
 from functools import wraps
+from operator import methodcaller
 from types import GenericAlias
 from typing import Any, Generic, Literal, Protocol, TypeVar
 
@@ -11,7 +12,7 @@ import click
 from plait.fields.table import BY_EMPTY_VALUE, Field, Flag, fields_of
 from plait.intent import Intent, IntentError
 from plait.model.checks import Invalid
-from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import Context, Operation, Operations, Work, names_of
 from plait.operations.parameters import Clearable, OneOf, Written
 from plait.operations.results import Remark, Result, Row, deleted, detailed, named
@@ -264,15 +265,10 @@ class Collection(Generic[E, R]):
         """Declare `list`. `read` returns the objects of a project or of all, if that needs only the store."""
 
         async def list_(listed: Listing) -> Result[list[R]]:
-            async def of_intent(intent: Intent) -> list[R]:
-                return await self.rows(intent, await self._of(intent).list())
-
-            async def of_store(store: Reader, project: str | None) -> list[R]:
-                assert read is not None
-                return await self.rows(listed.context.intent, await read(store, project))
-
-            listed.pages = Pages(lambda walk: walk.by_name(self._kind), self.rows)
-            return await (listed.run(of_intent) if read is None else listed.read(of_store))
+            index = methodcaller("by_name", self._kind)
+            if read is None:
+                return await listed.run(lambda intent: self._of(intent).list(), index, self.rows)
+            return await listed.read(read, index, self.rows)
 
         declare = self._operations.operation("list", *lines, help=help, only_reads_store=read is not None)
         declare(list_options(of)(list_)).value_type = GenericAlias(list, self._row)

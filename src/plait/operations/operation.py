@@ -112,22 +112,25 @@ def names_of(kind: str) -> Completer:
     return lambda ctx, _, incomplete: ctx.obj.names(kind, incomplete)
 
 
+def object_option(*names: str, of: str = "", **attributes: Any) -> Callable[[Decorated], Decorated]:
+    """An option that names an object, which a shell completes. Its kind is `of`, or the option's name."""
+    kind = of or names[0].removeprefix("--")
+    return click.option(*names, shell_complete=names_of(kind), **{"metavar": kind.upper(), **attributes})
+
+
+def timeout_option(default_s: int, help: str, **attributes: Any) -> Callable[[Decorated], Decorated]:
+    """`--timeout`, whose value is the parameter `timeout_s`."""
+    attributes = {"type": float, "default": default_s, "show_default": True, "help": help, **attributes}
+    return click.option("--timeout", "timeout_s", metavar="SECONDS", **attributes)
+
+
 agent_socket = click.option("--socket", expose_value=False)
 """Marks an operation that asks this host's agent. Its command has an option for the agent's socket here."""
 
 
 def wait_options(command: Decorated, until: str = "the host reports that it is up") -> Decorated:
     """`--wait` and `--timeout`, for changes that a host has to apply."""
-    timeout = click.option(
-        "--timeout",
-        "timeout_s",
-        type=float,
-        default=30,
-        show_default=True,
-        metavar="SECONDS",
-        callback=_timeout,
-        help="How long --wait waits at most.",
-    )
+    timeout = timeout_option(30, "How long --wait waits at most.", callback=_timeout)
     wait = click.option("--wait", is_flag=True, is_eager=True, help=f"Wait until {until}.")
     return wait(timeout(command))
 

@@ -41,7 +41,7 @@ touch "$3"
 for each in /run /var/log; do mount -t tmpfs tmpfs $each; done
 exec sleep infinity
 """
-_CLOSE = "from plait.cli.cluster import firewall, removal; firewall.close(removal.agent_options())"
+_CLOSE = "from plait.cli.cluster import firewall, steps; firewall.close(steps.options_with({}))"
 """The part of `plait cluster leave` that leaves the lab's host in its cluster."""
 _BUS = """<busconfig><listen>unix:path=/run/bus</listen><policy context="default">
 <allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/></policy></busconfig>"""

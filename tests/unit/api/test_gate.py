@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from plait.api.access import tokens
-from plait.api.access.gate import Gate
+from plait.api.access.gate import Authenticator
 from plait.api.access.tokens import Caller, Role
 from plait.api.problems import Unauthenticated, Unavailable
 from plait.store.open import open_store
@@ -19,7 +19,7 @@ async def test_a_request_outlives_an_outage_that_begins_before_the_watch_has_its
     store = open_store(f"sqlite:///{tmp_path}/plait.db")
     token, text = await tokens.create(store, Caller("ana", Role.ADMIN, None))
     await store.close()
-    gate = Gate(store, rate=10)
+    gate = Authenticator(store, rate=10)
     with pytest.raises(Unavailable):
         await gate.admit(text, "192.0.2.1")
     with pytest.raises(Unauthenticated, match="expired"):

@@ -7,8 +7,8 @@ import pytest
 from starlette.requests import Request
 from tests.support.stores import FaultyStore
 
-from plait.api.live import Live, handlers
-from plait.api.live.history import History
+from plait.api import live
+from plait.api.live import EventHistory, LiveTopology
 from plait.intent import Intent
 from plait.model.checks import Invalid
 from plait.store.api import StoreUnavailable
@@ -18,12 +18,12 @@ AVAILABLE = ("store", {"available": True, "reason": None})
 
 
 class Served:
-    """A `Live` that keeps three events, on a store that can fail."""
+    """A `LiveTopology` that keeps three events, on a store that can fail."""
 
     def __init__(self):
         self.memory = MemoryStore()
         self.store = FaultyStore(self.memory)
-        self.live = Live(self.store, max_events=3)
+        self.live = LiveTopology(self.store, max_events=3)
         self.running = asyncio.create_task(self.live.run())
 
     async def create(self, name, project="default"):
@@ -133,8 +133,8 @@ async def test_the_store_is_not_followed_before_the_first_client(served):
 
 async def test_the_watch_ends_without_clients_and_begins_again_for_the_next(served, monkeypatch):
     stalled, before = await served.follower(), await served.topology()
-    later = handlers.monotonic() + handlers.IDLE_S + 1
-    monkeypatch.setattr(handlers, "monotonic", lambda: later)
+    later = live.monotonic() + live.IDLE_S + 1
+    monkeypatch.setattr(live, "monotonic", lambda: later)
     ended = asyncio.create_task(served.live._news.wait())
     await served.create("a")
     await ended
@@ -150,8 +150,8 @@ async def test_the_watch_ends_without_clients_and_begins_again_for_the_next(serv
 async def test_a_client_that_reads_its_stream_keeps_the_watch(served, monkeypatch):
     stream = await served.follower()
     for name in "abc":
-        later = handlers.monotonic() + handlers.IDLE_S * 0.6
-        monkeypatch.setattr(handlers, "monotonic", lambda later=later: later)
+        later = live.monotonic() + live.IDLE_S * 0.6
+        monkeypatch.setattr(live, "monotonic", lambda later=later: later)
         await served.create(name)
         assert await receive(stream) == ("changes", [name])
 
@@ -169,7 +169,7 @@ async def test_a_malformed_revision_is_refused(served, text):
 
 
 def test_no_client_resumes_inside_a_step_or_from_before_a_restore():
-    history = History(5, max_events=10)
+    history = EventHistory(5, max_events=10)
     history.append(9, ["event"])
     assert [history.position_after(revision) for revision in (4, 5, 7, 9, 10)] == [None, 0, None, 1, None]
     history.append(3, ["event"])

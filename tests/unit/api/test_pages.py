@@ -12,8 +12,8 @@ from tests.unit.manifest.stores import apply
 
 from plait.api.access import tokens
 from plait.api.access.tokens import Caller, Role
-from plait.api.rest import pages
-from plait.api.running.store_proxy import StoreProxy
+from plait.api.rest import operations
+from plait.api.running.stores import StoreProxy
 from plait.cli.main import cli
 from plait.cli.session import Session
 from plait.intent import Intent, NotFound
@@ -113,10 +113,10 @@ def filled(count: int) -> InMemory:
 
 
 def listed(session: InMemory, capsys, line: str, **paging):
-    session.page = pages.needed(**paging)
+    session.page = operations.requested_page(**paging)
     session.counting.counts.clear()
     cli.main([*line.split(), "-o", "json"], standalone_mode=False, obj=session)
-    return pages.answer(json.loads(capsys.readouterr().out), session.page)
+    return operations.page_of(json.loads(capsys.readouterr().out), session.page)
 
 
 @pytest.mark.parametrize(

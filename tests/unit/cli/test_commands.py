@@ -312,7 +312,7 @@ def test_the_shell_completes_names_out_of_the_store(
     with pytest.raises(SystemExit):
         plait("network", "show", "w")
     assert capsys.readouterr().out.split() == ["plain,web", "plain,wide"]
-    monkeypatch.setattr("plait.cli.complete.MOST", 1)
+    monkeypatch.setattr("plait.cli.completion.MOST", 1)
     with pytest.raises(SystemExit):
         plait("network", "show", "w")
     assert capsys.readouterr().out.strip() == ""
@@ -361,7 +361,7 @@ def test_help_comes_without_loading_what_it_does_not_need() -> None:
     )
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
     loaded = set(done.stderr.split())
-    assert "plait.cli.lazy" in loaded
+    assert "plait.cli.commands" in loaded
     assert not {"asyncio", "msgspec", "grpc", "sqlite3", "structlog", "plait.intent"} & loaded
 
 

@@ -8,9 +8,9 @@ import click
 import pytest
 from tests.api.tour import KEY
 
+from plait.cli.commands import is_repeatable
 from plait.cli.main import cli
-from plait.cli.remote.command_line import find_command
-from plait.cli.repeated import is_repeatable
+from plait.cli.remote.client import find_command
 from plait.cli.session import Session
 
 from .test_help import ALL

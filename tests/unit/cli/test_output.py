@@ -13,6 +13,7 @@ import msgspec
 import pytest
 import yaml
 
+from plait.cli.cluster.config import SettingRow
 from plait.cli.output import FORMS, cell, table
 from plait.model.codec import encode
 from plait.model.entities import Health, PortState, PortStatus
@@ -79,7 +80,7 @@ READS = (
 def test_answers_are_of_their_declared_types_and_alike_in_yaml(world) -> None:
     for line in (*WRITES, *READS):
         answer, command = world(*line.split(), "-o", "json").json, ALL[parsed(line.split())]
-        kind = command.operation.value_type if hasattr(command, "operation") else command.callback.answer
+        kind = command.operation.value_type if hasattr(command, "operation") else list[SettingRow]
         # Converting drops the fields that are not declared.
         assert msgspec.convert(answer, kind) == answer, line
         assert msgspec.json.schema(kind)

@@ -8,7 +8,7 @@ import pytest
 from tests.support import scenery
 
 from plait.agent.faults import MAX_REPORTED, Faults
-from plait.api.live.verdict import SharedVerdict
+from plait.api.live import SharedVerdict
 from plait.diagnose import status
 from plait.features.metrics.agent import cluster_samples
 from plait.features.metrics.exposition import text

@@ -19,7 +19,7 @@ from plait.manifest.project import Project
 from plait.manifest.text import reading
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.operations.project import plans
+from plait.operations.project import manifests
 
 Damage = Callable[[list[str], int], list[str]]
 
@@ -62,7 +62,7 @@ async def harm(intent: Intent, before: Entities, open_before: set[tuple], text: 
         return "refused"
     if not plan.commits:
         return "nothing"
-    output = list(plans.applied(plan.report))
+    output = list(manifests.applied_lines(plan.report))
     after = before.after(write for each in plan.commits for write in each.writes.values())
     deleted = Project(before).objects.keys() - Project(after).objects.keys()
     assert {f"{key} deleted" for key in deleted} <= set(output), text

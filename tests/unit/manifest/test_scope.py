@@ -15,9 +15,9 @@ from plait.manifest.applying import Application
 from plait.manifest.kinds.entities import Entities, decoded
 from plait.manifest.plan import commits
 from plait.manifest.plan.bounds import Bounds
-from plait.manifest.plan.copy import Commit
 from plait.manifest.plan.desired import Prune
 from plait.manifest.plan.disturbance import disturbance
+from plait.manifest.plan.rehearsal import Commit
 from plait.manifest.plan.scope import Scopes
 from plait.manifest.plan.traffic import Traffic
 from plait.manifest.text import reading

@@ -14,7 +14,7 @@ from tests.unit.manifest.worlds import SEEDS, world
 from plait.intent import audit
 from plait.manifest.applying import Disturbing
 from plait.manifest.plan import commits
-from plait.manifest.text.schema import schema
+from plait.manifest.text.writing import schema
 from plait.operations.yaml_text import to_yaml
 from plait.store.api import StoreUnavailable
 

@@ -27,7 +27,7 @@ STEPS = {
 USE = """
 import json
 from plait.api.resources import RESOURCES
-from plait.api.rest.operations import Operation
+from plait.api.rest.operations import RestOperation
 from plait.cli.main import run
 
 for line in (
@@ -41,7 +41,7 @@ for line in (
 ):
     assert run(line.split()) == 0, line
     print("\\f")
-[patch] = (Operation(each) for each in RESOURCES if each.command == "port set")
+[patch] = (RestOperation(each) for each in RESOURCES if each.command == "port set")
 print(json.dumps(patch.values(patch.given({"port": "p"}, {"rack": "r3"}))))
 """
 

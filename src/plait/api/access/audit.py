@@ -16,10 +16,13 @@ from typing import Any
 import msgspec
 import structlog
 
-from plait.api.access.edits import Edit
-from plait.api.access.tokens import Caller
+from plait.api.access.tokens import Caller, Token
 from plait.api.problems import Unavailable, problem_of
-from plait.store.api import Revision
+from plait.model.codec import decode
+from plait.model.entities import Entity
+from plait.store import keys
+from plait.store.api import ABSENT, Compare, KeyAt, Put, Reader, Revision, Write
+from plait.store.kinds import object_at
 
 log = structlog.get_logger("plait.api")
 
@@ -29,8 +32,54 @@ _SECRET = ("user_data", "digest")
 _MOST_WORDS, _LONGEST_WORD = 100, 300
 
 
+class Edit(msgspec.Struct, frozen=True):
+    """An object before and after a commit; None where it does not exist. Rights are checked on it."""
+
+    before: Entity | None
+    after: Entity | None
+
+    @property
+    def thing(self) -> Any:
+        return self.after or self.before
+
+    @property
+    def action(self) -> str:
+        return "created" if self.before is None else "deleted" if self.after is None else "changed"
+
+    def changes(self, field: str) -> bool:
+        return getattr(self.before, field, None) != getattr(self.after, field, None)
+
+    def sets(self, *fields: str) -> bool:
+        """Return whether one of these fields gets a new value that is not empty."""
+        return any(getattr(self.after, field, None) and self.changes(field) for field in fields)
+
+
+async def edits_of(store: Reader, compares: Sequence[Compare], writes: Sequence[Write]) -> list[Edit]:
+    """Return the objects that a commit would change. Only objects that may exist already are read.
+
+    Claims and copies follow their objects. A record that is written again as it was is only a lock.
+    """
+    kinds = {each.key: kind for each in writes if (kind := _kind(each.key)) is not None}
+    new = {each.key for each in compares if isinstance(each, KeyAt) and each.revision == ABSENT}
+    others = [key for key in kinds if key not in new]
+    stored = (await store.get(others)).items if others else {}
+    edits = (
+        Edit(
+            decode(kinds[each.key], stored[each.key].value) if each.key in stored else None,
+            decode(kinds[each.key], each.value) if isinstance(each, Put) else None,
+        )
+        for each in writes
+        if each.key in kinds
+    )
+    return [edit for edit in edits if edit.before != edit.after]
+
+
+def _kind(key: str) -> type[Entity] | None:
+    return Token if key.startswith(keys.API_TOKENS) else object_at(key)
+
+
 @dataclass(slots=True)
-class Entry:
+class AuditEntry:
     """One request. A commit without a revision got no answer from the store, and may have happened."""
 
     caller: Caller
@@ -57,7 +106,7 @@ class AuditLog:
             ) from None
 
     @contextmanager
-    def recording(self, entry: Entry) -> Iterator[None]:
+    def recording(self, entry: AuditEntry) -> Iterator[None]:
         """Write `entry` when the block ends, however it does. Raises Unavailable before the block."""
         descriptor, failure = self.open(), None
         try:
@@ -74,7 +123,7 @@ class AuditLog:
                 log.error("audit log can't be written: make room", reason=error.strerror, entry=line)
 
 
-def _line(entry: Entry, failure: str | None) -> str:
+def _line(entry: AuditEntry, failure: str | None) -> str:
     """Return an entry in ASCII, so that no text of a user breaks the line or controls a terminal."""
     return json.dumps(
         {

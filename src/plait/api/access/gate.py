@@ -30,7 +30,7 @@ _ADDRESS_SLOTS = 4096
 """Addresses share this many counters, which bounds their memory."""
 
 
-class Gate:
+class Authenticator:
     """Authenticates requests, and limits each token to `rate` requests per second."""
 
     def __init__(self, store: Store, rate: int) -> None:

@@ -26,7 +26,7 @@ _ALSO_NUMBERS = ("dscp", "family", "icmp_type", "number", "ports")
 """Fields that are text on the command line, and may be numbers in answers or files."""
 
 
-class Given(NamedTuple):
+class ParameterValue(NamedTuple):
     """A value that a request gives to a parameter, and the word that would give it on a command line."""
 
     param: click.Parameter
@@ -35,14 +35,14 @@ class Given(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Field:
+class RequestField:
     """`clearing`: the meaning of null or an empty list, if the field can be cleared."""
 
     name: str
     param: click.Parameter
     is_list: bool
     is_required: bool
-    clearing: Given | None = None
+    clearing: ParameterValue | None = None
 
     @property
     def item_type(self) -> Any:
@@ -105,7 +105,7 @@ class Field:
         values = [_from_text(text) if self.item_type in (bool, int, float) else text for text in texts]
         return values if self.is_list else values[0]
 
-    def given(self, value: Any) -> Iterator[Given]:
+    def given(self, value: Any) -> Iterator[ParameterValue]:
         """Yield the values of the parameter for a value of the field. Raises Malformed."""
         if self.clearing is not None and value in (None, []):
             yield self.clearing
@@ -113,7 +113,7 @@ class Field:
         for number, item in enumerate(self._items(value)):
             if isinstance(item, bool):
                 flags = self.param.opts if item else self.param.secondary_opts
-                yield from (Given(self.param, item, flag) for flag in flags[:1])
+                yield from (ParameterValue(self.param, item, flag) for flag in flags[:1])
                 continue
             text, file = str(item), None
             if isinstance(self.param.type, FileContent):
@@ -123,7 +123,7 @@ class Field:
                 )
                 file = File(text, content)
             word = text if isinstance(self.param, click.Argument) else f"{_long(self.param)}={text}"
-            yield Given(self.param, file or text, word)
+            yield ParameterValue(self.param, file or text, word)
 
     def _items(self, value: Any) -> list[Any]:
         # An empty list is refused here: without the option, a rule would match every port.
@@ -132,12 +132,12 @@ class Field:
         return [converted(self.name, each, self.item_type) for each in items]
 
 
-class _OneOfFlags(Field):
+class _OneOfFlags(RequestField):
     """Several flags that set one value."""
 
-    def given(self, value: Any) -> Iterator[Given]:
+    def given(self, value: Any) -> Iterator[ParameterValue]:
         choice = self.param.type.convert(self._items(value)[0], self.param, None)
-        yield Given(self.param, choice, f"--{choice}")
+        yield ParameterValue(self.param, choice, f"--{choice}")
 
 
 def converted(name: str, value: Any, kind: Any) -> Any:
@@ -149,26 +149,28 @@ def converted(name: str, value: Any, kind: Any) -> Any:
         raise Malformed(f"field {name!r} can't be {shown}", str(error).lower()) from None
 
 
-def of_argument(argument: click.Parameter) -> Field:
+def of_argument(argument: click.Parameter) -> RequestField:
     word = argument.metavar if argument.metavar and argument.metavar.isalpha() else argument.name
-    return Field(word.lower(), argument, argument.nargs != 1, argument.required)
+    return RequestField(word.lower(), argument, argument.nargs != 1, argument.required)
 
 
-def of_query(options: Sequence[click.Parameter]) -> list[Field]:
-    fields: list[Field] = []
+def of_query(options: Sequence[click.Parameter]) -> list[RequestField]:
+    fields: list[RequestField] = []
     for name, group in groupby(options, lambda each: each.name):
         first, *others = group
         if others:
             choices = OneOf(_long(each)[2:] for each in (first, *others))
             fields.append(_OneOfFlags(name, click.Option([f"--{name}"], type=choices), False, False))
         else:
-            fields.append(Field(_long(first)[2:].replace("-", "_"), first, first.multiple, first.required))
+            fields.append(
+                RequestField(_long(first)[2:].replace("-", "_"), first, first.multiple, first.required)
+            )
     return fields
 
 
-def of_body(options: Sequence[click.Parameter]) -> list[Field]:
+def of_body(options: Sequence[click.Parameter]) -> list[RequestField]:
     """Return the fields of a body. A flag that clears a setting is the value null of that setting's field."""
-    clearing: dict[click.Parameter, Given] = {
+    clearing: dict[click.Parameter, ParameterValue] = {
         each: _clearing(each) for each in options if isinstance(each, Clearable)
     }
     flags = {each.cleared_by for each in options if isinstance(each, Clearable)}
@@ -180,9 +182,13 @@ def of_body(options: Sequence[click.Parameter]) -> list[Field]:
     ]
 
 
-def _clearing(option: Clearable) -> Given:
+def _clearing(option: Clearable) -> ParameterValue:
     flag = option.cleared_by
-    return Given(option, "", f"{_long(option)}=") if flag is None else Given(flag, True, _long(flag))
+    return (
+        ParameterValue(option, "", f"{_long(option)}=")
+        if flag is None
+        else ParameterValue(flag, True, _long(flag))
+    )
 
 
 def _is_flag(param: click.Parameter) -> bool:

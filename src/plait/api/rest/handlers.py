@@ -9,15 +9,14 @@ from typing import Any, TypeVar
 import msgspec
 from starlette.responses import Response, StreamingResponse
 
-from plait.api.http import Exchange, problem_response
+from plait.api.http import AdmittedRequest, problem_response
 from plait.api.problems import EXPECTED, Changed, Forbidden, Malformed, WrongMediaType, problem_of, reworded
 from plait.api.protocol import Call, Exit, Output
 from plait.api.resources import resource_of
-from plait.api.rest import pages
-from plait.api.rest.operations import Operation, refuse_unknown
-from plait.api.running.etags import Subject
-from plait.api.running.orders import Ending, Order, ParsedLine, Terminal, Terminals, failed
+from plait.api.rest.operations import RestOperation, page_of, refuse_unknown, requested_page
+from plait.api.running.job import Invocation, Outcome, ParsedLine, Terminal, Terminals, failed
 from plait.api.running.runner import Frame, Frames, Runner
+from plait.api.running.stores import Precondition
 from plait.model.slips import misspelt
 from plait.operations.files import File
 from plait.operations.operation import Page
@@ -33,66 +32,66 @@ _DECODER = msgspec.json.Decoder(float_hook=lambda text: int(n) if (n := float(te
 """For JSON Schema, 1400.0 is an integer."""
 
 
-async def resource(runner: Runner, operation: Operation, exchange: Exchange) -> Response:
+async def resource(runner: Runner, operation: RestOperation, admitted: AdmittedRequest) -> Response:
     """Answer with the operation's value; if it follows or watches, with an event for each value."""
-    request, known = exchange.request, operation.query
-    refuse_misplaced(exchange, query=known, body=operation.field_names if operation.has_body else None)
+    request, known = admitted.request, operation.query
+    refuse_misplaced(admitted, query=known, body=operation.field_names if operation.has_body else None)
     query = {
         name: known[name].from_query(request.query_params.getlist(name)) for name in request.query_params
     }
     paging = {name: query.pop(name) for name in list(query) if name not in operation.fields}
-    values = _body(exchange, dict[str, Any]) if operation.has_body else query
+    values = _body(admitted, dict[str, Any]) if operation.has_body else query
     given = operation.given(request.path_params, values)
     streams_by = [name for name in operation.streams_by if values.get(name)]
     if streams_by and paging:
         raise Malformed(
             f"the fields {streams_by[0]!r} and {min(paging)!r} exclude each other", "send only one"
         )
-    subject = _subject(operation, exchange)
-    page = pages.needed(**paging)
+    precondition = _precondition(operation, admitted)
+    page = requested_page(**paging)
     try:
         parameters = operation.values(given)
     except EXPECTED as error:
         return problem_response(reworded(problem_of(error), operation.in_fields))
-    order = Order(
+    invocation = Invocation(
         resource=operation.resource,
         values=parameters,
         project=request.path_params.get("project"),
         words=operation.words(given),
         files=[each.value for each in given if isinstance(each.value, File)],
-        caller=exchange.caller,
-        address=exchange.address,
-        encoder=_Json(operation, page),
-        subject=subject,
+        caller=admitted.caller,
+        address=admitted.address,
+        encoder=_JsonEncoder(operation, page),
+        precondition=precondition,
         page=page,
         is_brief=operation.resource.is_brief
         and len(given) <= _FEW_VALUES
         and not any(map(values.get, _BULK)),
     )
-    frames = runner.run(order)
+    frames = runner.run(invocation)
     if streams_by:
         first = await anext(frames)
-        if isinstance(first, Ending) and first.problem is not None:
+        if isinstance(first, Outcome) and first.problem is not None:
             await frames.aclose()
             return problem_response(reworded(first.problem, operation.in_fields))
         return StreamingResponse(_encoded(first, frames, _events), media_type="text/event-stream")
-    *outputs, ending = [frame async for frame in frames]
-    assert isinstance(ending, Ending)
-    if ending.problem is not None:
-        return problem_response(reworded(ending.problem, operation.in_fields))
+    *outputs, outcome = [frame async for frame in frames]
+    assert isinstance(outcome, Outcome)
+    if outcome.problem is not None:
+        return problem_response(reworded(outcome.problem, operation.in_fields))
     body = b"".join(each.data for each in outputs if isinstance(each, Output))
     response = Response(body, operation.status, media_type="application/json")
-    if ending.revision is not None:
-        response.headers["ETag"] = f'"{ending.revision}"'
+    if outcome.revision is not None:
+        response.headers["ETag"] = f'"{outcome.revision}"'
     return response
 
 
-class _Json:
+class _JsonEncoder:
     """The encoder of REST. It leaves remarks out."""
 
     form = "json"
 
-    def __init__(self, operation: Operation, page: Page | None) -> None:
+    def __init__(self, operation: RestOperation, page: Page | None) -> None:
         self._is_list = operation.is_list
         self._page = page
 
@@ -102,45 +101,45 @@ class _Json:
         if output.is_streamed:
             yield Output(to_json(output.value, indent=None).encode(errors="backslashreplace"))
         else:
-            value = pages.answer(output.value, self._page) if self._is_list else output.value
+            value = page_of(output.value, self._page) if self._is_list else output.value
             yield Output(msgspec.json.encode(value) + b"\n")
 
     def failure(self, error: Exception) -> tuple[str, int]:
         return str(error), 1
 
 
-async def command_line(runner: Runner, terminals: Terminals, exchange: Exchange) -> Response:
+async def command_line(runner: Runner, terminals: Terminals, admitted: AdmittedRequest) -> Response:
     """Run a command line, as `plait` does with PLAIT_SERVER. Each line of the answer is one object."""
-    refuse_misplaced(exchange, body=Call.__struct_fields__)
-    _refuse_conditions(exchange, "If-Match", "If-None-Match")
-    call = _body(exchange, Call)
-    frames = _of_call(runner, terminals(call), call, exchange)
+    refuse_misplaced(admitted, body=Call.__struct_fields__)
+    _refuse_conditions(admitted, "If-Match", "If-None-Match")
+    call = _body(admitted, Call)
+    frames = _of_call(runner, terminals(call), call, admitted)
     return StreamingResponse(_encoded(await anext(frames), frames, _line), media_type="application/x-ndjson")
 
 
-def _of_call(runner: Runner, terminal: Terminal, call: Call, exchange: Exchange) -> Frames:
+def _of_call(runner: Runner, terminal: Terminal, call: Call, admitted: AdmittedRequest) -> Frames:
     """Return the output of a command line. It has the rights of the resource of its operation."""
     try:
         line = terminal.parse()
         if not isinstance(line, ParsedLine):
-            return _frames(*line, Ending(Exit(0)))
+            return _frames(*line, Outcome(Exit(0)))
         if (resource := resource_of(line.operation, line.values)) is None:
             raise Forbidden(
                 f"'plait {line.name}' is not available through the API", "run it on the host itself"
             )
     except Exception as error:
-        return _frames(failed(error, terminal, exchange.caller))
-    order = Order(
+        return _frames(failed(error, terminal, admitted.caller))
+    invocation = Invocation(
         resource=resource,
         values=line.values,
         project=line.project or call.project,
         words=call.args,
         files=[file for each in call.files.values() for file in each],
-        caller=exchange.caller,
-        address=exchange.address,
+        caller=admitted.caller,
+        address=admitted.address,
         encoder=terminal,
     )
-    return runner.run(order)
+    return runner.run(invocation)
 
 
 async def _frames(*frames: Frame) -> Frames:
@@ -149,12 +148,12 @@ async def _frames(*frames: Frame) -> Frames:
 
 
 def refuse_misplaced(
-    exchange: Exchange, *, query: Collection[str] = (), body: Collection[str] | None = None
+    admitted: AdmittedRequest, *, query: Collection[str] = (), body: Collection[str] | None = None
 ) -> None:
     """Raise Malformed for input where the request reads none. `body` is None if the request takes no body."""
-    request = exchange.request
+    request = admitted.request
     if body is None:
-        if exchange.body.strip() not in (b"", b"{}"):
+        if admitted.body.strip() not in (b"", b"{}"):
             remedy = f"put its fields into the query, which takes {', '.join(query)}"
             raise Malformed("this request takes no body", remedy if query else "it has no fields")
         refuse_unknown(request.query_params, query)
@@ -165,31 +164,31 @@ def refuse_misplaced(
         raise Malformed(f"field {name[:60]!r} is in the query", f"put {meant!r} into the body")
 
 
-def _refuse_conditions(exchange: Exchange, *headers: str) -> None:
+def _refuse_conditions(admitted: AdmittedRequest, *headers: str) -> None:
     for header in headers:
-        if header in exchange.request.headers:
+        if header in admitted.request.headers:
             raise Changed(f"this request can't check {header}", "only If-Match on a single object is checked")
 
 
-def _subject(operation: Operation, exchange: Exchange) -> Subject | None:
+def _precondition(operation: RestOperation, admitted: AdmittedRequest) -> Precondition | None:
     if not operation.resource.is_safe:
-        _refuse_conditions(exchange, "If-None-Match", "If-Unmodified-Since")
-    if_match = ",".join(exchange.request.headers.getlist("If-Match") or ["*"])
+        _refuse_conditions(admitted, "If-None-Match", "If-Unmodified-Since")
+    if_match = ",".join(admitted.request.headers.getlist("If-Match") or ["*"])
     if (collection := operation.resource.collection) is not None:
-        return Subject(collection, exchange.request.path_params[operation.placeholders[0]], if_match)
+        return Precondition(collection, admitted.request.path_params[operation.placeholders[0]], if_match)
     if if_match != "*":
-        _refuse_conditions(exchange, "If-Match")
+        _refuse_conditions(admitted, "If-Match")
     return None
 
 
-def _body(exchange: Exchange, kind: type[T]) -> T:
-    media_type = exchange.request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
-    if exchange.body and media_type not in _JSON:
+def _body(admitted: AdmittedRequest, kind: type[T]) -> T:
+    media_type = admitted.request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
+    if admitted.body and media_type not in _JSON:
         raise WrongMediaType(
             f"the body is {media_type!r}", "send JSON, with 'Content-Type: application/json'"
         )
     try:
-        text = exchange.body.decode("utf-8-sig") or "{}"
+        text = admitted.body.decode("utf-8-sig") or "{}"
         value = msgspec.convert(_DECODER.decode(text), kind)
         # msgspec keeps the last value of a repeated key, and has no hook for it.
         json.loads(text, object_pairs_hook=_refuse_repeated_keys, parse_int=str)
@@ -216,13 +215,13 @@ async def _encoded(
 def _line(frame: Frame) -> bytes:
     if frame is None:
         return b"\n"
-    return msgspec.json.encode(frame.exit if isinstance(frame, Ending) else frame) + b"\n"
+    return msgspec.json.encode(frame.exit if isinstance(frame, Outcome) else frame) + b"\n"
 
 
 def _events(frame: Frame) -> bytes:
     match frame:
         case Output():
             return b"data: %s\n\n" % frame.data
-        case Ending(problem=problem) if problem is not None:
+        case Outcome(problem=problem) if problem is not None:
             return b"event: problem\ndata: %s\n\n" % msgspec.json.encode(problem)
     return b":\n\n"

@@ -11,11 +11,10 @@ import msgspec
 
 from plait.api import problems
 from plait.api.access.tokens import Caller
-from plait.api.live.messages import Topology
-from plait.api.live.verdict import Verdict
+from plait.api.live import Topology, Verdict
 from plait.api.protocol import Call
 from plait.api.resources import ROOT
-from plait.api.rest.operations import Operation
+from plait.api.rest.operations import RestOperation
 
 Json = dict[str, Any]
 
@@ -25,9 +24,9 @@ _EVENTS: Json = {"text/event-stream": {}}
 _ERRORS = {status: {"$ref": "#/components/responses/Problem"} for status in ("4XX", "503")}
 
 
-def document(operations: Iterable[Operation]) -> Json:
+def document(operations: Iterable[RestOperation]) -> Json:
     """Return the description of these operations, and of the server's own."""
-    types = _Types()
+    types = _Schemas()
     paths = _own_paths(types)
     for each in operations:
         path = each.resource.path.replace(":path", "")
@@ -54,7 +53,7 @@ def document(operations: Iterable[Operation]) -> Json:
     }
 
 
-class _Types:
+class _Schemas:
     """Schemas that are filled in together at the end, so that they share their components."""
 
     def __init__(self) -> None:
@@ -80,7 +79,7 @@ class _Types:
         return components
 
 
-def _operation(operation: Operation, types: _Types) -> Json:
+def _operation(operation: RestOperation, types: _Schemas) -> Json:
     resource = operation.resource
     summary, _, more = inspect.cleandoc(operation.command.help or "").replace("\b\n", "").partition("\n\n")
     answer = types.schema(operation.answer)
@@ -100,7 +99,7 @@ def _operation(operation: Operation, types: _Types) -> Json:
     return described
 
 
-def _properties(operation: Operation, types: _Types) -> Json:
+def _properties(operation: RestOperation, types: _Schemas) -> Json:
     """Return the schemas of a body's fields, with their synonyms."""
     schemas = {name: field.schema() for name, field in operation.fields.items()}
     for name, synonym in operation.synonyms.items():
@@ -120,7 +119,7 @@ def _properties(operation: Operation, types: _Types) -> Json:
     return schemas
 
 
-def _parameters(operation: Operation) -> Iterator[Json]:
+def _parameters(operation: RestOperation) -> Iterator[Json]:
     for name in re.findall(r"\{(\w+)", operation.resource.path):
         yield {"name": name, "in": "path", "required": True, "schema": _TEXT}
     for name, field in operation.query.items():
@@ -130,7 +129,7 @@ def _parameters(operation: Operation) -> Iterator[Json]:
         yield {"name": "If-Match", "in": "header", "description": about, "schema": _TEXT}
 
 
-def _own_paths(types: _Types) -> dict[str, Json]:
+def _own_paths(types: _Schemas) -> dict[str, Json]:
     caller = _json(types.schema(Caller))
     after = {"name": "after", "in": "query", "schema": {"type": "integer", "minimum": 0}}
     return {

@@ -1,21 +1,27 @@
-"""An operation as REST has it: its fields, its answer, and the values of its parameters for a request."""
+"""An operation as REST has it: its fields, the values of its parameters for a request, and its answer.
+
+A page of a list begins after a position, so concurrent changes skip and repeat no other row. A list that has
+an index reads only the rows of its page. Other lists are read whole, and cut here.
+"""
 
 import re
+import sys
 from collections.abc import Collection, Mapping, Sequence
 from functools import cache, cached_property
 from types import UnionType
 from typing import Any, get_args, get_origin
 
 import click
+import msgspec
 from click.core import ParameterSource
 
 from plait.api.problems import Malformed
 from plait.api.resource import P, Resource
-from plait.api.rest import fields, pages
+from plait.api.rest import fields
 from plait.api.rest.synonyms import synonyms_of, translated
 from plait.model.checks import Invalid
 from plait.model.slips import keyword_question
-from plait.operations.operation import ENDLESS
+from plait.operations.operation import ENDLESS, Page
 from plait.operations.parameters import CommaList
 
 _NOT_FIELDS = ("--socket", "--verbose")
@@ -23,8 +29,18 @@ _NOT_FIELDS = ("--socket", "--verbose")
 _OPTION_OR_QUOTE = re.compile(r"'--[a-z0-9-]+'|(?<!\w)'[^']*'(?!\w)|`[^`]*`|(?<![\w-])--[a-z0-9-]+")
 """An option in a message, or a quoted value or command, whose options stay as they are."""
 
+PAGE_FIELDS = fields.of_query(
+    [
+        click.Option(
+            ["--limit"], type=click.IntRange(1), help="Maximum number of rows in the page [default: all]."
+        ),
+        click.Option(["--after"], help="The `next` of the previous page."),
+    ]
+)
+_IDENTITY = ("project", "name", "id")
 
-class Operation:
+
+class RestOperation:
     """`placeholders`: the names in the path, without the project."""
 
     def __init__(self, resource: Resource) -> None:
@@ -46,7 +62,7 @@ class Operation:
         """The names of all fields that a request may have, apart from paging."""
         return list(self.fields | self.synonyms)
 
-    def takes_null_as_default(self, field: fields.Field) -> bool:
+    def takes_null_as_default(self, field: fields.RequestField) -> bool:
         """Whether null means that the field is left out: in a new object, as in files and answers."""
         return self.resource.method in ("POST", "PUT") and not (
             field.clearing or field.is_required or field.is_switch
@@ -58,12 +74,12 @@ class Operation:
         return _OPTION_OR_QUOTE.sub(lambda found: named.get(found[0].strip("'"), found[0]), message)
 
     @property
-    def query(self) -> dict[str, fields.Field]:
+    def query(self) -> dict[str, fields.RequestField]:
         """The fields that the query may have."""
-        paging = {each.name: each for each in pages.FIELDS} if self.is_list else {}
+        paging = {each.name: each for each in PAGE_FIELDS} if self.is_list else {}
         return {} if self.has_body else self.fields | paging
 
-    def given(self, path: Mapping[str, str], values: Mapping[str, Any]) -> list[fields.Given]:
+    def given(self, path: Mapping[str, str], values: Mapping[str, Any]) -> list[fields.ParameterValue]:
         """Return the values that a request gives to the operation's parameters. Raises Malformed, Invalid."""
         self._refuse_unknown(values)
         values = {
@@ -80,7 +96,7 @@ class Operation:
         first = zip(
             self._arguments[len(self._fixed) :], (path[name] for name in self.placeholders), strict=False
         )
-        given = [fields.Given(argument, text, text) for argument, text in first]
+        given = [fields.ParameterValue(argument, text, text) for argument, text in first]
         for name, field in self.fields.items():
             if values.get(name) == [] and field.clearing is None and self.resource.method == "PATCH":
                 raise Invalid(f"field {name!r} can't be cleared: give at least one value, or leave it out")
@@ -90,13 +106,13 @@ class Operation:
                 raise Malformed(f"field {name!r} is missing", "add it")
         return given
 
-    def words(self, given: Sequence[fields.Given]) -> list[str]:
+    def words(self, given: Sequence[fields.ParameterValue]) -> list[str]:
         """Return the command line that is equivalent to a request."""
         arguments = [each.word for each in given if isinstance(each.param, click.Argument)]
         options = [each.word for each in given if isinstance(each.param, click.Option)]
         return [*self.resource.command.split(), "--output=json", *options, "--", *arguments]
 
-    def values(self, given: Sequence[fields.Given]) -> dict[str, Any]:
+    def values(self, given: Sequence[fields.ParameterValue]) -> dict[str, Any]:
         """Return the values of all parameters, converted as for a command. Raises UsageError, Invalid."""
         lists: dict[click.Parameter, list[Any]] = {}
         for each in given:
@@ -135,11 +151,13 @@ class Operation:
             )
         refuse_unknown(values, known)
 
-    def _fields(self) -> list[fields.Field]:
+    def _fields(self) -> list[fields.RequestField]:
         taken = len(self._fixed) + len(self.placeholders)
         arguments = [fields.of_argument(each) for each in self._arguments[taken:]]
         if parts := self.resource.arguments:
-            arguments = [fields.Field(name, arguments[0].param, False, name == parts[-1]) for name in parts]
+            arguments = [
+                fields.RequestField(name, arguments[0].param, False, name == parts[-1]) for name in parts
+            ]
         options = [
             each
             for each in self.command.params
@@ -169,3 +187,29 @@ def refuse_unknown(given: Collection[str], known: Collection[str]) -> None:
         if name not in known:
             others = f"use {', '.join(known)}" if known else "this request takes no fields"
             raise Malformed(f"there is no field {name[:60]!r} here", keyword_question(name, known) or others)
+
+
+def requested_page(*, limit: Any = None, after: str = "") -> Page | None:
+    """Return the page that a request asks for; None stands for the whole list. Raises Malformed."""
+    if limit is not None and (type(limit) is not int or limit < 1):
+        raise Malformed(f"field 'limit' can't be {limit!r}", "give a number of 1 or more")
+    return Page(after, limit or sys.maxsize) if limit or after else None
+
+
+def page_of(rows: Sequence[Any], page: Page | None) -> dict[str, Any]:
+    """Return the answer to a request for a list, with the page's rows in the order of `rows`."""
+    if page is None or page.is_cut:
+        return {"items": rows, "next": page and page.next}
+    identities = [_identity(row) for row in rows]
+    later = sorted(each for each in identities if each > page.after)
+    chosen = set(later[: page.size])
+    return {
+        "items": [row for row, identity in zip(rows, identities, strict=True) if identity in chosen],
+        "next": max(chosen) if later and later[-1] not in chosen else None,
+    }
+
+
+def _identity(row: Any) -> str:
+    if isinstance(row, dict) and row.get("name"):
+        return ",".join(str(row[field]) for field in _IDENTITY if field in row)
+    return msgspec.json.encode(row).decode()

@@ -11,6 +11,7 @@ import msgspec
 
 from plait.api.problems import Malformed
 from plait.api.rest.fields import converted
+from plait.fields.services import HEALTH_PARTS
 from plait.model import spelling
 
 Values = Mapping[str, Any]
@@ -50,14 +51,7 @@ class MemberPorts(TypedDict):
 
 
 def _health(health: Values) -> Values:
-    names = {
-        "port": "health_port",
-        "interval_s": "interval",
-        "timeout_s": "timeout",
-        "rise": "rise",
-        "fall": "fall",
-    }
-    settings = {names[name]: health[name] for name in names if health.get(name) is not None}
+    settings = {field: health[part] for part, field in HEALTH_PARTS.items() if health.get(part) is not None}
     return {"health": ":".join(filter(None, (health["check"], health.get("path")))), **settings}
 
 

@@ -15,7 +15,7 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
-from plait.api.running.store_proxy import StoreProxy
+from plait.api.running.stores import StoreProxy
 from plait.model.codec import decode, encode
 from plait.model.entities import Subnet
 from plait.model.routers import Router
@@ -47,7 +47,7 @@ _ROUTER_NAMES = f"{keys.NAMES}{Router.kind}/"
 _BLANK = {"title": "", "hostname": None, "aliases": ()}
 
 
-class Concealing(StoreProxy):
+class ConcealingStore(StoreProxy):
     """A store that hides other projects' objects. `request`: the text of the request and its files."""
 
     def __init__(self, store: Store, project: str, request: str) -> None:

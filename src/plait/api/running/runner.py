@@ -1,4 +1,4 @@
-"""Runs the orders of REST requests and of command lines.
+"""Runs the invocations of REST requests and of command lines.
 
 Rule 1: an operation has a thread unless it is brief, so a large listing delays no event and no other request.
 Rule 2: an operation ends when its caller leaves.
@@ -15,9 +15,8 @@ from plait.api.access.audit import AuditLog
 from plait.api.access.tokens import Caller
 from plait.api.problems import TooMany, TooSlow
 from plait.api.protocol import HEARTBEAT_S, Exit, Output
-from plait.api.running.job import Job
-from plait.api.running.orders import Ending, Order
-from plait.api.running.store_proxy import ThreadStoreProxy
+from plait.api.running.job import Invocation, Job, Outcome
+from plait.api.running.stores import CrossThreadStore
 from plait.intent.ports.ports import Ports
 from plait.operations.operation import Context, is_endless
 from plait.store.api import Store
@@ -31,9 +30,9 @@ INTERRUPTED = 130
 _FIRST_HEARTBEAT_S = 0.5
 _REMEMBERED_CALLERS = 64
 
-Frame = Output | Ending | None
+Frame = Output | Outcome | None
 Frames = AsyncGenerator[Frame, None]
-"""An operation's output, then its ending. None marks a silence: time for a sign of life."""
+"""An operation's output, then its outcome. None marks a silence: time for a sign of life."""
 
 
 class Runner:
@@ -48,60 +47,59 @@ class Runner:
         # Callers share no records, because each has its own view of the store. Threads share none either.
         self._ports = lru_cache(_REMEMBERED_CALLERS)(lambda project, caller: Ports(store, project))
 
-    async def run(self, order: Order) -> Frames:
+    async def run(self, invocation: Invocation) -> Frames:
         """Run an operation; closing the generator cancels it. Raises TooMany."""
-        self._refuse_crowd(order.caller)
-        self._running[ended := asyncio.Event()] = order.caller.name
+        self._refuse_crowd(invocation.caller)
+        self._running[ended := asyncio.Event()] = invocation.caller.name
 
         def end() -> None:
             del self._running[ended]
             ended.set()
 
-        if not order.is_brief:
-            async with aclosing(self._in_thread(order, end)) as frames:
+        if not invocation.is_brief:
+            async with aclosing(self._in_thread(invocation, end)) as frames:
                 async for frame in frames:
                     yield frame
             return
         outputs: list[Output] = []
         try:
-            ending = await Job(
-                order, self._server, self._store, self._audit, outputs.append, self._ports
-            ).run()
+            job = Job(invocation, self._server, self._store, self._audit, outputs.append, self._ports)
+            outcome = await job.run()
         finally:
             end()
         for output in outputs:
             yield output
-        yield ending
+        yield outcome
 
     async def finish(self) -> None:
         """Wait for the operations that still take back their work."""
         for ended in list(self._running):
             await ended.wait()
 
-    async def _in_thread(self, order: Order, end: Callable[[], None]) -> Frames:
+    async def _in_thread(self, invocation: Invocation, end: Callable[[], None]) -> Frames:
         """Run an operation in its own thread and event loop, and call `end` in this loop afterwards."""
-        loop, frames = asyncio.get_running_loop(), asyncio.Queue[Output | Ending]()
+        loop, frames = asyncio.get_running_loop(), asyncio.Queue[Output | Outcome]()
         sent_bytes = taken_bytes = 0
 
         def emit(output: Output) -> None:
             nonlocal sent_bytes
-            if is_endless(order.values) and sent_bytes - taken_bytes > MAX_BACKLOG_BYTES:
+            if is_endless(invocation.values) and sent_bytes - taken_bytes > MAX_BACKLOG_BYTES:
                 raise TooSlow("the client reads more slowly than the command prints", "ask for less")
             sent_bytes += len(output.data)
             loop.call_soon_threadsafe(frames.put_nowait, output)
 
         def work() -> None:
-            ending = Ending(Exit(INTERRUPTED))
+            outcome = Outcome(Exit(INTERRUPTED))
             try:
                 with runner, suppress(asyncio.CancelledError):
-                    ending = task.get_loop().run_until_complete(task)
+                    outcome = task.get_loop().run_until_complete(task)
             finally:
                 loop.call_soon_threadsafe(end)
-                loop.call_soon_threadsafe(frames.put_nowait, ending)
+                loop.call_soon_threadsafe(frames.put_nowait, outcome)
 
         try:
             runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
-            job = Job(order, self._server, ThreadStoreProxy(self._store), self._audit, emit)
+            job = Job(invocation, self._server, CrossThreadStore(self._store), self._audit, emit)
             task = runner.get_loop().create_task(job.run())
             threading.Thread(target=work, daemon=True).start()
         except BaseException:
@@ -109,7 +107,7 @@ class Runner:
             raise
         try:
             frame, patience_s = None, _FIRST_HEARTBEAT_S
-            while not isinstance(frame, Ending):
+            while not isinstance(frame, Outcome):
                 frame = None
                 with suppress(TimeoutError):
                     async with asyncio.timeout(patience_s):

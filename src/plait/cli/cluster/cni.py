@@ -1,4 +1,4 @@
-"""`plait cni`: what containerd, Kubernetes and podman up to 4.4 need to use Plait's networks."""
+"""`plait cni` and `plait podman`: the executable by which containerd, Kubernetes and podman use Plait."""
 
 import os
 from importlib.resources import files
@@ -6,15 +6,21 @@ from pathlib import Path
 
 import click
 
+from plait.cli.commands import local_command
 from plait.cli.output import remark
-from plait.cli.session import Session, shared_options
-from plait.operations.operation import examples, names_of
+from plait.cli.session import Session
+from plait.fields.table import NamedRow
+from plait.operations.operation import names_of
+from plait.operations.results import deleted
 
 PLUGIN = "plait-cni"
 CAPABILITIES = ("ips", "mac", "aliases", "bandwidth")
 FOLDERS = (Path("/opt/cni/bin"), Path("/usr/lib/cni"), Path("/usr/libexec/cni"))
 """The usual folders of plugins: upstream's, Debian's and Fedora's."""
 CONTAINERD = Path("/etc/containerd/config.toml")
+
+DRIVER = "plait"
+"""The plugin's name in podman: the name of its file."""
 
 
 def put_plugin(file: Path) -> Path:
@@ -38,10 +44,8 @@ def cni() -> None:
     """Set up the CNI plugin for containerd, Kubernetes and podman up to 4.4."""
 
 
-@cni.command(epilog=examples("plait cni install"))
-@shared_options
+@local_command("plait cni install", group=cni)
 @click.argument("directory", type=click.Path(path_type=Path), required=False)
-@click.pass_obj
 def install(session: Session, directory: Path | None) -> None:
     """Install the CNI plugin where container runtimes look for it.
 
@@ -76,8 +80,7 @@ def _folders_of_containerd() -> list[Path]:
         raise click.ClickException(f"{CONTAINERD} can't be read ({error}): name the directory") from None
 
 
-@cni.command(epilog=examples("plait cni config web --group web > /etc/cni/net.d/10-plait.conflist"))
-@shared_options
+@local_command("plait cni config web --group web > /etc/cni/net.d/10-plait.conflist", group=cni)
 @click.argument("network", shell_complete=names_of("network"))
 @click.option(
     "--group",
@@ -97,7 +100,6 @@ def _folders_of_containerd() -> list[Path]:
     is_flag=True,
     help="Do not publish the ports of containers: another of their networks does that.",
 )
-@click.pass_obj
 def config(
     session: Session, network: str, groups: tuple[str, ...], external: str | None, is_silent: bool
 ) -> None:
@@ -114,3 +116,42 @@ def config(
         **({"external": external} if external else {}),
     }
     session.printer.data({"cniVersion": "1.0.0", "name": network, "plugins": [plugin]})
+
+
+@click.group()
+def podman() -> None:
+    """Set up this host's podman to use Plait.
+
+    Create networks with podman's own command: 'podman network create -d plait NAME'.
+    """
+
+
+@local_command("plait podman install", name="install", group=podman)
+@click.argument("directory", type=click.Path(path_type=Path), default=Path("/usr/local/lib/netavark"))
+def install_netavark(session: Session, directory: Path) -> None:
+    """Install the netavark plugin where podman looks for it [default: /usr/local/lib/netavark]."""
+    file = str(put_plugin(directory / DRIVER))
+    session.printer.answer({"file": file}, [file], of="file")
+
+
+@local_command("plait podman forget web", group=podman)
+@click.argument("network", shell_complete=names_of("network"))
+def forget(session: Session, network: str) -> None:
+    """Remove a network that podman's hosts have removed, with its own router and services.
+
+    podman does not notify plugins when a network is removed, so Plait keeps it after 'podman network rm'.
+    """
+    from plait.frontends.engines.provisioning import give_up
+    from plait.intent import Intent, InUse, NotFound
+
+    async def work(intent: Intent) -> NamedRow:
+        found = await intent.networks.get(network)
+        await give_up(intent, found.id)
+        try:
+            await intent.networks.get(found.id)
+        except NotFound:
+            return {"name": found.name, "id": found.id}
+        remedy = f"'plait port list --network {found.name}' shows its ports"
+        raise InUse(f"network {found.name!r} is in use", remedy)
+
+    session.send(deleted("network", [session.run(work)]))

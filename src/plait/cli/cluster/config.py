@@ -8,12 +8,11 @@ import click
 
 from plait.agent.options.config import Config, load, sources
 from plait.agent.options.option import HIDDEN, ConfigError, declared
-from plait.cli.declare import answers
-from plait.cli.session import DEFAULTS, Session, shared_options, socket_option
+from plait.cli.commands import local_command
+from plait.cli.session import DEFAULTS, Session, socket_option
 from plait.model.entities import MAX_VNI
 from plait.model.numbers import FIRST_VNI
 from plait.model.slips import keyword_question
-from plait.operations.operation import examples
 from plait.operations.results import Columns, tabulated
 from plait.store.open import without_password
 
@@ -33,17 +32,12 @@ def config() -> None:
     """Show the settings of commands and of the agent on this host."""
 
 
-@config.command(
-    epilog=examples(
-        "plait config show", "plait config show store reach", "plait config show --changed -o yaml"
-    )
+@local_command(
+    "plait config show", "plait config show store reach", "plait config show --changed -o yaml", group=config
 )
-@shared_options
 @socket_option
 @click.argument("names", metavar="[SETTING...]", nargs=-1)
 @click.option("--changed", is_flag=True, help="Show only the settings that are not left at their default.")
-@answers(list[SettingRow])
-@click.pass_obj
 def show(session: Session, names: tuple[str, ...], changed: bool) -> None:
     """Show every setting, and where its value comes from. Secrets are hidden.
 

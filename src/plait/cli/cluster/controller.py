@@ -11,8 +11,7 @@ from typing import Any, TypedDict
 import click
 
 from plait.cli import interrupts
-from plait.cli.declare import answers
-from plait.cli.lazy import extended
+from plait.cli.commands import extended, local_command
 from plait.cli.output import remark
 from plait.cli.session import Session, output_options, shared_options
 from plait.controller.options import AUTHORITY_FOLDER, GRACE_S, LEASE_TTL_S, SOCKET_FOLDER, Options
@@ -157,10 +156,8 @@ def _options(
     )
 
 
-@controller.command(epilog=examples("plait controller init"))
-@output_options
+@local_command("plait controller init", group=controller, options=output_options)
 @_authority_option
-@click.pass_obj
 def init(session: Session, authority: Path) -> None:
     """Create the certificate authority (CA) of a new pool of controllers.
 
@@ -179,8 +176,7 @@ def init(session: Session, authority: Path) -> None:
 controller.add_command(controllers)
 
 
-@click.command(epilog=examples("plait host add h4 --underlay-address 192.0.2.4"))
-@shared_options
+@local_command("plait host add h4 --underlay-address 192.0.2.4")
 @click.argument("name")
 @click.option(
     "--underlay-address", required=True, metavar="ADDRESS", help="The host's tunnel endpoint (VTEP) address."
@@ -234,8 +230,6 @@ controller.add_command(controllers)
 )
 @click.option("--replace", is_flag=True, help="Give an existing host these options and a new certificate.")
 @_authority_option
-@answers(AddedHost)
-@click.pass_obj
 def add(
     session: Session,
     /,

@@ -7,8 +7,9 @@ from pathlib import Path
 import click
 
 from plait.cli import interrupts
+from plait.cli.commands import local_command
 from plait.cli.output import printable, remark
-from plait.cli.session import Session, output_options, shared_options
+from plait.cli.session import Session, output_options
 from plait.input_file import read_text
 from plait.operations.operation import examples
 from plait.operations.results import detailed
@@ -24,8 +25,7 @@ def docker() -> None:
     """
 
 
-@docker.command(epilog=examples("plait docker setup", "plait docker setup --undo"))
-@shared_options
+@local_command("plait docker setup", "plait docker setup --undo", group=docker)
 @click.option(
     "--file",
     "file",
@@ -35,7 +35,6 @@ def docker() -> None:
     help="Docker's configuration file.",
 )
 @click.option("--undo", is_flag=True, help="Restore Docker's configuration instead.")
-@click.pass_obj
 def setup(session: Session, file: Path, undo: bool) -> None:
     """Configure this host's Docker for Plait; 'plait cluster init' and 'join' do so if Docker is installed.
 
@@ -113,8 +112,7 @@ def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple
     click.echo("\n".join(moved.lines))
 
 
-@docker.command(epilog=examples("plait docker plugin ./plait-plugin"))
-@shared_options
+@local_command("plait docker plugin ./plait-plugin", group=docker)
 @click.argument("folder", type=click.Path(path_type=Path))
 @click.option(
     "--agent",
@@ -123,7 +121,6 @@ def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple
     show_default=True,
     help="The agent's socket for swarm requests, which is next to its main socket.",
 )
-@click.pass_obj
 def plugin(session: Session, folder: Path, agent: Path) -> None:
     """Build the plugin that a swarm's hosts need in a new FOLDER, without a registry or network access."""
     from plait.frontends.docker.package import write_package

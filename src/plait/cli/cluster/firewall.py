@@ -1,16 +1,15 @@
 """`plait cluster firewall`, and the same work for the commands that add and remove members."""
 
-import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, TypedDict
 
 import click
 
-from plait.cli.declare import answers
+from plait.cli.cluster.steps import check_root, dry_run_option, options_with, say
+from plait.cli.commands import local_command
 from plait.cli.output import remark
-from plait.cli.session import Session, shared_options
-from plait.operations.operation import examples
+from plait.cli.session import Session
 
 if TYPE_CHECKING:
     from plait.agent.options.config import Config
@@ -33,11 +32,8 @@ no_firewall = click.option(
 )
 
 
-@click.command(epilog=examples("plait cluster firewall --dry-run"))
-@shared_options
-@click.option("--dry-run", "is_dry", is_flag=True, help="Print what would be done, and change nothing.")
-@answers(FirewallAnswer)
-@click.pass_obj
+@local_command("plait cluster firewall --dry-run")
+@dry_run_option
 def firewall(session: Session, is_dry: bool) -> None:
     """Open this host's ufw or firewalld for the cluster; for other firewalls, print the commands.
 
@@ -47,8 +43,7 @@ def firewall(session: Session, is_dry: bool) -> None:
     """
     from plait.cluster.files import Files
 
-    if os.geteuid() != 0:
-        raise click.ClickException("this command needs root: use sudo")
+    check_root()
     answer = open_for({}, is_manager=Files().is_manager, is_dry=is_dry)
     session.printer.answer(answer, [f"this host needs {', '.join(answer['needs'])}"])
 
@@ -60,7 +55,7 @@ def open_for(
 
     `changes`: options that the agent's files don't have yet. Raises ClickException.
     """
-    config = _options(changes)
+    config = options_with(changes)
     needs = _needs(config, is_manager=is_manager)
     with _firewall(config, is_dry=is_dry) as opened:
         if not is_left:
@@ -76,7 +71,7 @@ def close(config: "Config") -> None:
 
 def close_for_managers(*, is_dry: bool) -> None:
     """Close the ports that only a manager needs. Raises ClickException."""
-    config = _options({})
+    config = options_with({})
     with _firewall(config, is_dry=is_dry) as opened:
         opened.close(but=_needs(config, is_manager=False).keys())
 
@@ -86,7 +81,7 @@ def say_ports(changes: Mapping[str, object]) -> None:
     from plait.doctor import openings
     from plait.doctor.facts import last_living
 
-    config = _options(changes)
+    config = options_with(changes)
     between_hosts = openings.between_hosts(config, last_living(config.state_dir))
     to, among, between = (
         ", ".join(map(str, each)) for each in (openings.TO_MANAGERS, openings.BETWEEN_MANAGERS, between_hosts)
@@ -95,12 +90,6 @@ def say_ports(changes: Mapping[str, object]) -> None:
         f"Firewalls outside of the hosts, such as a provider's, must allow {to} to managers; "
         f"{among} between managers; {between} between all hosts."
     )
-
-
-def _options(changes: Mapping[str, object]) -> "Config":
-    from plait.cli.cluster.mesh_options import options_with
-
-    return options_with(changes)
 
 
 def _needs(config: "Config", *, is_manager: bool) -> "Needs":
@@ -113,10 +102,6 @@ def _needs(config: "Config", *, is_manager: bool) -> "Needs":
 @contextmanager
 def _firewall(config: "Config", *, is_dry: bool) -> Iterator["Firewall"]:
     from plait.cluster.firewall import Firewall
-
-    def say(text: str) -> None:
-        for line in text.split("\n"):
-            remark(line)
 
     try:
         yield Firewall(config.state_dir, say, is_dry=is_dry)

@@ -1,11 +1,9 @@
 """The mesh's port and prefix of a new cluster, and the check that a host has the prefix free."""
 
-from collections.abc import Mapping
-
 import click
 
-from plait.agent.options.config import Config, load, sources
-from plait.agent.options.option import ConfigError
+from plait.agent.options.config import sources
+from plait.cli.cluster.steps import options_with
 from plait.cluster.options import MeshOptions
 from plait.features.encryption.kernel import mesh_path
 from plait.model.host_uplink import RESERVED_V4
@@ -46,11 +44,3 @@ def refuse_overlap(host: str, encryption: str, mesh: MeshOptions, remedy: str) -
         raise click.ClickException(
             f"the mesh {config.mesh} overlaps {rival.prefix}, which this host has on {rival.device}: {remedy}"
         )
-
-
-def options_with(changes: Mapping[str, object]) -> Config:
-    """Return the agent's options with some of them replaced; None replaces none. Raises ClickException."""
-    try:
-        return load({name: str(value) for name, value in changes.items() if value is not None})
-    except ConfigError as error:
-        raise click.ClickException(str(error)) from None

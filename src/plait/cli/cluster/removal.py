@@ -6,8 +6,7 @@ import subprocess
 import click
 
 from plait.agent.host_uplink import uplink
-from plait.agent.options.config import Config, load
-from plait.agent.options.option import ConfigError
+from plait.agent.options.config import Config
 from plait.cli.cluster import firewall
 from plait.features.dns.launcher import socket_of
 from plait.features.encryption.kernel import mesh_path
@@ -22,14 +21,6 @@ from plait.net.host_services import digest_of, place_of
 from plait.net.host_uplink import link
 from plait.net.namespaces import NamespaceUnusable, run
 from plait.net.vswitch.index import OWNED
-
-
-def agent_options() -> Config:
-    """Return the options of this host's agent. Raises ClickException."""
-    try:
-        return load()
-    except ConfigError as error:
-        raise click.ClickException(str(error)) from None
 
 
 def leave_mesh(config: Config) -> None:

@@ -9,8 +9,8 @@ from typing import BinaryIO, TypedDict, TypeVar
 
 import click
 
-from plait.cli.declare import answers
-from plait.cli.session import Session, shared_options
+from plait.cli.commands import local_command
+from plait.cli.session import Session
 from plait.intent.errors import counted
 from plait.operations.cluster.membership import accept
 from plait.operations.operation import examples
@@ -42,11 +42,8 @@ class Reopened(TypedDict):
     was_sealed: bool
 
 
-@click.command(epilog=examples("plait store dump plait.dump"))
-@shared_options
+@local_command("plait store dump plait.dump")
 @click.argument("file", default="-", type=click.Path(dir_okay=False, allow_dash=True))
-@answers(Transferred)
-@click.pass_obj
 def dump(session: Session, file: str) -> None:
     """Write a backup of all projects to FILE [default: standard output].
 
@@ -70,11 +67,8 @@ def dump(session: Session, file: str) -> None:
     )
 
 
-@click.command(epilog=examples("zcat plait.dump.gz | plait store load - --store redis://10.0.0.5"))
-@shared_options
+@local_command("zcat plait.dump.gz | plait store load - --store redis://10.0.0.5")
 @click.argument("file", type=click.File("rb"))
-@answers(Transferred)
-@click.pass_obj
 def load(session: Session, file: BinaryIO) -> None:
     """Restore a backup into an empty store. FILE may be - for standard input.
 
@@ -89,8 +83,7 @@ def load(session: Session, file: BinaryIO) -> None:
     )
 
 
-@click.command(epilog=examples("plait store copy sqlite:///var/lib/plait/plait.db etcd://10.0.0.5:2379"))
-@shared_options
+@local_command("plait store copy sqlite:///var/lib/plait/plait.db etcd://10.0.0.5:2379")
 @click.argument("source", metavar="FROM")
 @click.argument("target", metavar="TO")
 @click.option(
@@ -102,8 +95,6 @@ def load(session: Session, file: BinaryIO) -> None:
     metavar="SECONDS",
     help="How long hosts count as alive in TO before their agents use it.",
 )
-@answers(Moved)
-@click.pass_obj
 def copy(session: Session, source: str, target: str, grace_s: int) -> None:
     """Move a running cluster to the empty store TO, and make FROM read-only.
 
@@ -126,10 +117,7 @@ def copy(session: Session, source: str, target: str, grace_s: int) -> None:
     session.printer.answer(Moved(name=name, records=copied.records, hosts=copied.hosts), lines)
 
 
-@click.command(epilog=examples("plait store reopen --store sqlite:///var/lib/plait/plait.db"))
-@shared_options
-@answers(Reopened)
-@click.pass_obj
+@local_command("plait store reopen --store sqlite:///var/lib/plait/plait.db")
 def reopen(session: Session) -> None:
     """Cancel a move: make a store writable again that 'plait store copy' has frozen.
 

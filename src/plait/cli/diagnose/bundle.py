@@ -20,12 +20,11 @@ from plait import __version__
 from plait.agent.api.calls import CallFailed
 from plait.agent.options.config import Config
 from plait.agent.options.option import declared
-from plait.cli.declare import answers
-from plait.cli.session import BUNDLE_SCHEME, Session, shared_options, socket_option
+from plait.cli.commands import local_command
+from plait.cli.session import BUNDLE_SCHEME, Session, socket_option
 from plait.diagnose.bundle import archive
 from plait.diagnose.bundle.redaction import Redactor
 from plait.input_file import read_text
-from plait.operations.operation import examples
 from plait.store import keys
 from plait.store.api import Snapshot, StoreError
 from plait.store.url import PASSWORD_VARIABLE
@@ -54,12 +53,9 @@ class Bundled(TypedDict):
     missing: dict[str, str]
 
 
-@click.command(epilog=examples("plait bundle case.zip", "plait --store bundle:case.zip status"))
-@shared_options
+@local_command("plait bundle case.zip", "plait --store bundle:case.zip status")
 @socket_option
 @click.argument("file", required=False, type=click.Path(dir_okay=False, path_type=Path))
-@answers(Bundled)
-@click.pass_obj
 def bundle(session: Session, file: Path | None) -> None:
     """Write an archive for support to FILE [default: plait-HOST-TIME.zip].
 

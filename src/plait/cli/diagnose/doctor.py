@@ -7,18 +7,16 @@ import click
 
 from plait.agent.options.config import load
 from plait.agent.options.option import ConfigError
-from plait.cli.declare import answers
-from plait.cli.session import Session, shared_options, socket_option
+from plait.cli.commands import local_command
+from plait.cli.session import Session, socket_option
 from plait.doctor.examination import Report, examine, refused_options, repair
 from plait.intent.errors import counted
-from plait.operations.operation import examples
 from plait.operations.results import Headline
 
 _COLOURS = {"ok": "green", "skipped": "yellow", "warning": "yellow", "error": "red"}
 
 
-@click.command(epilog=examples("plait doctor", "plait doctor tunnels mtu --host h2", "plait doctor --fix"))
-@shared_options
+@local_command("plait doctor", "plait doctor tunnels mtu --host h2", "plait doctor --fix")
 @socket_option
 @click.argument("checks", metavar="[CHECK...]", nargs=-1)
 @click.option("--fix", is_flag=True, help="Apply the remedies that can't interrupt traffic.")
@@ -31,8 +29,6 @@ _COLOURS = {"ok": "green", "skipped": "yellow", "warning": "yellow", "error": "r
     type=click.Path(path_type=Path, dir_okay=False),
     help="The agent's configuration file, if it is not /etc/plait/plait.toml.",
 )
-@answers(Report)
-@click.pass_obj
 def doctor(
     session: Session, checks: tuple[str, ...], fix: bool, hosts: tuple[str, ...], file: Path | None
 ) -> int:

@@ -5,18 +5,17 @@ import socket
 import ssl
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
-from fnmatch import fnmatchcase
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from ipaddress import ip_address
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import SplitResult, urlsplit
 
 import click
 import msgspec
 
 from plait.api.protocol import HEARTBEAT_S, PATH, Call, Exit, Output
-from plait.cli.lazy import OperationCommand
-from plait.cli.remote.command_line import LOCAL, find_command
+from plait.cli.commands import OperationCommand, check_options
 from plait.cli.session import Session
 from plait.input_file import pem_file, read_text
 
@@ -25,11 +24,42 @@ _CONNECT_S = 10.0
 _LONGEST_PROBLEM = 1 << 16
 
 
+class CommandLine(NamedTuple):
+    """A command line, read up to its command. `name` is the command's own: "port list" for `port ls`."""
+
+    name: str
+    command: click.Command
+    parent: click.Context | None
+    rest: list[str]
+
+    def parse(self) -> click.Context:
+        """Read the command's options, and the files that they name. Raises UsageError, Exit after --help."""
+        return self.command.make_context(self.name.rpartition(" ")[2], list(self.rest), self.parent)
+
+
+def find_command(root: click.Group, args: Sequence[str], session: Session) -> CommandLine:
+    """Return the command that `args` name, without running anything. Raises UsageError, Exit after --help."""
+    check_options(root, args, None)
+    line = CommandLine("", root, None, list(args))
+    while isinstance(group := line.command, click.Group):
+        word = line.name.rpartition(" ")[2] or "plait"
+        ctx = group.context_class(group, line.parent, word, obj=session, **group.context_settings)
+        # A group's own `parse_args` keeps the next word to itself.
+        with ctx.scope(cleanup=False):
+            rest = click.Command.parse_args(group, ctx, list(line.rest))
+        if not rest:
+            break
+        _, command, rest = group.resolve_command(ctx, rest)
+        assert command is not None
+        line = CommandLine(f"{line.name} {command.name}".strip(), command, ctx, rest)
+    return line
+
+
 def forward(root: click.Group, args: Sequence[str], session: Session) -> int | None:
-    """Run a command on the server and return its exit code; None if it runs here. Raises ClickException."""
+    """Run an operation on the server and return its exit code; None for others. Raises ClickException."""
     try:
         line = find_command(root, args, session)
-        if isinstance(line.command, click.Group) or any(fnmatchcase(line.name, each) for each in LOCAL):
+        if not isinstance(line.command, OperationCommand):
             return None
         ctx = line.parse()
     except click.exceptions.Exit as helped:
@@ -45,7 +75,7 @@ def forward(root: click.Group, args: Sequence[str], session: Session) -> int | N
                 Call(list(words), session.files.named, session.chosen_project, session.width), take
             )
 
-    return line.command.forward(ctx, call) if isinstance(line.command, OperationCommand) else call()
+    return line.command.forward(ctx, call)
 
 
 def _print(output: Output) -> None:

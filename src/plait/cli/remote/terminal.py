@@ -9,11 +9,11 @@ from typing import Any
 import click
 
 from plait.api.protocol import Call, Output
-from plait.api.running.orders import ParsedLine
-from plait.cli.lazy import OperationCommand
+from plait.api.running.job import ParsedLine
+from plait.cli.commands import OperationCommand
 from plait.cli.main import cli, failure_of
 from plait.cli.output import Printer
-from plait.cli.remote.command_line import find_command
+from plait.cli.remote.client import find_command
 from plait.cli.session import Session
 from plait.operations.files import File, Files
 from plait.operations.results import Remark, Result

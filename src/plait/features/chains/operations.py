@@ -24,7 +24,7 @@ from plait.operations.operation import Context, Operations
 from plait.operations.results import Columns, Details, Result, Row, Table, without
 
 if TYPE_CHECKING:
-    from plait.api.access.edits import Edit
+    from plait.api.access.audit import Edit
 
 
 def _in_short(row: FunctionRow) -> Row:

@@ -19,7 +19,7 @@ from plait.operations.operation import Context, Operations, Work, names_of
 from plait.operations.results import Result, detailed, named
 
 if TYPE_CHECKING:
-    from plait.api.access.edits import Edit
+    from plait.api.access.audit import Edit
 
 
 class MetadataRow(NamedRow):

@@ -14,7 +14,7 @@ from plait.operations.operation import Context, Operations
 from plait.operations.results import Columns, Result
 
 if TYPE_CHECKING:
-    from plait.api.access.edits import Edit
+    from plait.api.access.audit import Edit
 
 LIST = ListOf(
     MirrorRow,

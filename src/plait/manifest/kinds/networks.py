@@ -105,10 +105,6 @@ class SubnetObject(SubnetFields, Object):
     kind, section, part_of, shorthand = "subnet", "subnets", "network", "prefix"
 
     @property
-    def label(self) -> str:
-        return self.prefix
-
-    @property
     def gateway_address(self) -> str | None:
         if self.gateway == FIRST_ADDRESS:
             return addresses.default_gateway(checks.prefix(self.prefix))

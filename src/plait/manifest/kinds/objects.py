@@ -59,8 +59,8 @@ class Object:
 
     @property
     def label(self) -> str:
-        """The text that distinguishes the object from the others of its section."""
-        raise NotImplementedError
+        """The text that distinguishes the object from the others of its section; usually its shorthand."""
+        return str(getattr(self, self.shorthand))
 
     @cached_property
     def key(self) -> Key:

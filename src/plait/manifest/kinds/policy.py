@@ -67,10 +67,6 @@ class PrefixObject(Object):
 
     prefix: str = option(REQUIRED, "Prefix or address.", table.prefix)
 
-    @property
-    def label(self) -> str:
-        return self.prefix
-
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         groups = entities.names(AddressGroup)

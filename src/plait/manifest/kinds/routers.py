@@ -117,10 +117,6 @@ class PeerObject(Object):
 
     router: str = option(REQUIRED, "The other router: NAME or PROJECT/NAME.", refers_to="router")
 
-    @property
-    def label(self) -> str:
-        return self.router
-
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         routers = entities.names(Router)

@@ -122,10 +122,6 @@ class BackendObject(Object):
     weight: int = option(1, "Its share of new connections, 1 to 16.")
     drain: bool = option(False, "Whether it gets no new connections.")
 
-    @property
-    def label(self) -> str:
-        return self.port
-
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         services = entities.names(Service)

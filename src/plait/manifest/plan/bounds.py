@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 _ALL_OWNERS = object()
 _UNBOUNDED = (Factor.ROUTING, Factor.PLACE)
-_OF_CONNECTIONS = (*Direction, Factor.PATH, Factor.DOOR)
+_OF_CONNECTIONS = (*Direction, Factor.PATH, Factor.EXTERNAL_PATH)
 
 
 class Bounds:

@@ -14,8 +14,8 @@ from typing import NamedTuple
 from plait.manifest.kinds.entities import Entities, decoded
 from plait.manifest.kinds.objects import Key
 from plait.manifest.plan.bounds import Bounds
-from plait.manifest.plan.copy import Commit
 from plait.manifest.plan.disturbance import disturbance
+from plait.manifest.plan.rehearsal import Commit
 from plait.manifest.plan.scope import Scopes, Writes
 from plait.model.entities import Port, PortAnnex
 from plait.model.external import FloatingAddress, Publication
@@ -39,7 +39,7 @@ from plait.store.kinds import object_at
 _ENDPOINTS = (Port, PortAnnex, Service, Backend, FloatingAddress, Publication)
 
 
-class Merged:
+class MergedCommit:
     """Several commits as one: the keys and prefixes that they compare, and the last write of each key."""
 
     def __init__(self, commits: Iterable[Commit] = ()) -> None:
@@ -73,7 +73,7 @@ def _size_bytes(write: Write | None) -> int:
 class Schedule(NamedTuple):
     """The commits of a change. With a `disturbance` they break rule 2, and it describes the first breach."""
 
-    commits: Sequence[Merged]
+    commits: Sequence[MergedCommit]
     disturbance: str | None
 
 
@@ -84,9 +84,9 @@ async def schedule(
 
     With a `pause`, which is one of the stops, all are judged, but only those before it are returned.
     """
-    merged: list[Merged] = []
+    merged: list[MergedCommit] = []
     problem = None
-    judge = _Judge(commits, entities)
+    judge = _DisturbanceCheck(commits, entities)
     start, before_pause = 0, None
     while (limit := _limit(commits, start, pause if start < pause else len(commits))) < len(commits):
         ends = [end for end in range(limit, start, -1) if end in stops]
@@ -96,15 +96,15 @@ async def schedule(
             problem = problem or f"{stops.get(end) or 'an object'} is incomplete"
         elif problem is None:
             end, problem = judge.choose(start, whole)
-        merged.append(Merged(commits[start:end]))
+        merged.append(MergedCommit(commits[start:end]))
         start = end
         if end == pause:
             before_pause = len(merged)
         await asyncio.sleep(0)  # lets an interrupt in
-    return Schedule([*merged, Merged(commits[start:])][:before_pause], problem)
+    return Schedule([*merged, MergedCommit(commits[start:])][:before_pause], problem)
 
 
-class _Judge:
+class _DisturbanceCheck:
     """The judge of stops. Each is compared with the last one, as it will be after an interruption there."""
 
     def __init__(self, commits: Sequence[Commit], entities: Entities) -> None:
@@ -152,7 +152,7 @@ def _only_adds_endpoints(commit: Commit) -> bool:
 
 def _limit(commits: Sequence[Commit], start: int, last: int) -> int:
     """Return the end of the longest run from `start` that fits into one commit, and is at most `last`."""
-    merged = Merged(commits[start : start + 1])
+    merged = MergedCommit(commits[start : start + 1])
     for end in range(start + 1, last):
         merged.add(commits[end])
         if not merged.fits:
@@ -162,7 +162,7 @@ def _limit(commits: Sequence[Commit], start: int, last: int) -> int:
 
 async def commit_all(
     store: Store,
-    commits: Sequence[Merged],
+    commits: Sequence[MergedCommit],
     rehearsed_on: Snapshot,
     count: Callable[[int], None] = lambda _: None,
 ) -> int:

@@ -10,12 +10,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv6Address
 from itertools import product
 
-from plait.manifest.plan.traffic import ALL_PACKETS, BITS, Clause, Door, End, Packets, Traffic
+from plait.manifest.plan.traffic import ALL_PACKETS, BITS, Clause, End, ExternalPath, Packets, Traffic
 from plait.model.policy import Protocol
 
 _History = tuple[End | None, ...]
 """An address before, between and after; None while it does not exist."""
-_INSIDE = (Door(""),)
+_INSIDE = (ExternalPath(""),)
 
 
 def disturbance(before: Traffic, between: Traffic, after: Traffic) -> str | None:
@@ -82,23 +82,25 @@ class _PacketSets:
     def disturbed(self, source: _History, target: _History) -> str | None:
         """Return a packet between two addresses that is disturbed, and how."""
         moments = [self._passing(*ends) for ends in zip(source, target, strict=True)]
-        for door in sorted({door for each in moments for door in each}):
-            before, between, after = (each.get(door, 0) for each in moments)
+        for external_path in sorted({external_path for each in moments for external_path in each}):
+            before, between, after = (each.get(external_path, 0) for each in moments)
             for verb, packets in (("open", between & ~before & ~after), ("cut", before & after & ~between)):
                 if packets:
-                    return f"({self._example(packets)}{door and ', by '}{door}) is {verb}"
+                    return f"({self._example(packets)}{external_path and ', by '}{external_path}) is {verb}"
         return None
 
     def _passing(self, source: End | None, target: End | None) -> dict[str, int]:
-        """Return the packets that pass, by the name of their door."""
+        """Return the packets that pass, by the name of their external path."""
         found: dict[str, int] = {}
         if source is None or target is None:
             return found
-        for door in _doors(source, target):
+        for external_path in _external_paths(source, target):
             allowed = self._filtered(source.egress, target.labels) & self._filtered(
                 target.ingress, source.labels
             )
-            found[door.name] = found.get(door.name, 0) | allowed & self._set(door.packets)
+            found[external_path.name] = found.get(external_path.name, 0) | allowed & self._set(
+                external_path.packets
+            )
         return found
 
     def _filtered(self, clauses: frozenset[Clause], labels: frozenset[str]) -> int:
@@ -125,7 +127,7 @@ class _PacketSets:
         )
 
 
-def _doors(source: End, target: End) -> Iterable[Door]:
+def _external_paths(source: End, target: End) -> Iterable[ExternalPath]:
     if not source.network:
         return target.ways_in
     if not target.network:

@@ -5,12 +5,13 @@ leaves a group that gains a rule, the port has to leave first. So there are seve
 judges them.
 """
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 from enum import Enum, auto
 from typing import NamedTuple
 
 from plait.manifest.kinds.catalogue import RANK
+from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.networks import SubnetObject
 from plait.manifest.kinds.objects import Key, Object, Objects
 from plait.manifest.kinds.policy import ConnectionObject, GroupObject, PrefixObject, RuleObject
@@ -18,7 +19,8 @@ from plait.manifest.kinds.ports import PortObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, PeerObject, RouteObject
 from plait.manifest.kinds.services import BackendObject, ServiceObject
 from plait.manifest.plan.changes import differing_keys
-from plait.model.policy import Action
+from plait.model.entities import Port
+from plait.model.policy import Action, Group, Rule
 
 
 class Step(NamedTuple):
@@ -80,7 +82,7 @@ def orders(actual: Objects, wanted: Objects) -> Iterator[Order]:
 
 
 def regrouping_order(actual: Objects, wanted: Objects) -> Order:
-    """Return the order that makes before it breaks; see `regrouping.py`."""
+    """Return the order that makes before it breaks; see `Regrouping`."""
     stages = _stages(actual, wanted)
     return {stage: stages[stage] for stage in (Stage.PREPARE, *_REGROUPING, Stage.CLEAR)}
 
@@ -142,3 +144,46 @@ def _structural_stage(thing: Object, before: Object | None, after: Object | None
         return Stage.POPULATE
     is_switched = before is not None and getattr(before, "enabled", True) != getattr(after, "enabled", True)
     return Stage.CHANGE if is_switched else Stage.PREPARE
+
+
+class Pause(NamedTuple):
+    """A wait between two commits, until the hosts of `groups` (ids) treat `ports` by their groups."""
+
+    groups: Sequence[str]
+    ports: Sequence[Port]
+
+
+class Regrouping:
+    """The ports that change groups from `actual` to `wanted`. Only those on `hosts` can be awaited.
+
+    A host reads its own ports from the store, but learns the groups of other ports later, by announcements.
+    So one commit that swaps the groups of two ports cuts them off from each other for a moment. The change
+    makes before it breaks, and pauses for the hosts at each arrow:
+
+        ports enter new groups -> rules open -> ports leave old groups, and the rest -> old groups are deleted
+    """
+
+    def __init__(self, actual: Objects, wanted: Objects, hosts: Container[str | None]) -> None:
+        self._hosts = hosts
+        self._changed = {
+            before.name: set(before.groups) ^ set(after.groups)
+            for key, before in actual.items()
+            if isinstance(before, PortObject)
+            and isinstance(after := wanted.get(key), PortObject)
+            and before.groups != after.groups
+        }
+
+    def ports(self, entities: Entities) -> list[Port]:
+        """Return the records of those that can be awaited."""
+        return [
+            each for each in entities.own(Port) if each.name in self._changed and each.host in self._hosts
+        ]
+
+    def pause_at(self, entities: Entities) -> Pause:
+        """Return the pause for a state: for the ports' groups, and for those whose rules refer to them."""
+        ports, names = self.ports(entities), entities.names(Group)
+        changed = {name for port in ports for name in self._changed[port.name]}
+        groups = {id for port in ports for id in port.groups}
+        groups |= {id for id, name in names.items() if name in changed}
+        groups |= {rule.group for rule in entities.all(Rule) if rule.remote_group in groups}
+        return Pause(sorted(groups), ports)

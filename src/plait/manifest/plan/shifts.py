@@ -30,7 +30,7 @@ class Factor(Enum):
     """The factors of a connection besides its filters, which are named by their `Direction`."""
 
     PATH = auto()
-    DOOR = auto()
+    EXTERNAL_PATH = auto()
     OFFER = auto()  # a service, floating IP or published port has an endpoint
     ROUTING = auto()  # any change of it, which has no bound
     PLACE = auto()  # an address moves to another subnet or prefix, which has no bound
@@ -229,11 +229,20 @@ class Subjects:
         for name in before.offers ^ after.offers:
             yield Shift(Factor.OFFER, name in after.offers, name)
         was, will = (
-            {(target, door) for target, doors in each.doors.items() for door in doors}
+            {
+                (target, external_path)
+                for target, external_paths in each.external_paths.items()
+                for external_path in external_paths
+            }
             for each in (before, after)
         )
-        for target, door in was ^ will:
-            yield Shift(Factor.DOOR, (target, door) in will, door.name, label=str((target, door.packets)))
+        for target, external_path in was ^ will:
+            yield Shift(
+                Factor.EXTERNAL_PATH,
+                (target, external_path) in will,
+                external_path.name,
+                label=str((target, external_path.packets)),
+            )
 
 
 def _routing(record: Entity | None) -> object:

@@ -29,7 +29,7 @@ class Clause(NamedTuple):
     other: str = ""
 
 
-class Door(NamedTuple):
+class ExternalPath(NamedTuple):
     """A path between an address of the project and the outside, for some packets."""
 
     name: str
@@ -48,8 +48,8 @@ class End(NamedTuple):
     reaches: frozenset[str] = frozenset()
     ingress: frozenset[Clause] = frozenset()
     egress: frozenset[Clause] = frozenset()
-    ways_in: frozenset[Door] = frozenset()
-    ways_out: frozenset[Door] = frozenset()
+    ways_in: frozenset[ExternalPath] = frozenset()
+    ways_out: frozenset[ExternalPath] = frozenset()
 
 
 class Traffic:
@@ -63,7 +63,7 @@ class Traffic:
             if rule.group in self._groups:
                 self._rules[rule.group].append(rule)
         self._filters: dict[Hashable, frozenset[Clause]] = {}
-        self._subnets: dict[str, tuple[frozenset[str], frozenset[Door], frozenset[Door]]] = {}
+        self._subnets: dict[str, tuple[frozenset[str], frozenset[ExternalPath], frozenset[ExternalPath]]] = {}
 
     @cached_property
     def ends(self) -> Mapping[tuple[str, int, int], End]:
@@ -86,7 +86,14 @@ class Traffic:
         """The services, floating IPs and published ports that have an endpoint."""
         services = (each for each in self.entities.own(Service) if each.id in self._backends)
         served = {f"service {each.name} at {address}" for each in services for address in each.ips}
-        return frozenset(served | {door.name for doors in self.doors.values() for door in doors})
+        return frozenset(
+            served
+            | {
+                external_path.name
+                for external_paths in self.external_paths.values()
+                for external_path in external_paths
+            }
+        )
 
     @cached_property
     def prefixes(self) -> Mapping[Span, set[str]]:
@@ -119,7 +126,7 @@ class Traffic:
         if fixed.subnet not in self._subnets:
             self._subnets[fixed.subnet] = self._ways(port.network, fixed.subnet)
         reaches, ways_in, ways_out = self._subnets[fixed.subnet]
-        doors = self.doors.get((port.id, fixed.address))
+        external_paths = self.external_paths.get((port.id, fixed.address))
         return End(
             self.labels(version, address).union(port.groups),
             port.network,
@@ -127,7 +134,7 @@ class Traffic:
             reaches,
             self.filter(port.groups, Direction.INGRESS, version),
             self.filter(port.groups, Direction.EGRESS, version),
-            ways_in.union(doors) if doors and ways_out else ways_in,
+            ways_in.union(external_paths) if external_paths and ways_out else ways_in,
             ways_out,
         )
 
@@ -144,21 +151,25 @@ class Traffic:
         routers = {each.id: each for each in self.entities.all(Router)}
         return Topology.in_force(routers, self.entities.all(RouterInterface), self.entities.all(Peering))
 
-    def _ways(self, network: str, subnet: str) -> tuple[frozenset[str], frozenset[Door], frozenset[Door]]:
+    def _ways(
+        self, network: str, subnet: str
+    ) -> tuple[frozenset[str], frozenset[ExternalPath], frozenset[ExternalPath]]:
         """Return the subnets of the project that a subnet reaches, and its ingress and egress paths."""
         reaches, out = set(), set()
-        both = {Door("its physical network")} if self.entities.get(Network, network).physical else set()
+        both = (
+            {ExternalPath("its physical network")} if self.entities.get(Network, network).physical else set()
+        )
         for router in (
             each.router for each in self._topology.interfaces_on(network) if each.subnet == subnet
         ):
             if (gateway := self._topology.routers[router].gateway) is not None:
-                out.add(Door(f"network {self.entities.name(Network, gateway.network)}"))
+                out.add(ExternalPath(f"network {self.entities.name(Network, gateway.network)}"))
             for route in self._topology.routes(router):
                 for hop in route.hops:
                     if hop.address is None and hop.interface.project == self.entities.project:
                         reaches.add(hop.interface.subnet)
                     else:
-                        both.add(Door(f"the route for {route.prefix}"))
+                        both.add(ExternalPath(f"the route for {route.prefix}"))
         return frozenset(reaches), frozenset(both), frozenset(both | out)
 
     @cached_property
@@ -170,12 +181,12 @@ class Traffic:
         return found
 
     @cached_property
-    def doors(self) -> Mapping[tuple[str | None, str], list[Door]]:
+    def external_paths(self) -> Mapping[tuple[str | None, str], list[ExternalPath]]:
         """The floating IPs and published ports, by their target port and address."""
         found = defaultdict(list)
         for floating in self.entities.own(FloatingAddress):
             if floating.inside is not None:
-                found[floating.port, floating.inside].append(Door(f"floating IP {floating.address}"))
+                found[floating.port, floating.inside].append(ExternalPath(f"floating IP {floating.address}"))
         for each in self.entities.own(Publication):
             at = (
                 self.entities.get(FloatingAddress, each.floating).address
@@ -191,12 +202,12 @@ class Traffic:
                 ends = [
                     (one.port, address) for one in self._backends.get(each.service, ()) for address in one.ips
                 ]
-            door = Door(
+            external_path = ExternalPath(
                 f"published port {each.number}/{each.protocol} of {at}",
                 _packets(each.protocol, target, target),
             )
             for end in ends:
-                found[end].append(door)
+                found[end].append(external_path)
         return found
 
 

@@ -1,16 +1,16 @@
 """Reading files into statements. No store is needed for that, and no other file is opened."""
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import is_dataclass
 from difflib import get_close_matches
 from enum import StrEnum
 from typing import Any, NamedTuple
 
+from plait.fields.services import HEALTH_PARTS
 from plait.fields.table import REQUIRED, TRUTHS, Field, fields_of
 from plait.manifest.kinds.catalogue import PARTS
 from plait.manifest.kinds.objects import Key, NamedObject, Object
-from plait.manifest.text import answers
 from plait.manifest.text.nodes import Misstated, Node, Parser, Place
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
@@ -29,6 +29,15 @@ _WAYS_OUT = {
     "disabled": "write 'enabled: false'",
     "stateless": "write 'stateful: false'",
 }
+
+NAMES = {
+    "remote-group": "group",
+    "address-group": "addresses",
+    "lease-s": "lease",
+    "probe-s": "probe",
+    "draining": "drain",
+}
+"""The fields whose names in answers differ from those in files."""
 
 
 class Statement(NamedTuple):
@@ -125,7 +134,7 @@ class _Reader:
         else:
             joined = [name for name, field in fields_of(kind).items() if field.is_joined]
             nodes = _known(
-                answers.as_in_files(_mapping(node, place), place), [*fields_of(kind), *parts], place, joined
+                as_in_files(_mapping(node, place), place), [*fields_of(kind), *parts], place, joined
             )
             given = {name: place.below(name, each) for name, each in nodes.items()}
         thing = kind(**identity, **self._values(kind, nodes, given, place))
@@ -235,8 +244,8 @@ def _known(
         name = next((each for each in (plain, f"{plain}s", f"{plain}es") if each in known), None)
         if name is None and plain.removesuffix("s") in joined:
             name = plain.removesuffix("s")
-        if name is None and answers.NAMES.get(plain) in known:
-            name = answers.NAMES[plain]
+        if name is None and NAMES.get(plain) in known:
+            name = NAMES[plain]
         if name is None and node.is_blank and plain[:1].isdigit():
             raise place.below(written, node).error("a comma ends a value here: write a list like [80, 443]")
         if name is None:
@@ -259,3 +268,69 @@ def _shape(node: Node) -> str:
     if isinstance(node.value, str):
         return f"the text {node.value[:40]!r}"
     return "a list" if isinstance(node.value, list) else "a mapping"
+
+
+def as_in_files(nodes: Mapping[str, Node], place: Place) -> dict[str, Node]:
+    """Return the fields of an object, with those in the form of answers translated. Raises Misstated.
+
+    `-o json` and the API write some fields differently than files do, and files take both forms.
+    """
+    found = dict(nodes)
+    if (health := found.get("health")) is not None and isinstance(health.value, dict):
+        below = place.below("health", health)
+        found["health"] = _joined(health, below, ["check"], ["path"], HEALTH_PARTS)
+        for name, part in health.value.items():
+            if name in HEALTH_PARTS and found.setdefault(HEALTH_PARTS[name], part) is not part:
+                raise below.error(f"{HEALTH_PARTS[name]!r} is given twice: write it once")
+    if (members := found.get("members")) is not None and isinstance(members.value, list):
+        below = place.below("members", members)
+        pairs = (
+            _joined(each, below.below(at, each), ["ingress", "egress"])
+            for at, each in enumerate(members.value)
+        )
+        found["members"] = members._replace(value=list(pairs))
+    if "icmp_type" in found:
+        _translate_icmp(found, place)
+    return found
+
+
+def _joined(
+    node: Node,
+    place: Place,
+    required: Sequence[str],
+    optional: Sequence[str] = (),
+    others: Collection[str] = (),
+) -> Node:
+    """Return the parts of a mapping as one text with colons between them, and any other node as it is."""
+    if not isinstance(parts := node.value, dict):
+        return node
+    known = [*required, *optional, *others]
+    for name in parts:
+        if name not in known:
+            raise place.below(name, parts[name]).error(f"there is no such field: choose {', '.join(known)}")
+    texts = []
+    for name in (*required, *optional):
+        part = parts.get(name, Node(None, node.line))
+        if isinstance(part.value, str):
+            texts.append(part.value)
+        elif name in required or part.is_blank or part.value is not None:
+            raise place.error(f"{name!r} needs one value: write it")
+    return node._replace(value=":".join(texts))
+
+
+def _translate_icmp(nodes: dict[str, Node], place: Place) -> None:
+    """An answer repeats the type in `ports`, and has two numbers for a type of both IP versions."""
+    v4 = nodes["icmp_type"]
+    if "ports" in nodes and str(nodes["ports"].value).startswith(f"type {v4.value}"):
+        del nodes["ports"]
+    if (v6 := nodes.pop("icmpv6_type", None)) is None or (v6.value is None and not v6.is_blank):
+        return
+    numbers = [str(each.value) for each in (v4, v6)]
+    if all(len(each) <= 3 and each.isascii() and each.isdigit() for each in numbers):
+        name = spelling.icmp_text(spelling.IcmpType(int(numbers[0]), 4, int(numbers[1])))
+        if not name.isdigit():
+            nodes["icmp_type"] = v4._replace(value=name)
+            return
+    raise place.below("icmpv6_type", v6).error(
+        "this is not the message of 'icmp_type': write a rule for each family"
+    )

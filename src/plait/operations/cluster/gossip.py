@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any, TypedDict
 import click
 
 from plait.operations.lists import Listing, ListOf, list_options
-from plait.operations.operation import Context, Operations, agent_socket
+from plait.operations.operation import Context, Operations, agent_socket, timeout_option
 from plait.operations.results import Columns, Result, tabulated
+from plait.retry import Retry
 
 if TYPE_CHECKING:
     from plait.intent.cluster.gossip_keys import Held
 
 KEY_COLUMNS = Columns(("key", "seals", "held_by", "missing_on"))
-_PAUSE_S = 0.1
 
 
 class GossipMemberRow(TypedDict):
@@ -84,15 +84,7 @@ async def members(listed: Listing) -> Result[GossipReport]:
 @click.option(
     "--rotate", is_flag=True, help="Create a new key, and remove the old one once all hosts have the new one."
 )
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=float,
-    default=60,
-    show_default=True,
-    metavar="SECONDS",
-    help="How long to wait for the rotation.",
-)
+@timeout_option(60, "How long to wait for the rotation.")
 async def keys(context: Context, rotate: bool, timeout_s: float) -> Result[list[KeyRow]]:
     """List the names of the keys that encrypt gossip, and which hosts have them.
 
@@ -103,8 +95,9 @@ async def keys(context: Context, rotate: bool, timeout_s: float) -> Result[list[
     async def until(what: str, holds: "Callable[[Held], bool]") -> None:
         waited_for.append(what)
         context.activity = f"waiting until {what}"
-        while not holds(await _held(context)):  # noqa: ASYNC110 (another process is asked)
-            await asyncio.sleep(_PAUSE_S)
+        async for _ in Retry(last_s=0.1):
+            if holds(await _held(context)):
+                return
 
     waited_for = ["the store answers"]
     try:

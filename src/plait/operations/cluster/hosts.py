@@ -1,23 +1,26 @@
-"""`plait host`."""
+"""`plait host`: the cluster's hosts, their labels and their WireGuard keys."""
 
-from collections.abc import Sequence
+import time
 from contextlib import nullcontext, suppress
-from typing import TypedDict
+from typing import Literal, TypedDict
 
 import click
 
 from plait.intent import Intent
 from plait.intent.cluster.host_states import HostState, host_states, read_host
+from plait.intent.cluster.mesh_keys import HostKey, host_keys, request_keys
 from plait.intent.cluster.silent_hosts import utc_text
-from plait.intent.errors import InUse, NotFound
+from plait.intent.errors import InUse, NotFound, some
 from plait.model.entities import Host
 from plait.model.host_uplink import is_private
-from plait.operations.cluster import mesh_keys
-from plait.operations.lists import Listing, ListOf, Pages, list_options
-from plait.operations.operation import Context, Operations, names_of
-from plait.operations.results import Columns, Result, deleted, detailed, named
+from plait.operations.lists import Listing, ListOf, list_options, row_by_row
+from plait.operations.operation import Context, Operations, names_of, timeout_option
+from plait.operations.results import Columns, Result, deleted, detailed, named, tabulated
+from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import Reader, StoreDenied
+from plait.store.api import StoreDenied
+
+KEY_COLUMNS = Columns(("name", "state", "made", "public_key"))
 
 
 class HostRow(TypedDict):
@@ -86,10 +89,6 @@ LIST = ListOf(
 host = Operations("host", "Manage the cluster's hosts, alive or not. Hosts belong to no project.")
 
 
-host.add_command(mesh_keys.keys)
-host.add_command(mesh_keys.rotate_key)
-
-
 def _labels(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
     labels: dict[str, str] = {}
     for text in values:
@@ -117,15 +116,9 @@ async def create(context: Context, name: str, labels: dict[str, str]) -> Result[
 @list_options(LIST)
 async def list_(listed: Listing) -> Result[list[HostRow]]:
     """List all hosts."""
-
-    async def work(store: Reader, _: str | None) -> list[HostRow]:
-        return [host_row(each) for each in await host_states(store)]
-
-    async def of_page(_: Intent, states: Sequence[HostState]) -> list[HostRow]:
-        return [host_row(each) for each in states]
-
-    listed.pages = Pages(lambda walk: walk.hosts(), of_page)
-    return await listed.read(work)
+    return await listed.read(
+        lambda store, _: host_states(store), lambda walk: walk.hosts(), row_by_row(host_row)
+    )
 
 
 @host.operation("show", "plait host show h1", only_reads_store=True)
@@ -194,3 +187,58 @@ async def _delete(context: Context, name: str) -> None:
         if context.store_url != options.read(Files()).get("store"):
             raise
         await delete_by_manager(Files(), name)
+
+
+class HostKeyRow(TypedDict):
+    """A host's WireGuard key. `made` is its creation date in UTC, or None if the agent is too old."""
+
+    name: str
+    state: Literal["in use", "requested", "changing"]
+    made: str | None
+    public_key: str
+
+
+@host.operation("keys", "plait host keys", only_reads_store=True)
+async def list_keys(context: Context) -> Result[list[HostKeyRow]]:
+    """List the hosts' public WireGuard keys. Each host replaces its key after 90 days."""
+    return tabulated([_key_row(each) for each in (await host_keys(context.store)).values()], KEY_COLUMNS)
+
+
+@host.operation("rotate-key", "plait host rotate-key h1", "plait host rotate-key --all")
+@click.argument("hosts", metavar="[HOST]...", nargs=-1, shell_complete=names_of("host"))
+@click.option("--all", "is_for_all", is_flag=True, help="Rotate the keys of all hosts at once.")
+@click.option(
+    "--force", is_flag=True, help="Do not wait for stopped or older agents. Their hosts lose packets."
+)
+@timeout_option(120, "How long to wait for the new keys; 0 does not wait.", type=click.FloatRange(min=0))
+async def rotate_key(
+    context: Context, hosts: tuple[str, ...], is_for_all: bool, force: bool, timeout_s: float
+) -> Result[list[HostKeyRow]]:
+    """Rotate the WireGuard keys of hosts, without packet loss.
+
+    A host whose agent does not run stays `requested`, and replaces its key when it returns.
+    """
+    if bool(hosts) == is_for_all:
+        raise click.UsageError("either name hosts, or choose --all")
+    chosen = set(await request_keys(context.store, hosts or None, force=force))
+    deadline, retry = time.monotonic() + timeout_s, Retry(last_s=0.5)
+    while True:
+        found = [key for name, key in (await host_keys(context.store)).items() if name in chosen]
+        awaited = [key for key in found if key.is_requested and key.has_agent]
+        if not awaited or not timeout_s:
+            return tabulated([_key_row(each) for each in found], KEY_COLUMNS)
+        if time.monotonic() > deadline:
+            names = some("host", [key.record.name for key in awaited])
+            reason = next((key.problem for key in awaited if key.problem), "see 'plait host keys'")
+            raise click.ClickException(f"no new key on {names} after {timeout_s:g} s, still trying; {reason}")
+        await retry.pause()
+
+
+def _key_row(key: HostKey) -> HostKeyRow:
+    record = key.record
+    return {
+        "name": record.name,
+        "state": "changing" if record.detour_key else "requested" if key.is_requested else "in use",
+        "made": time.strftime("%Y-%m-%d", time.gmtime(record.key_made_at)) if record.key_made_at else None,
+        "public_key": record.public_key,
+    }

@@ -15,7 +15,7 @@ from plait.intent.cluster.host_states import host_states, read_hosts
 from plait.intent.cluster.pool import Pool, read_pool
 from plait.model.codec import decode
 from plait.model.membership import Admission
-from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import Context, agent_socket, names_of, operation
 from plait.operations.results import Columns, Result, tabulated
 from plait.store import keys
@@ -47,23 +47,24 @@ MEMBERS = ListOf(
 async def members(listed: Listing) -> Result[list[AdmittedRow]]:
     """List the cluster's members, with their roles and the expiry dates of their certificates."""
 
-    async def work(store: Reader, _: str | None) -> list[AdmittedRow]:
-        alive = {each.host.name for each in await host_states(store) if each.alive}
+    async def find(store: Reader, _: str | None) -> list[Admission]:
         found = (await store.snapshot(keys.ADMITTED)).items.values()
         if not found:
             listed.context.remark(
                 "this store needs no certificates, so it has no members: 'plait cluster init' creates "
                 "a cluster"
             )
-        return [_row(decode(Admission, item.value), alive) for item in found]
+        return [decode(Admission, item.value) for item in found]
 
-    async def of_page(intent: Intent, members: Sequence[Admission]) -> list[AdmittedRow]:
-        hosts = await read_hosts(intent.store, [each.host for each in members])
-        alive = {each.host.name for each, _ in hosts if each.alive}
+    async def rows(intent: Intent, members: Sequence[Admission]) -> list[AdmittedRow]:
+        if listed.context.page is None:
+            hosts = await host_states(intent.store)
+        else:
+            hosts = [each for each, _ in await read_hosts(intent.store, [each.host for each in members])]
+        alive = {each.host.name for each in hosts if each.alive}
         return [_row(each, alive) for each in members]
 
-    listed.pages = Pages(lambda walk: walk.records(Admission, keys.ADMITTED), of_page)
-    return await listed.read(work)
+    return await listed.read(find, lambda walk: walk.records(Admission, keys.ADMITTED), rows)
 
 
 def _row(admission: Admission, alive: set[str]) -> AdmittedRow:

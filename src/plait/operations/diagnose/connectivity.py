@@ -9,7 +9,7 @@ import click
 from plait.intent.errors import counted
 from plait.model.connectivity import Check, Outcome
 from plait.model.entities import TransportChoice
-from plait.operations.operation import Context, names_of, operation
+from plait.operations.operation import Context, object_option, operation
 from plait.operations.results import Block, Columns, Headline, Result, Table
 
 if TYPE_CHECKING:
@@ -54,13 +54,8 @@ class ConnectivityAnswer(TypedDict):
     "plait connectivity-test",
     "plait connectivity-test --host h1 --host h2 --transport geneve --inside-only",
 )
-@click.option(
-    "--host",
-    "hosts",
-    metavar="HOST",
-    multiple=True,
-    shell_complete=names_of("host"),
-    help="Host that takes part; repeatable [default: all that can].",
+@object_option(
+    "--host", "hosts", multiple=True, help="Host that takes part; repeatable [default: all that can]."
 )
 @click.option(
     "--transport",

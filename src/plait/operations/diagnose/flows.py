@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
 import click
 
 from plait.operations.lists import filter_option, sort_option
-from plait.operations.operation import Context, agent_socket, names_of, operation
+from plait.operations.operation import Context, agent_socket, object_option, operation
 from plait.operations.results import Columns, Result, Table
 from plait.operations.selection import Selection
 
@@ -54,19 +54,9 @@ class FastRow(TypedDict):
     "flows", "plait flows --port web-1 --sort -packets", "plait flows --from-store --host h2 --table l2"
 )
 @agent_socket
-@click.option(
-    "--host",
-    metavar="HOST",
-    shell_complete=names_of("host"),
-    help="Host whose flows are shown [default: this one].",
-)
-@click.option("--port", metavar="PORT", shell_complete=names_of("port"), help="Only the flows of this port.")
-@click.option(
-    "--network",
-    metavar="NETWORK",
-    shell_complete=names_of("network"),
-    help="Only the flows of this network and its ports.",
-)
+@object_option("--host", help="Host whose flows are shown [default: this one].")
+@object_option("--port", help="Only the flows of this port.")
+@object_option("--network", help="Only the flows of this network and its ports.")
 @click.option("--table", metavar="TABLE", help="Only the flows of this table: a name or number.")
 @click.option(
     "--from-store",

@@ -19,6 +19,7 @@ from plait.net.vswitch.types import USERSPACE
 from plait.operations.lists import watch_option
 from plait.operations.operation import Context, operation
 from plait.operations.results import Block, Columns, Result, Table
+from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Store, StoreUnavailable
 from plait.store.open import without_password
@@ -30,8 +31,6 @@ SPARE = ("datapath", "fast", "components")
 PAIRS_SHOWN = 10
 PROBLEMS_SHOWN = 10
 """The number of problems that are printed for each kind of object but hosts."""
-RETRY_S = 0.5
-"""The pause between attempts to reach the store during --wait."""
 
 
 class HostStatus(TypedDict):
@@ -157,6 +156,7 @@ async def _follow(context: Context, store: Store) -> NoReturn:
 async def _until_well(context: Context, store: Store, wait_s: float) -> Overview:
     """Return the first healthy overview, or the last one at the timeout."""
     context.activity = "waiting for the store"
+    retry = Retry(last_s=0.5)
     last: Overview | None = None
     unavailable: StoreUnavailable | None = None
     try:
@@ -171,7 +171,7 @@ async def _until_well(context: Context, store: Store, wait_s: float) -> Overview
                             context.activity = list(_findings(last))[-1]
                 except StoreUnavailable as error:
                     last, unavailable = None, error
-                    await asyncio.sleep(RETRY_S)
+                    await retry.pause()
     except TimeoutError:
         if last is not None:
             return last

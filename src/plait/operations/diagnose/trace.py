@@ -9,8 +9,13 @@ from plait.features.observe.rows import live_row
 from plait.model import spelling
 from plait.model.policy import Protocol
 from plait.model.spelling import KnownProtocol
-from plait.operations.diagnose.trace_rows import TraceAnswer, verdict_json
-from plait.operations.diagnose.trace_text import live_verdict_lines, table_lines, verdict_lines
+from plait.operations.diagnose.trace_text import (
+    TraceAnswer,
+    live_verdict_lines,
+    table_lines,
+    verdict_json,
+    verdict_lines,
+)
 from plait.operations.operation import Context, agent_socket, names_of, operation
 from plait.operations.parameters import Written
 from plait.operations.results import Result

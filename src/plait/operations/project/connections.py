@@ -8,8 +8,8 @@ import click
 
 from plait.intent import Intent
 from plait.intent.policy.connections import Connection, Pair
-from plait.operations.lists import Listing, ListOf, Pages, list_options
-from plait.operations.operation import Completer, Context, names_of, operation
+from plait.operations.lists import Listing, ListOf, list_options
+from plait.operations.operation import Context, names_of, operation
 from plait.operations.results import Columns, Result
 
 FORGOTTEN = "neither connected nor disconnected"
@@ -35,18 +35,13 @@ LIST = ListOf(
 )
 
 
-def _ends() -> Completer:
-    groups, ports = names_of("group"), names_of("port")
-
-    def complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-        return sorted({*groups(ctx, param, incomplete), *ports(ctx, param, incomplete)})
-
-    return complete
+def _ends(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    return sorted({name for kind in ("group", "port") for name in names_of(kind)(ctx, param, incomplete)})
 
 
 @operation("connect", "plait connect web db", "plait connect port:admin group:db")
-@click.argument("one", metavar="A", shell_complete=_ends())
-@click.argument("other", metavar="B", shell_complete=_ends())
+@click.argument("one", metavar="A", shell_complete=_ends)
+@click.argument("other", metavar="B", shell_complete=_ends)
 async def connect(context: Context, one: str, other: str) -> Result[ConnectionRow]:
     """Allow traffic between two security groups or ports, effective at once.
 
@@ -56,8 +51,8 @@ async def connect(context: Context, one: str, other: str) -> Result[ConnectionRo
 
 
 @operation("disconnect", "plait disconnect web db", "plait disconnect web db --forget")
-@click.argument("one", metavar="A", shell_complete=_ends())
-@click.argument("other", metavar="B", shell_complete=_ends())
+@click.argument("one", metavar="A", shell_complete=_ends)
+@click.argument("other", metavar="B", shell_complete=_ends)
 @click.option(
     "--forget",
     is_flag=True,
@@ -84,11 +79,8 @@ async def connections(listed: Listing) -> Result[list[ConnectionRow]]:
     async def rows(intent: Intent, pairs: Sequence[Connection]) -> list[ConnectionRow]:
         return [_row(intent, each) for each in pairs]
 
-    async def work(intent: Intent) -> list[ConnectionRow]:
-        return await rows(intent, await intent.connections.list())
-
-    listed.pages = Pages(lambda walk: walk.connections(), rows, order=itemgetter("one", "other"))
-    return await listed.run(work)
+    listed.order = itemgetter("one", "other")
+    return await listed.run(lambda intent: intent.connections.list(), lambda walk: walk.connections(), rows)
 
 
 def _row(intent: Intent, connection: Connection) -> ConnectionRow:

@@ -1,27 +1,78 @@
-"""`plait apply`, `diff` and `export`: a project as files."""
+"""`plait apply`, `diff` and `export`: the files and folders that they read, and their reports for people."""
 
-from collections.abc import Callable, Iterable, Sequence
+import json
+import os
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Any, Self
 
 import click
 
+from plait.input_file import decoded
 from plait.intent import Intent
 from plait.manifest.applying import Application
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.plan.changes import Report
-from plait.manifest.plan.desired import Prune
+from plait.manifest.plan.changes import Change, Kept, Report, key_of
+from plait.manifest.plan.desired import LEFT_OUT, UNLISTED, Prune
 from plait.manifest.project import Project
 from plait.manifest.text import reading, writing
+from plait.manifest.text.nodes import Place
+from plait.operations.files import File, FileContent
 from plait.operations.operation import Context, Decorated, operation
-from plait.operations.project import plans
-from plait.operations.project.manifest_files import Manifests, Texts, texts, unread
-from plait.operations.results import Block, Result
+from plait.operations.results import Block, Headline, Result
 from plait.operations.yaml_text import to_yaml
 from plait.store.api import StoreUnavailable
 from plait.store.memory import MemoryStore
 
 DIFFERS = 3
+
+SUFFIXES = (".yaml", ".yml", ".json")
+
+Texts = Sequence[tuple[str, str]]
+"""The name and the text of each file."""
+
+NAMED_OF_A_KIND = 10
+"""Objects that are named although the files lack them altogether. Other files may have thousands."""
+_ONLY_COUNTED = ("port", "backend", "rule", "prefix")
+"""Kinds of kept objects that are many, and no surprise if others use them."""
+_COLOURS = {"create": "green", "update": "yellow", "replace": "red", "delete": "red"}
+
+
+class Manifests(FileContent):
+    """A file, the files of a folder, or `-` for standard input; its value is `Texts`.
+
+    Subfolders are not read. Those with manifests are named as empty files that end in `/`, so that the API's
+    server knows of them, too.
+    """
+
+    most_bytes = 16 << 20
+    takes_json = True
+
+    def load(self, value: str) -> Sequence[File]:
+        try:
+            if value in ("-", "") or not Path(value).is_dir():
+                return super().load(value)
+            paths = sorted(filter(_is_manifest, Path(value).iterdir()))
+            skipped = [File(f"{each}/", b"") for each in _subfolders(value)]
+        except OSError as error:
+            self.fail(f"{value!r}: {error.strerror}")
+        if not paths:
+            self.fail(f"folder {value!r} has no file that ends in {', '.join(SUFFIXES)}: name another")
+        return [*(file for path in paths for file in FileContent.load(self, str(path))), *skipped]
+
+    def parse(self, files: Sequence[File]) -> Texts:
+        return [(file.name, self._text(file)) for file in files]
+
+    def _text(self, file: File) -> str:
+        if len(file.content) > self.most_bytes:
+            self.fail(f"{file.name!r} has more than {self.most_bytes >> 20} MiB: split it")
+        try:
+            return decoded(file.content)
+        except UnicodeDecodeError as error:
+            place = Place(file.name, file.content.count(b"\n", 0, error.start) + 1)
+            raise place.error(f"the text is not {error.encoding.upper()}: save the file as UTF-8") from None
 
 
 def files_option(command: Decorated) -> Decorated:
@@ -100,8 +151,8 @@ async def diff(
     """
     application = application_of(context, (*files, *more_files), prune=prune, lists=prune_lists)
     report = (await application(_planning(context)).plan()).report
-    lines = [line for each in report["changes"] for line in plans.difference(each)]
-    return _result(report, (*lines, *plans.remarks(report)))._replace(code=DIFFERS if lines else 0)
+    lines = [line for each in report["changes"] for line in difference(each)]
+    return _result(report, (*lines, *remarks(report)))._replace(code=DIFFERS if lines else 0)
 
 
 @operation("export", "plait export > net.yaml", "plait export -p blue -o json", only_reads_store=True)
@@ -176,8 +227,119 @@ class Progress:
 
 def applied(report: Report, note: str = "") -> Result[Report]:
     """Return the result of `apply`. `note` follows the verbs of its text."""
-    return _result(report, plans.applied(report, note))
+    return _result(report, applied_lines(report, note))
 
 
 def _result(report: Report, lines: Iterable[Block]) -> Result[Report]:
     return Result(report, lines, "kind owner name", report["changes"])
+
+
+def _is_manifest(path: Path) -> bool:
+    """Whether a file in a folder is a manifest, and not a hidden file, a Compose file or the schema."""
+    name = path.name.lower()
+    is_other = name.startswith((".", "compose.", "docker-compose.")) or name.endswith("schema.json")
+    return name.endswith(SUFFIXES) and not is_other and not path.is_dir()
+
+
+def _subfolders(folder: str) -> Iterator[str]:
+    """Yield the folders below one that have manifests, except hidden ones. No link is followed further."""
+    for parent, folders, _ in os.walk(folder):
+        folders[:] = sorted(each for each in folders if not each.startswith("."))
+        for each in (Path(parent, name) for name in folders):
+            if not os.access(each, os.R_OK | os.X_OK) or any(map(_is_manifest, each.iterdir())):
+                yield str(each)
+
+
+def texts(files: Sequence[Texts]) -> Texts:
+    """Return each file that was read, once."""
+    return list(dict.fromkeys(each for some in files for each in some if not each[0].endswith("/")))
+
+
+def unread(files: Sequence[Texts]) -> list[str]:
+    """Return the subfolders with manifests of which no file was read."""
+    read = {Path(name).parent for name, _ in texts(files)}
+    skipped = {Path(name) for some in files for name, _ in some if name.endswith("/")}
+    return sorted(map(str, skipped - read))
+
+
+def applied_lines(report: Report, note: str = "") -> Iterator[str]:
+    """Yield each change with its effects, the remarks, and the counts. `note` follows the verbs."""
+    for each in report["changes"]:
+        yield f"{key_of(each)} {_verb(each)}d{note}"
+        yield from _effects(each)
+    yield from remarks(report)
+    counts = Counter(f"{_verb(each)}d" for each in report["changes"]) + Counter(kept=len(report["kept"]))
+    yield (
+        ", ".join(f"{count} {what}" for what, count in (*counts.items(), ("unchanged", report["unchanged"])))
+        + note
+    )
+
+
+def difference(change: Change) -> Iterator[str | Headline]:
+    """Yield a change with its fields and its effects."""
+    yield Headline(_verb(change), _COLOURS[_verb(change)], str(key_of(change)))
+    sides = [side for side in (change["before"], change["after"]) if side]
+    for name in change["before"] | change["after"]:
+        yield f"    {name}: {' -> '.join(_json(side[name]) for side in sides)}"
+    yield from _effects(change)
+
+
+def planned(change: Change) -> Iterator[str]:
+    """Yield a change that is still to be approved, with its effects."""
+    yield f"{_verb(change)}: {key_of(change)}"
+    yield from _effects(change)
+
+
+def remarks(report: Report) -> Iterator[str]:
+    """Yield all that is kept, the warnings, the disturbances, and the hosts that were late."""
+    lacking: Counter[str] = Counter()
+    for each in report["kept"]:
+        is_lacking = each["reason"] == LEFT_OUT and not each["owner"]
+        lacking[each["kind"]] += is_lacking
+        is_drift = each["reason"] in (LEFT_OUT, UNLISTED) or "field" in each
+        is_notable = bool(report["changes"]) and each["kind"] not in _ONLY_COUNTED
+        if (is_drift or is_notable) and not (is_lacking and lacking[each["kind"]] > NAMED_OF_A_KIND):
+            yield from _kept(each)
+    for kind, count in lacking.items():
+        if count > NAMED_OF_A_KIND:
+            more = count - NAMED_OF_A_KIND
+            yield f"{more} more of kind {kind} kept: the files do not have them; -o json names all"
+    yield from warnings(report)
+    yield from (f"needs --force: {each}" for each in report["readdressed"] if not report["commits"])
+    if report["disturbance"] is not None:
+        yield f"between two commits {report['disturbance']}"
+    for host in report["unconfirmed"]:
+        yield (
+            f"host {host} did not confirm new security groups in time, so packets may be lost: see "
+            "'plait status'"
+        )
+
+
+def warnings(report: Report) -> Iterator[str]:
+    return (f"warning: {each}" for each in report["warnings"])
+
+
+def _verb(change: Change) -> str:
+    return "replace" if change.get("is_replaced") else change["action"]
+
+
+def _effects(change: Change) -> Iterator[str]:
+    opens, closes = change.get("opens", ()), change.get("closes", ())
+    yield from (f"    opens: {each}" for each in opens)
+    yield from (f"    closes: {each}" for each in closes)
+    if "matches" in change and not opens and not closes:
+        yield f"    still {change['matches']}"
+    if "lost_addresses" in change:
+        yield f"    loses: {', '.join(change['lost_addresses'])}"
+
+
+def _kept(kept: Kept) -> Iterator[str]:
+    value = f" {_json(kept['value'])}" if "value" in kept else ""
+    field = f": {kept['field']}{value}" if "field" in kept else ""
+    yield f"{key_of(kept)}{field} kept: {kept['reason']}"
+    if "matches" in kept:
+        yield f"    still {kept['matches']}"
+
+
+def _json(value: Any) -> str:
+    return json.dumps(value, ensure_ascii=False)

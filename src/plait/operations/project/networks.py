@@ -9,11 +9,10 @@ from plait.intent import Intent
 from plait.intent.lookup import listing
 from plait.model.entities import Network
 from plait.model.segments import place_of
-from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations
 from plait.operations.results import Columns, Result, Row, Table, detailed, without
-from plait.store.api import Reader
 
 LIST = ListOf(
     NetworkRow,
@@ -28,16 +27,12 @@ LIST = ListOf(
 _PUBLIC_COLUMNS = Columns(("name", "subnets"))
 
 
-async def _rows(intent: Intent, networks: Sequence[Network]) -> list[NetworkRow]:
-    return await _rows_for(intent.store, networks, intent.project)
-
-
-async def _rows_for(store: Reader, networks: Sequence[Network], project: str | None) -> list[NetworkRow]:
-    """Return rows in which the networks of other projects than `project` are named PROJECT/NAME."""
-    prefixes = await listing.prefixes_of(store, networks)
+async def _rows(intent: Intent, networks: Sequence[Network], *, is_of_all: bool = False) -> list[NetworkRow]:
+    """Return rows that name other projects' networks PROJECT/NAME, unless the list is of all projects."""
+    prefixes = await listing.prefixes_of(intent.store, networks)
     rows = [network_row(each, prefixes[each.id]) for each in networks]
     for row in rows:
-        if project not in (None, row["project"]):
+        if row["project"] != intent.project and not is_of_all:
             row["name"] = f"{row['project']}/{row['name']}"
     return rows
 
@@ -85,32 +80,20 @@ async def create(
 @list_options(LIST)
 async def list_(listed: Listing, external: bool) -> Result[list[NetworkRow]]:
     """List the project's networks. The table ends with the external networks of other projects."""
+    intent = listed.context.intent
 
-    async def work(store: Reader, project: str | None) -> list[NetworkRow]:
-        prefixes: dict[str, list[str]] = {}
-        for subnet in await listing.subnets(store, project):
-            prefixes.setdefault(subnet.network, []).append(subnet.prefix)
-        networks = await listing.networks(store, project)
-        return [network_row(each, prefixes.get(each.id, [])) for each in networks]
+    async def rows(_: Intent, networks: Sequence[Network]) -> list[NetworkRow]:
+        return await _rows(intent, networks, is_of_all=listed.all_projects)
 
-    async def public(store: Reader, project: str | None) -> list[NetworkRow]:
-        return await _rows_for(store, await listing.external_networks(store), project)
-
-    context = listed.context
     if external:
-        own = None if listed.all_projects else context.project
-        listed.pages = Pages(
-            lambda walk: walk.external_networks(),
-            lambda intent, networks: _rows_for(intent.store, networks, own),
+        return await listed.read(
+            lambda store, _: listing.external_networks(store), lambda walk: walk.external_networks(), rows
         )
-        return await listed.read(public)
-    listed.pages = Pages(lambda walk: walk.by_name(Network), _rows)
-    result = await listed.read(work)
+    result = await listed.read(listing.networks, lambda walk: walk.by_name(Network), rows)
     if not listed.is_plain_table:
         return result
-    foreign = [
-        row for row in await public(context.store, context.project) if row["project"] != context.project
-    ]
+    public = await rows(intent, await listing.external_networks(intent.store))
+    foreign = [row for row in public if row["project"] != intent.project]
     return result.followed_by(Table(foreign, _PUBLIC_COLUMNS, "external networks of other projects"))
 
 

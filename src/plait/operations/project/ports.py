@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Iterable, Sequence
+from functools import partial
 from ipaddress import ip_address
 
 import click
@@ -18,12 +19,18 @@ from plait.intent.lookup.uses import uses_of
 from plait.model.checks import Invalid
 from plait.model.entities import ATTACHED_DEVICE, Port, PortState
 from plait.model.view.autoconfiguration import replaced
-from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
-from plait.operations.operation import Context, Operations, Work, agent_socket, names_of, wait_options
+from plait.operations.operation import (
+    Context,
+    Operations,
+    Work,
+    agent_socket,
+    object_option,
+    wait_options,
+)
 from plait.operations.project.counters import counts_text, drops_text, port_counters
 from plait.operations.results import Columns, Details, Result, detailed, named
-from plait.store.api import Reader
 
 NUMBER = "{n}"
 _SHARED_FLAGS = "title multicast port-security enabled parent vlan group address-pair hostname alias"
@@ -131,26 +138,16 @@ def _check_count(spec: PortSpec) -> None:
     "plait port list -q --filter 'name=worker-*'",
     only_reads_store=True,
 )
-@click.option(
-    "--network", metavar="NETWORK", shell_complete=names_of("network"), help="Only ports in this network."
-)
-@click.option("--host", metavar="HOST", shell_complete=names_of("host"), help="Only ports on this host.")
-@click.option(
-    "--group", metavar="GROUP", shell_complete=names_of("group"), help="Only ports in this security group."
-)
+@object_option("--network", help="Only ports in this network.")
+@object_option("--host", help="Only ports on this host.")
+@object_option("--group", help="Only ports in this security group.")
 @list_options(LIST)
 async def list_(
     listed: Listing, network: str | None, host: str | None, group: str | None
 ) -> Result[list[PortRow]]:
     """List ports."""
-
-    async def work(store: Reader, project: str | None) -> list[PortRow]:
-        ports = await listing.ports(store, project, network=network, host=host, group=group)
-        names = {each.id: each.name for each in await listing.networks(store, project)}
-        return await port_rows(store, ports, names)
-
-    listed.pages = Pages(lambda walk: walk.ports(network=network, host=host, group=group), _rows)
-    return await listed.read(work)
+    find = partial(listing.ports, network=network, host=host, group=group)
+    return await listed.read(find, lambda walk: walk.ports(network=network, host=host, group=group), _rows)
 
 
 @port.operation("show", "plait port show web-1")
@@ -242,12 +239,7 @@ address = port.part("address", "Add or remove single addresses of a port.")
 )
 @PORTS.argument
 @click.argument("address", required=False)
-@click.option(
-    "--subnet",
-    metavar="SUBNET",
-    shell_complete=names_of("subnet"),
-    help="Allocate the next free address of this subnet (name, id or prefix).",
-)
+@object_option("--subnet", help="Allocate the next free address of this subnet (name, id or prefix).")
 async def add_address(
     context: Context, port: str, address: str | None, subnet: str | None
 ) -> Result[PortAddresses]:

@@ -1,17 +1,14 @@
 """`plait project`."""
 
 from collections import Counter
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, TypedDict
+from collections.abc import Iterable
+from typing import TypedDict
 
 from plait.intent.lookup import listing
-from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.operation import Operations
 from plait.operations.results import Columns, Result
 from plait.store.api import Reader
-
-if TYPE_CHECKING:
-    from plait.intent import Intent
 
 
 class ProjectRow(TypedDict):
@@ -51,17 +48,14 @@ project = Operations(
 async def list_(listed: Listing) -> Result[list[ProjectRow]]:
     """List all projects, and count their objects."""
 
-    async def work(store: Reader, _: str | None) -> list[ProjectRow]:
-        return [_row(*each) for each in (await listing.projects(store)).items()]
+    async def find(store: Reader, _: str | None) -> Iterable[tuple[str, Counter[str]]]:
+        return (await listing.projects(store)).items()
 
-    async def of_page(_: "Intent", projects: Sequence[tuple[str, Counter[str]]]) -> list[ProjectRow]:
-        return [_row(*each) for each in projects]
-
-    listed.pages = Pages(lambda walk: walk.projects(), of_page)
-    return await listed.read(work)
+    return await listed.read(find, lambda walk: walk.projects(), row_by_row(_row))
 
 
-def _row(name: str, counts: Counter[str]) -> ProjectRow:
+def _row(counted: tuple[str, Counter[str]]) -> ProjectRow:
+    name, counts = counted
     return {
         "name": name,
         "networks": counts["network"],

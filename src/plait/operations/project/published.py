@@ -12,9 +12,9 @@ from plait.intent.lookup.outside import find_host_uplink
 from plait.model.checks import Invalid
 from plait.model.external import Publication
 from plait.model.host_uplink import listen_addresses
-from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection
-from plait.operations.operation import Context, Operations, names_of, operation
+from plait.operations.operation import Context, Operations, names_of, object_option, operation
 from plait.operations.results import Columns, Result, deleted, named, tabulated
 
 LIST = ListOf(
@@ -35,30 +35,14 @@ LIST = ListOf(
     "plait publish --service shop 443 --address 203.0.113.20",
 )
 @click.argument("target", metavar="[PORT] NUMBER[-LAST][:TARGET[-LAST]][/PROTOCOL]", nargs=-1, required=True)
-@click.option(
-    "--service",
-    metavar="SERVICE",
-    shell_complete=names_of("service"),
-    help="Forward to this load-balanced service, instead of a PORT.",
-)
-@click.option(
-    "--network",
-    metavar="NETWORK",
-    shell_complete=names_of("network"),
-    help="The external network: name, PROJECT/NAME or id [default: the host uplink].",
-)
-@click.option(
+@object_option("--service", help="Forward to this load-balanced service, instead of a PORT.")
+@object_option("--network", help="The external network: name, PROJECT/NAME or id [default: the host uplink].")
+@object_option(
     "--address",
-    metavar="FLOATING",
-    shell_complete=names_of("floating"),
+    of="floating",
     help="Publish at this floating IP (address, name or id), instead of the hosts' addresses.",
 )
-@click.option(
-    "--host",
-    metavar="HOST",
-    shell_complete=names_of("host"),
-    help="Publish on this host only [default: on all].",
-)
+@object_option("--host", help="Publish on this host only [default: on all].")
 @click.option(
     "--listen",
     "listens",
@@ -152,26 +136,16 @@ published = Operations(
 
 
 @published.operation("list", "plait published list --host h1")
-@click.option(
-    "--host",
-    metavar="HOST",
-    shell_complete=names_of("host"),
-    help="Only ports that are published on this host.",
-)
+@object_option("--host", help="Only ports that are published on this host.")
 @list_options(LIST)
 async def list_(listed: Listing, host: str | None) -> Result[list[PublishedRow]]:
     """List the project's published ports."""
-
-    def is_shown(publication: Publication) -> bool:
-        return host is None or (publication.floating is None and publication.host in (None, host))
-
-    async def work(intent: Intent) -> list[PublishedRow]:
-        return await published_rows(intent, list(filter(is_shown, await intent.published.list())))
-
     if host is not None:
         await listed.context.intent.hosts.get(host)
-    listed.pages = Pages(lambda walk: walk.by_name(Publication), published_rows, is_shown)
-    return await listed.run(work)
+        listed.keeps = lambda each: each.floating is None and each.host in (None, host)
+    return await listed.run(
+        lambda intent: intent.published.list(), lambda walk: walk.by_name(Publication), published_rows
+    )
 
 
 PUBLISHED = Collection(published, Publication, lambda intent: intent.published, published_rows, PublishedRow)

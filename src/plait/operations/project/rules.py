@@ -12,8 +12,15 @@ from plait.intent.policy.labels import effect_text, labels
 from plait.intent.policy.rules import RuleSettings
 from plait.model import spelling
 from plait.model.policy import Action, Direction, Protocol, Rule
-from plait.operations.lists import Listing, ListOf, Pages, list_options
-from plait.operations.operation import Context, Operations, agent_socket, names_of, wait_options
+from plait.operations.lists import Listing, ListOf, list_options
+from plait.operations.operation import (
+    Context,
+    Operations,
+    agent_socket,
+    names_of,
+    object_option,
+    wait_options,
+)
 from plait.operations.parameters import PORT_LIST, CommaList, OneOf, ProtocolName
 from plait.operations.project.counters import RULE_COLUMNS, counted, counters_option, with_counters
 from plait.operations.results import Remark, Result, deleted
@@ -73,19 +80,8 @@ rule = Operations(
 @click.option(
     "--cidr", metavar="PREFIX", help="The remote prefix: the source of ingress, or the destination of egress."
 )
-@click.option(
-    "--group",
-    "remote",
-    metavar="GROUP",
-    shell_complete=names_of("group"),
-    help="The remote security group.",
-)
-@click.option(
-    "--addresses",
-    metavar="NAME",
-    shell_complete=names_of("address-group"),
-    help="The remote address group.",
-)
+@object_option("--group", "remote", help="The remote security group.")
+@object_option("--addresses", of="address-group", metavar="NAME", help="The remote address group.")
 @click.option("--log", is_flag=True, help="Log the first packets of connections, and all denied packets.")
 @_wait_options
 async def add(
@@ -194,16 +190,16 @@ async def list_(listed: Listing, group: str | None, counters: bool) -> Result[li
         found = await rule_rows(intent, rules)
         return await counted(listed.context, found) if counters else found
 
-    async def work(intent: Intent) -> list[RuleRow]:
+    async def find(intent: Intent) -> list[Rule]:
         groups = [each.id for each in await intent.groups.list()] if group is None else [group]
-        return await rows(intent, [rule for each in groups for rule in await intent.rules.list(each)])
+        return [rule for each in groups for rule in await intent.rules.list(each)]
 
     if group is None:
         listed.columns = listed.columns._replace(always=("group", *listed.columns.always))
     if counters:
         listed.columns, listed.is_polled = with_counters(listed.columns), True
-    listed.pages = Pages(lambda walk: walk.rules(group), rows, order=_order_of_evaluation)
-    return await listed.run(work)
+    listed.order = _order_of_evaluation
+    return await listed.run(find, lambda walk: walk.rules(group), rows)
 
 
 def _order_of_evaluation(row: RuleRow) -> tuple[str, str, int, str, str]:

@@ -1,6 +1,8 @@
-"""`plait service`: load-balanced services. Their backends are in `backends.py`."""
+"""`plait service` and `plait backend`: load-balanced services, and their backends."""
 
 from collections.abc import Sequence
+from functools import partial
+from typing import TypedDict
 
 import click
 from msgspec import UNSET, UnsetType, structs
@@ -17,12 +19,11 @@ from plait.fields.services import (
 from plait.intent import Intent
 from plait.intent.lookup import listing
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health
-from plait.model.services import Service
-from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.model.services import Backend, Service
+from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
-from plait.operations.operation import Context, Operations, names_of
+from plait.operations.operation import Context, Operations, names_of, object_option
 from plait.operations.results import Block, Columns, Details, Result, Table
-from plait.store.api import Reader
 
 LIST = ListOf(
     ServiceRow,
@@ -37,6 +38,11 @@ BACKEND_COLUMNS = Columns(
     ("port", "addresses", "weight", "draining", "health", "said_by", "reason"), spare=("said_by",)
 )
 _OF_CHECK = ("port", "interval_ms", "timeout_ms", "rise", "fall")
+
+port_argument = click.argument("port", shell_complete=names_of("port"))
+ports_argument = click.argument(
+    "ports", metavar="PORT...", nargs=-1, required=True, shell_complete=names_of("port")
+)
 
 
 async def _rows(intent: Intent, services: Sequence[Service]) -> list[ServiceRow]:
@@ -64,20 +70,12 @@ async def create(context: Context, name: str, settings: Settings) -> Result[Serv
 
 
 @service.operation("list", "plait service list --network web", only_reads_store=True)
-@click.option(
-    "--network", metavar="NETWORK", shell_complete=names_of("network"), help="Only services in this network."
-)
+@object_option("--network", help="Only services in this network.")
 @list_options(LIST)
 async def list_(listed: Listing, network: str | None) -> Result[list[ServiceRow]]:
     """List the project's load-balanced services."""
-
-    async def work(store: Reader, project: str | None) -> list[ServiceRow]:
-        networks = {each.id: each.name for each in await listing.networks(store, project)}
-        found = await listing.services(store, project, network=network)
-        return [service_row(each, networks) for each in found]
-
-    listed.pages = Pages(lambda walk: walk.of_network(Service, network), _rows)
-    return await listed.read(work)
+    find = partial(listing.services, network=network)
+    return await listed.read(find, lambda walk: walk.of_network(Service, network), _rows)
 
 
 @service.operation("show", "plait service show shop")
@@ -137,3 +135,113 @@ def _health_text(health: HealthRow | None) -> str | None:
         f"{health['check']}{path} at {health['port']} every {health['interval_s']:g} s, "
         f"timeout {health['timeout_s']:g} s, rise {health['rise']}, fall {health['fall']}"
     )
+
+
+class ChangedBackend(TypedDict):
+    """A backend of a service. `slots` are the hash slots whose new connections it receives."""
+
+    port: str
+    port_id: str
+    service_id: str
+    addresses: list[str]
+    weight: int
+    draining: bool
+    slots: list[int]
+
+
+backend = Operations(
+    "backend",
+    "Manage the backends of a load-balanced service.",
+    "SERVICE and PORT are names or ids. 'plait service show' lists the backends.",
+)
+
+
+@backend.operation("add", "plait backend add shop web-1 web-2")
+@SERVICES.argument
+@ports_argument
+@click.option(
+    "--weight",
+    type=int,
+    default=1,
+    show_default=True,
+    help="The backend's share of new connections, relative to the other backends.",
+)
+async def add(
+    context: Context, service: str, ports: tuple[str, ...], weight: int
+) -> Result[list[ChangedBackend]]:
+    """Add ports to a service as backends, so that they receive new connections."""
+    backends = context.intent.backends
+    rows = [
+        _changed_backend(port, await backends.add(service, port, weight=weight))
+        for port in dict.fromkeys(ports)
+    ]
+    return _result(service, "added", rows)
+
+
+@backend.operation("set", "plait backend set shop web-1 --weight 3")
+@SERVICES.argument
+@port_argument
+@click.option(
+    "--weight",
+    type=int,
+    required=True,
+    help="The backend's share of new connections, relative to the other backends.",
+)
+async def set_backend(context: Context, service: str, port: str, weight: int) -> Result[ChangedBackend]:
+    """Change the weight of a backend. Open connections keep their backends."""
+    row = _changed_backend(port, await context.intent.backends.set(service, port, weight=weight))
+    return Result(row, [f"backend {port} of service {service} changed"], "port")
+
+
+@backend.operation("drain", "plait backend drain shop web-1")
+@SERVICES.argument
+@ports_argument
+async def drain(context: Context, service: str, ports: tuple[str, ...]) -> Result[list[ChangedBackend]]:
+    """Stop sending new connections to backends. Their open connections continue."""
+    return _result(service, "drained", await _drain(context.intent, service, ports, draining=True))
+
+
+@backend.operation("undrain", "plait backend undrain shop web-1")
+@SERVICES.argument
+@ports_argument
+async def undrain(context: Context, service: str, ports: tuple[str, ...]) -> Result[list[ChangedBackend]]:
+    """Send new connections to drained backends again."""
+    return _result(service, "undrained", await _drain(context.intent, service, ports, draining=False))
+
+
+@backend.operation("remove", "plait backend remove shop web-1")
+@SERVICES.argument
+@ports_argument
+async def remove(context: Context, service: str, ports: tuple[str, ...]) -> Result[list[ChangedBackend]]:
+    """Remove backends from a service. To let their open connections finish, drain them first."""
+    rows = [
+        _changed_backend(port, await context.intent.backends.remove(service, port))
+        for port in dict.fromkeys(ports)
+    ]
+    return _result(service, "removed", rows)
+
+
+async def _drain(
+    intent: Intent, service: str, ports: tuple[str, ...], *, draining: bool
+) -> list[ChangedBackend]:
+    wanted = dict.fromkeys(ports)
+    return [
+        _changed_backend(port, await intent.backends.drain(service, port, draining=draining))
+        for port in wanted
+    ]
+
+
+def _changed_backend(port: str, backend: Backend) -> ChangedBackend:
+    return {
+        "port": port,
+        "port_id": backend.port,
+        "service_id": backend.service,
+        "addresses": list(backend.ips),
+        "weight": backend.weight,
+        "draining": backend.is_draining,
+        "slots": list(backend.slots),
+    }
+
+
+def _result(service: str, done: str, rows: list[ChangedBackend]) -> Result[list[ChangedBackend]]:
+    return Result(rows, (f"backend {row['port']} of service {service} {done}" for row in rows), "port")

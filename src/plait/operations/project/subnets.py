@@ -1,6 +1,7 @@
 """`plait subnet`."""
 
 from collections.abc import Sequence
+from functools import partial
 
 import click
 
@@ -9,11 +10,10 @@ from plait.intent import Intent
 from plait.intent.lookup import listing
 from plait.intent.ports.dhcp_options import parse_option
 from plait.model.entities import Subnet
-from plait.operations.lists import Listing, ListOf, Pages, list_options
+from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
-from plait.operations.operation import Context, Operations, names_of
+from plait.operations.operation import Context, Operations, object_option
 from plait.operations.results import Columns, Result
-from plait.store.api import Reader
 
 LIST = ListOf(
     SubnetRow,
@@ -43,13 +43,7 @@ SUBNETS = Collection(subnet, Subnet, lambda intent: intent.subnets, _rows, Subne
     "create", "plait subnet create 10.0.1.0/24 --network web --name front --pool 10.0.1.10-10.0.1.99"
 )
 @click.argument("prefix")
-@click.option(
-    "--network",
-    metavar="NETWORK",
-    required=True,
-    shell_complete=names_of("network"),
-    help="The subnet's network: name or id.",
-)
+@object_option("--network", required=True, help="The subnet's network: name or id.")
 @create_flags(SubnetFields, "name gateway pool physical")
 async def create(context: Context, prefix: str, network: str, settings: Settings) -> Result[SubnetRow]:
     """Create a subnet, such as 10.0.0.0/24 or fd00::/64."""
@@ -58,20 +52,12 @@ async def create(context: Context, prefix: str, network: str, settings: Settings
 
 
 @subnet.operation("list", "plait subnet list --network web --sort prefix", only_reads_store=True)
-@click.option(
-    "--network", metavar="NETWORK", shell_complete=names_of("network"), help="Only subnets of this network."
-)
+@object_option("--network", help="Only subnets of this network.")
 @list_options(LIST)
 async def list_(listed: Listing, network: str | None) -> Result[list[SubnetRow]]:
     """List subnets."""
-
-    async def work(store: Reader, project: str | None) -> list[SubnetRow]:
-        names = {each.id: each.name for each in await listing.networks(store, project)}
-        found = await listing.subnets(store, project, network=network)
-        return [subnet_row(each, names) for each in found]
-
-    listed.pages = Pages(lambda walk: walk.of_network(Subnet, network), _rows)
-    return await listed.read(work)
+    find = partial(listing.subnets, network=network)
+    return await listed.read(find, lambda walk: walk.of_network(Subnet, network), _rows)
 
 
 @replaces_lists(SUBNETS.read)

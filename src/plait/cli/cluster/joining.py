@@ -1,22 +1,31 @@
-"""`plait cluster init` and `join`: how a host becomes a member."""
+"""`plait cluster init`, `join`, `set-address` and `leave`, and the cleanup when the package is removed."""
+
+import os
 
 import click
 
 from plait.cli.cluster import firewall
-from plait.cli.cluster.membership.steps import carry_out, dry_run_option, run, running, say
-from plait.cli.cluster.membership.this_host import (
+from plait.cli.cluster.managers import DURATIONS, invite
+from plait.cli.cluster.steps import (
     address_option,
+    carry_out,
     check_machine,
+    dry_run_option,
     hostname,
     manager_address,
     member_name,
     name_option,
+    options_with,
+    own_address,
+    refusals,
+    run,
+    running,
+    say,
 )
-from plait.cli.cluster.membership.tokens import DURATIONS, invite
-from plait.cli.session import Session, shared_options
+from plait.cli.commands import local_command
+from plait.cli.session import Session
 from plait.model import checks
 from plait.model.mesh import NEW_NETWORK
-from plait.operations.operation import examples
 from plait.operations.results import named
 
 _no_docker = click.option(
@@ -27,8 +36,7 @@ _no_docker = click.option(
 )
 
 
-@click.command(epilog=examples("plait cluster init --address 192.0.2.1"))
-@shared_options
+@local_command("plait cluster init --address 192.0.2.1")
 @name_option
 @address_option
 @click.option(
@@ -46,7 +54,6 @@ _no_docker = click.option(
 @_no_docker
 @firewall.no_firewall
 @dry_run_option
-@click.pass_obj
 def init(
     session: Session,
     name: str | None,
@@ -102,15 +109,13 @@ def init(
         invite(session, own, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
 
 
-@click.command(epilog=examples('plait cluster join "$TOKEN"'))
-@shared_options
+@local_command('plait cluster join "$TOKEN"')
 @click.argument("token")
 @name_option
 @address_option
 @_no_docker
 @firewall.no_firewall
 @dry_run_option
-@click.pass_obj
 def join(
     session: Session,
     token: str,
@@ -170,3 +175,82 @@ def join(
             own = manager_address(files, address, options.read(files)["store"])
             carry_out(NewManager(files, host, own, read.secret).steps(), is_dry=is_dry)
     session.send(named({"name": host}))
+
+
+@local_command("plait cluster set-address 192.0.2.7", name="set-address")
+@click.argument("address", required=False)
+@dry_run_option
+def set_address(session: Session, address: str | None, is_dry: bool) -> None:
+    """Move this member to another ADDRESS of its host [default: the one that it has now].
+
+    Run this after the address has changed on a manager, or on a host that joined with --address.
+    """
+    from plait.cluster import local_faults, options
+    from plait.cluster.address_change import NewAddress
+    from plait.cluster.files import Files
+    from plait.net.netlink import device_with_address
+
+    files = Files()
+    if not files.is_member:
+        raise click.ClickException("this host is not a member of a cluster: run 'plait cluster join TOKEN'")
+    check_machine()
+    former = local_faults.etcd_address(files.folder)
+    kept = former if former and device_with_address(former) else None
+    own, name = own_address(address or kept, session.store_url), member_name(files)
+    with running(files, "set-address", is_dry=is_dry):
+        carry_out(NewAddress(files, name, own, is_named=address is not None).steps(), is_dry=is_dry)
+    if former is None or is_dry or len(options.managers(files)) > 1:
+        session.send(named({"name": name}))
+    else:
+        # The other hosts know no manager that could give them the new address.
+        invite(session, own, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
+
+
+@local_command("plait cluster leave")
+@click.option(
+    "--force", is_flag=True, help="Leave even if this host has endpoints or the only copy of the store."
+)
+@dry_run_option
+def leave(session: Session, force: bool, is_dry: bool) -> None:
+    """Remove this host from the cluster, and revoke its certificate."""
+    from plait.cli.cluster.removal import leave_mesh
+    from plait.cluster import docker, etcd, local_faults
+    from plait.cluster.files import Files
+    from plait.cluster.leaving import Leaver, undo_steps
+
+    files = Files()
+    with refusals():
+        unfinished = local_faults.unfinished(files.folder)
+    stays = "the data of the etcd that 'plait cluster init' took over" if etcd.has_earlier_data(files) else ""
+    if files.is_member:
+        name, options = member_name(files), options_with({})
+        steps = Leaver(files, name, is_forced=force, leave_mesh=lambda: leave_mesh(options)).steps()
+    elif unfinished:
+        name, steps = hostname(), undo_steps(files, is_forced=force)
+        if unfinished == "join":
+            stays = (
+                "this host's name, if 'plait cluster status' on a manager lists it: 'plait host delete' it"
+            )
+    else:
+        raise click.ClickException("this host is not a member of a cluster")
+    with running(files, "leave", is_dry=is_dry):
+        carry_out([*steps, *docker.undo_steps(say)], is_dry=is_dry)
+    if not stays and not is_dry and os.path.exists(etcd.DATA):
+        stays = f"etcd's data, which the next 'plait cluster init' would use: 'rm -r {etcd.DATA}' removes it"
+    if stays:
+        say(f"stays: {stays}")
+    session.send(named({"name": name}))
+
+
+@click.command(hidden=True)
+def uninstall() -> None:
+    """Undo Plait's changes to this host. Removing the package runs this, after it has stopped the agent."""
+    from plait.cli.cluster.removal import clear_switch, leave_mesh
+    from plait.cluster import docker
+
+    if networks := docker.own_networks():
+        say(f"stays: Docker's networks with the driver 'plait': 'docker network rm {' '.join(networks)}'")
+    carry_out(docker.undo_steps(say))
+    options = options_with({})
+    leave_mesh(options)
+    clear_switch(options)

@@ -2,15 +2,14 @@
 
 import click
 
-from plait.cli.cluster import firewall
-from plait.cli.cluster.membership import joining, leaving, managers, readdressing, tokens, units
+from plait.cli.cluster import firewall, joining, managers
 from plait.operations.cluster.membership import encrypt, members
 
 _COMMANDS = (
-    *(joining.init, joining.join, tokens.token, members, readdressing.set_address),
+    *(joining.init, joining.join, managers.token, members, joining.set_address),
     *(managers.promote, managers.demote, managers.etcdctl, managers.replace_authority),
-    *(encrypt, firewall.firewall, leaving.leave, leaving.uninstall),
-    *(units.renew, units.serve, units.update_units),
+    *(encrypt, firewall.firewall, joining.leave, joining.uninstall),
+    *(managers.renew, managers.serve, managers.update_units),
 )
 
 

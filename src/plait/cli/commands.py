@@ -1,9 +1,9 @@
-"""Groups of commands, with aliases, suggestions after a typo, and imports only on use."""
+"""Commands and their groups: aliases, suggestions after a typo, imports on use, and checks of options."""
 
 import importlib
-from collections.abc import Callable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache
-from importlib.util import find_spec
 from typing import Any
 
 import click
@@ -108,10 +108,7 @@ class LazyGroup(Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self.lazy:
             return super().get_command(ctx, cmd_name)
-        command = load(self.lazy[cmd_name][0])
-        if command is None:
-            raise click.UsageError(f"{cmd_name!r} is not part of this installation", ctx)
-        return command
+        return load(self.lazy[cmd_name][0])
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         helps = {name: help for name, (_, help) in self.lazy.items() if help}
@@ -122,6 +119,17 @@ class LazyGroup(Group):
             if names:
                 with formatter.section(heading):
                     formatter.write_dl([(name.ljust(width), helps[name]) for name in names])
+
+
+def local_command(
+    *lines: str,
+    name: str | None = None,
+    group: click.Group | None = None,
+    options: Callable[[Any], Any] = shared_options,
+) -> Callable[[Callable[..., Any]], click.Command]:
+    """Declare a command that works with this machine, and takes the `Session`. `lines` are its examples."""
+    declare = (click.command if group is None else group.command)(name, epilog=examples(*lines))
+    return lambda work: declare(options(click.pass_obj(work)))
 
 
 def given(ctx: click.Context, *names: str) -> list[str]:
@@ -142,20 +150,13 @@ def check_options(command: click.Command, words: Sequence[str], parent: click.Co
     """Raise UsageError if one option in `words` would overwrite another. Most lines need no second parse."""
     options = sum(word.startswith("-") for word in words)
     if options > 1 and (words[0].startswith("-") or not isinstance(command, click.Group)):
-        from plait.cli.repeated import refuse_repeated
-
         refuse_repeated(command, words, parent)
 
 
 @cache
-def load(target: str) -> click.Command | None:
-    """Return the command at "module:attribute"; None if there is no such module."""
+def load(target: str) -> click.Command:
+    """Return the command at "module:attribute"."""
     module, _, attribute = target.partition(":")
-    try:
-        if find_spec(module) is None:
-            return None
-    except ModuleNotFoundError:
-        return None
     command = getattr(importlib.import_module(module), attribute)
     assert isinstance(command, click.Command)
     return _adopted(command)
@@ -179,3 +180,62 @@ def _adopted(command: click.Command) -> click.Command:
         epilog=command.epilog or examples(*firsts),
         hidden=command.hidden,
     )
+
+
+def refuse_given(*names: str, beside: str) -> None:
+    """Raise UsageError if the running command has one of the named options, which `beside` would ignore."""
+    for option in given(click.get_current_context(), *names):
+        raise click.UsageError(f"{option} and {beside} exclude each other: give only one")
+
+
+def refuse_repeated(command: click.Command, words: Sequence[str], parent: click.Context | None) -> None:
+    """Raise UsageError if `words` give two different values to one setting of `command`.
+
+    click would keep only the last value of an option, and the last one of flags that contradict each other.
+    """
+    settings = defaultdict[str | None, dict[object, str]](dict)
+    for option, spelling, value in _occurrences(command, words):
+        if is_repeatable(option):
+            continue
+        if option.name == "quiet":
+            settings["output_option"]["name"] = spelling
+        elif option.is_flag:
+            settings[option.name][option, spelling in option.opts] = spelling
+        else:
+            settings[option.name][value] = f"{spelling} {value[:60]!r}"
+    for first, second, *_ in (each.values() for each in settings.values() if len(each) > 1):
+        ctx = click.Context(command, parent, command.name if parent else "plait")
+        raise click.UsageError(f"{first} and {second} exclude each other: give only one", ctx)
+
+
+def is_repeatable(option: click.Option) -> bool:
+    """Whether every value of the option counts."""
+    return option.multiple or getattr(option, "collects_values", False)
+
+
+def _occurrences(command: click.Command, words: Sequence[str]) -> Iterator[tuple[click.Option, str, str]]:
+    """Yield the option, its spelling and its value (empty for a flag) for each option in `words`."""
+    options = {
+        spelling: each
+        for each in command.params
+        if isinstance(each, click.Option)
+        for spelling in (*each.opts, *each.secondary_opts)
+    }
+    # click's own parser reads the words, for a command that keeps every value of every spelling.
+    recorders: list[click.Parameter] = [
+        click.Option([spelling, f"option{number}"], count=option.is_flag, multiple=not option.is_flag)
+        for number, (spelling, option) in enumerate(options.items())
+    ]
+    recorded = click.Command(None, params=recorders, add_help_option=False).make_context(
+        None,
+        list(words),
+        resilient_parsing=True,
+        ignore_unknown_options=True,
+        allow_interspersed_args=command.context_settings.get(
+            "allow_interspersed_args", command.allow_interspersed_args
+        ),
+    )
+    for number, (spelling, option) in enumerate(options.items()):
+        values = recorded.params[f"option{number}"]
+        for value in ([""] if values else []) if option.is_flag else values or ():
+            yield option, spelling, value

@@ -1,4 +1,4 @@
-"""The watch of the store, and the resources `topology`, `events` and `problems` that follow it.
+"""The resources `topology`, `events` and `problems` for any number of clients, from one watch of the store.
 
 A client reads the topology and follows the events after its revision. Neither request reaches the store.
 The watch begins with the first client and ends some time after the last, so other requests don't pay for it.
@@ -6,23 +6,29 @@ The watch begins with the first client and ends some time after the last, so oth
 
 import asyncio
 import re
-from collections.abc import AsyncIterator
+from collections import deque
+from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, suppress
-from time import monotonic
+from time import monotonic, process_time
 
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from plait.api.live.history import History
-from plait.api.live.messages import Reset, StoreState, Topology, frame
-from plait.api.live.verdict import SharedVerdict
-from plait.diagnose.live.model import Model
+from plait.diagnose.live.model import AnySummary, Event, Model, visible_events
 from plait.diagnose.live.summaries import visible
+from plait.diagnose.problems import ProblemRow, row_of
+from plait.diagnose.status import Overview, settled_overview
 from plait.model.checks import Invalid
+from plait.model.entities import Problem
 from plait.store import keys
 from plait.store.api import Store, StoreError, StoreUnavailable
 from plait.store.follow import Available, Changes, Followed, Full, Unavailable, follow
+
+MAX_AGE_S = 5.0
+"""The store's own problems change no revision."""
+REST_PER_CPU_S = 4
+"""A large store that changes all the time is not read all the time."""
 
 MAX_EVENTS = 10_000
 HEARTBEAT_S = 15.0
@@ -33,7 +39,158 @@ IDLE_S = 600.0
 _HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 
 
-class Live:
+class StoreState(msgspec.Struct, frozen=True):
+    """Event `store`: whether the server reaches the store. It is repeated as a sign of life."""
+
+    available: bool
+    reason: str | None
+
+
+class Topology(msgspec.Struct, frozen=True):
+    """All objects at one revision; while the store is unavailable, at the last one that the server saw."""
+
+    revision: int
+    store: StoreState
+    rows: list[AnySummary]
+
+
+class Events(msgspec.Struct, frozen=True):
+    """Event `changes`: the events of one or more whole commits."""
+
+    revision: int
+    events: list[Event]
+
+
+class Reset(msgspec.Struct, frozen=True):
+    """Event `reset`: events up to `revision` are lost. Read the topology again; the stream goes on."""
+
+    revision: int
+
+
+_NAMES = {StoreState: b"store", Events: b"changes", Reset: b"reset"}
+
+
+def frame(message: StoreState | Events | Reset, revision: int) -> bytes:
+    """Return a server-sent event (HTML standard, 9.2.5). JSON escapes line breaks, so data is one line."""
+    return b"event: %s\nid: %d\ndata: %s\n\n" % (
+        _NAMES[type(message)],
+        revision,
+        msgspec.json.encode(message),
+    )
+
+
+class EventBatch:
+    """The events between the revisions `before` and `revision`."""
+
+    def __init__(self, before: int, revision: int, events: Sequence[Event]) -> None:
+        self.before = before
+        self.revision = revision
+        self.events = events
+        self._frames: dict[str | None, bytes] = {}
+
+    def frame(self, project: str | None) -> bytes:
+        """Return the part that a project may see, encoded once for all its clients; b"" if it is empty."""
+        if project not in self._frames:
+            seen = visible_events(self.events, project)
+            if not seen:
+                return b""
+            self._frames[project] = frame(Events(self.revision, seen), self.revision)
+        return self._frames[project]
+
+
+class EventHistory:
+    """At most `max_events` events up to `revision`, kept once for all clients.
+
+    Batches have consecutive positions; the next gets `end`. A client has only a position, so a slow one costs
+    nothing.
+    """
+
+    def __init__(self, revision: int, max_events: int) -> None:
+        self.revision = revision
+        self.end = 0
+        self._max_events = max_events
+        self._batches: deque[EventBatch] = deque()
+        self._events = 0
+        self._oldest_revision = revision
+
+    def append(self, revision: int, events: Sequence[Event]) -> None:
+        """Go on to a revision. One that is not later comes from a restored store, and voids all positions."""
+        before, self.revision = self.revision, revision
+        if revision <= before:
+            # The store will use the revisions up to `before` again, for other commits.
+            self._oldest_revision = max(self._oldest_revision, before + 1)
+            self._batches.clear()
+            self._events = 0
+            self.end += 1
+        elif events:
+            self._batches.append(EventBatch(before, revision, events))
+            self._events += len(events)
+            self.end += 1
+        while self._events > self._max_events:
+            dropped = self._batches.popleft()
+            self._events -= len(dropped.events)
+            self._oldest_revision = max(self._oldest_revision, dropped.revision)
+
+    def position_after(self, revision: int) -> int | None:
+        """Return the position at which a client that knows a revision goes on; None if it can't."""
+        if not self._oldest_revision <= revision <= self.revision:
+            return None
+        missed = [batch for batch in self._batches if batch.revision > revision]
+        # A revision inside a batch comes from another server, which received the commits in other portions.
+        return None if missed and missed[0].before < revision else self.end - len(missed)
+
+    def at(self, position: int) -> EventBatch | None:
+        """Return the batch at a position before `end`; None if it was dropped."""
+        behind = self.end - position
+        return self._batches[-behind] if behind <= len(self._batches) else None
+
+
+class Verdict(msgspec.Struct, frozen=True):
+    """The problems of `plait status`. A project sees its own, and that a host is not well."""
+
+    well: bool
+    problems: list[ProblemRow]
+
+
+class SharedVerdict:
+    """One verdict for all clients, which ask after every change. It is read again if it may have changed."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._alone = asyncio.Lock()
+        self._last: Overview | None = None
+        self._revision = 0
+        self._read_at = self._rest_s = 0.0
+
+    async def at(self, revision: int, project: str | None) -> Verdict:
+        """Return the verdict as a project may see it; None sees everything. Raises Invalid, StoreError."""
+        async with self._alone:
+            lasts_s = max(self._rest_s, MAX_AGE_S if revision <= self._revision else 0)
+            if self._last is None or monotonic() - self._read_at >= lasts_s:
+                began_s = process_time()
+                self._last, self._revision = await settled_overview(self._store), revision
+                took_s = process_time() - began_s
+                self._read_at, self._rest_s = monotonic(), REST_PER_CPU_S * took_s if took_s > 0.2 else 0
+            problems = self._last.verdict
+        seen = (
+            problems
+            if project is None
+            else dict.fromkeys(filter(None, (_visible(each, project) for each in problems)))
+        )
+        return Verdict(not seen, [row_of(each) for each in seen])
+
+
+def _visible(problem: Problem, project: str) -> Problem | None:
+    """The texts of the cluster's problems have addresses and paths, which a project may not see."""
+    if problem.project is not None:
+        return problem if problem.project == project else None
+    if problem.kind not in ("host", "path"):
+        return None
+    text = "it is unhealthy: contact the cluster's operator"
+    return Problem(kind=problem.kind, name=problem.name, peer=problem.peer, text=text)
+
+
+class LiveTopology:
     """The cluster in memory. Handlers answer while `run` runs; their `project` None means all projects."""
 
     def __init__(self, store: Store, *, max_events: int = MAX_EVENTS) -> None:
@@ -112,7 +269,7 @@ class Live:
 
     def _unload(self) -> None:
         self._model = Model(0, {})
-        self._history = History(0, self._max_events)
+        self._history = EventHistory(0, self._max_events)
         self._is_loaded = False
         self._outage = None
 
@@ -120,7 +277,7 @@ class Live:
         match update:
             case Full(revision, items):
                 self._model = Model(revision, items)
-                self._history = History(revision, self._max_events)
+                self._history = EventHistory(revision, self._max_events)
                 self._is_loaded = True
             case Changes(revision, changes):
                 self._history.append(revision, self._model.apply(revision, changes))
@@ -149,7 +306,7 @@ class Live:
         return StoreState(False, self._outage if project is None else plain)
 
     async def _stream(
-        self, history: History, position: int | None, project: str | None
+        self, history: EventHistory, position: int | None, project: str | None
     ) -> AsyncIterator[bytes]:
         clock = asyncio.get_running_loop().time
         reported, heartbeat_at = None, 0.0
@@ -157,12 +314,12 @@ class Live:
         while history is self._history and not self._has_ended:
             self._want()
             if position != history.end:
-                if position is None or (step := history.at(position)) is None:
+                if position is None or (batch := history.at(position)) is None:
                     position = history.end
                     yield frame(Reset(history.revision), history.revision)
                 else:
                     position += 1
-                    if encoded := step.frame(project):
+                    if encoded := batch.frame(project):
                         yield encoded
             elif reported != self._store_state(project) or clock() >= heartbeat_at:
                 reported, heartbeat_at = self._store_state(project), clock() + HEARTBEAT_S

@@ -1,0 +1,241 @@
+"""The commands of managers: join tokens, promotion, etcd and the CA; and those that systemd's units run."""
+
+import os
+import time
+from typing import Any
+
+import click
+
+from plait.cli import interrupts
+from plait.cli.cluster import firewall
+from plait.cli.cluster.steps import (
+    address_option,
+    carry_out,
+    dry_run_option,
+    manager_address,
+    manager_files,
+    member_name,
+    own_address,
+    refusals,
+    run,
+    running,
+    say,
+)
+from plait.cli.commands import local_command, refuse_given
+from plait.cli.session import Session
+from plait.operations.operation import examples
+from plait.operations.results import named
+
+DURATIONS = {"m": 60.0, "h": 3600.0, "d": 86400.0}
+
+
+class Duration(click.ParamType[float]):
+    """A number with its unit: 30m, 12h, 7d. The value is in seconds."""
+
+    name = "DURATION"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        if isinstance(value, float):
+            return value
+        text = str(value).strip().lower()
+        if not text[:-1].isdecimal() or text[-1:] not in DURATIONS or int(text[:-1]) == 0:
+            self.fail(f"{value!r} is not a duration: write it like 30m, 12h or 7d", param, ctx)
+        return int(text[:-1]) * DURATIONS[text[-1]]
+
+
+@local_command("plait cluster token --lasts 1h --uses 3")
+@click.option(
+    "--manager",
+    "for_managers",
+    is_flag=True,
+    help="Let the token also admit managers. Keep it secret, like a password.",
+)
+@click.option(
+    "--lasts",
+    "lasts_s",
+    type=Duration(),
+    default="1d",
+    show_default=True,
+    help="How long the token is valid.",
+)
+@click.option(
+    "--uses",
+    type=click.IntRange(1),
+    metavar="N",
+    help="How many hosts the token admits [default: any number].",
+)
+@click.option("--withdraw", is_flag=True, help="Revoke all existing join tokens instead.")
+@address_option
+def token(
+    session: Session,
+    for_managers: bool,
+    lasts_s: float,
+    uses: int | None,
+    withdraw: bool,
+    address: str | None,
+) -> None:
+    """Create a join token, and print the command that joins other hosts. Run this on a manager."""
+    from plait.cluster import admission, etcd, local_faults
+
+    if withdraw:
+        refuse_given("for_managers", "lasts_s", "uses", "address", beside="--withdraw")
+    files = manager_files()
+    if withdraw:
+
+        async def work() -> int:
+            async with etcd.store(files) as store:
+                return await admission.withdraw(store)
+
+        count = run(work())
+        session.printer.answer({"withdrawn": count}, [f"{count} tokens withdrawn"])
+        return
+    own = own_address(address or local_faults.etcd_address(files.folder), session.store_url)
+    invite(session, own, lasts_s=lasts_s, uses=uses, for_managers=for_managers)
+
+
+def invite(session: Session, address: str, *, lasts_s: float, uses: int | None, for_managers: bool) -> None:
+    """Print the command that joins other hosts, and the ports that firewalls must allow."""
+    from plait.cluster import admission, certificates, etcd
+    from plait.cluster.files import Files
+    from plait.cluster.join_protocol import JOIN_PORT
+    from plait.cluster.tokens import Token
+
+    files = Files()
+
+    async def work() -> str:
+        async with etcd.store(files) as store:
+            return await admission.permit(
+                store, expires_at=time.time() + lasts_s, uses=uses, for_managers=for_managers
+            )
+
+    authority = certificates.fingerprint(files.authorities.read_bytes())
+    token = str(Token(authority, run(work()), address, JOIN_PORT))
+    invitation = {"token": token, "address": address, "port": JOIN_PORT}
+    session.printer.answer(invitation, [f"plait cluster join {token}"], of="token")
+    if session.is_for_people:
+        say("\nRun this on each other host.")
+        firewall.say_ports({})
+
+
+@local_command('plait cluster promote "$TOKEN"')
+@click.argument("token")
+@address_option
+@firewall.no_firewall
+@dry_run_option
+def promote(session: Session, token: str, address: str | None, leaves_firewall: bool, is_dry: bool) -> None:
+    """Promote this member to a manager, with a TOKEN from 'plait cluster token --manager'.
+
+    Run one, three or five managers. With two, the failure of either one stops all changes.
+    """
+    from plait.cluster import options, tokens
+    from plait.cluster.files import Files
+    from plait.cluster.managing import NewManager
+
+    files, secret = Files(), tokens.parse(token).secret
+    if not files.is_member:
+        raise click.ClickException("this host is not a member of a cluster: run 'plait cluster join TOKEN'")
+    own = manager_address(files, address, session.store_url)
+    firewall.open_for({}, is_manager=True, is_dry=is_dry, is_left=leaves_firewall)
+    firewall.say_ports({})
+    with running(files, "promote", is_dry=is_dry):
+        carry_out(NewManager(files, member_name(files), own, secret).steps(), is_dry=is_dry)
+    if not is_dry and len(options.managers(files)) % 2 == 0:
+        say(
+            "promote one more host: an even number of managers survives no more failures than one "
+            "manager fewer"
+        )
+
+
+@local_command("plait cluster demote h3")
+@click.argument("host", required=False)
+@dry_run_option
+def demote(session: Session, host: str | None, is_dry: bool) -> None:
+    """Demote a manager to an ordinary member, even if it is permanently down [default: this host].
+
+    This also undoes a promotion that has not finished. HOST may be the address of its etcd.
+    """
+    from plait.cluster import local_faults, managing
+    from plait.cluster.files import Files
+
+    files = Files()
+    with refusals():
+        if not (host or files.is_manager) and local_faults.unfinished(files.folder) in ("promote", "demote"):
+            with running(files, "demote", is_dry=is_dry):
+                session.send(named({"name": member_name(files)}))  # It has no manager's keys to remove.
+            return
+    files = manager_files()
+    if not files.is_member:
+        raise click.ClickException("'plait cluster init' has not finished: 'plait cluster leave' undoes it")
+    name = host or member_name(files)
+    # The demotion of another host leaves this one's record of unfinished commands alone.
+    with running(files, "demote", is_dry=is_dry or name != member_name(files)):
+        carry_out(managing.demotion(files, name), is_dry=is_dry)
+    if name == member_name(files):
+        firewall.close_for_managers(is_dry=is_dry)
+    session.send(named({"name": name}))
+
+
+@click.command(
+    context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
+    epilog=examples("plait cluster etcdctl alarm disarm", "plait cluster etcdctl snapshot save plait.db"),
+)
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def etcdctl(arguments: tuple[str, ...]) -> None:
+    """Run etcdctl with ARGUMENTS as the administrator of this manager's etcd."""
+    from plait.cluster import etcd
+
+    command = [*etcd.etcdctl(manager_files()), *arguments]
+    try:
+        os.execvp(command[0], command)
+    except FileNotFoundError:
+        raise click.ClickException("etcdctl is missing: run 'apt-get install etcd-client'") from None
+
+
+@local_command("plait cluster replace-authority", name="replace-authority")
+def replace_authority(session: Session) -> None:
+    """Replace the cluster's certificate authority (CA) and all certificates, without packet loss.
+
+    Afterwards the old CA is no longer trusted. This takes half an hour, because members poll a manager every
+    ten minutes. If it is interrupted, run it again on the same host.
+    """
+    from plait.cluster.ca_rotation import replace
+
+    run(replace(manager_files(), say))
+
+
+@click.command(hidden=True)
+@click.pass_obj
+def renew(session: Session) -> None:
+    """Renew this host's certificate if that is due, and update the managers' addresses. A timer runs this."""
+    from plait.cluster.files import Files
+    from plait.cluster.renewal import renew as renew_files
+
+    run(renew_files(Files(), time.time()))
+
+
+@click.command(hidden=True)
+def serve() -> None:
+    """Serve the requests of joining hosts. A systemd service runs this on each manager."""
+    from plait.agent import log
+    from plait.cluster import etcd
+    from plait.cluster.admission_service import Manager
+
+    interrupts.leave()
+    log.configure()
+    files = manager_files()
+
+    async def work() -> None:
+        async with etcd.store(files) as store, etcd.administration(files) as admin:
+            await Manager(files, store, admin).run()
+
+    run(work())
+
+
+@click.command(name="update-units", hidden=True)
+def update_units() -> None:
+    """Replace the drop-in that an earlier version wrote for etcd's unit. The package's upgrade runs this."""
+    from plait.cluster import etcd
+    from plait.cluster.files import Files
+
+    with refusals():
+        etcd.update_unit(Files())
