@@ -7,7 +7,6 @@ from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.errors import IntentError, NotFound
 from plait.intent.lookup import names
 from plait.intent.lookup.outside import find_host_uplink
-from plait.intent.lookup.reading import decoded
 from plait.model.entities import Port
 from plait.model.external import FloatingAddress, Publication
 from plait.model.host_uplink import version_of
@@ -15,6 +14,7 @@ from plait.model.policy import Protocol
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.reads import readable
 
 
 class Entrance(NamedTuple):
@@ -32,9 +32,9 @@ async def entrance_of(store: Store, project: str, name: str, *, version: int, as
     """
     target = await _target(store, project, name)
     of_floating, of_published = await store.snapshots([keys.FLOATING, keys.PUBLICATIONS])
-    floating = {each.id: each for each in decoded(FloatingAddress, of_floating.items)}
+    floating = {each.id: each for each in readable(FloatingAddress, of_floating.items)}
     published = [
-        each for each in decoded(Publication, of_published.items) if target.id in (each.port, each.service)
+        each for each in readable(Publication, of_published.items) if target.id in (each.port, each.service)
     ]
     own = [each.address for each in floating.values() if each.port == target.id]
     own = [each for each in own if version_of(each) == version]

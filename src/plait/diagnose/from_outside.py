@@ -21,7 +21,6 @@ from plait.diagnose.service import Served, ServiceCheck
 from plait.diagnose.to_outside import external_subnet, no_uplink, no_way_back, not_on_wire, route_back
 from plait.intent.lookup import names
 from plait.intent.lookup.outside import external_networks
-from plait.intent.lookup.reading import decoded
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.external import AT_FLOATING, FloatingAddress, Publication, V6Way
@@ -32,6 +31,7 @@ from plait.model.topology import span
 from plait.model.verdict import ECHO_REQUEST, Attempt
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.reads import read_all, readable
 from plait.store.view_loader import ExitsSource, NetworkSource, RouterSource
 
 
@@ -87,17 +87,17 @@ async def enter(store: Store, records: QuestionRecords, asked: Asked) -> Enterin
             continue
         last_hop = None if external_subnet(stored, id, asked.client) else subnet.gateway
         entering = msgspec.structs.replace(entering, network=network.name, last_hop=last_hop or "")
-        claims = await records.read([keys.address(subnet.id, asked.address)])
+        claims = await read_all(records.store, [keys.address(subnet.id, asked.address)])
         owner = next((item.value.decode() for item in claims.values()), "")
         if "/" in owner:
             return await _published(records, entering, network, owner.partition("/")[2])
-        floats = await records.read([keys.floating(owner)]) if owner else {}
-        for floating in decoded(FloatingAddress, floats):
+        floats = await read_all(records.store, [keys.floating(owner)]) if owner else {}
+        for floating in readable(FloatingAddress, floats):
             return await _floating(records, entering, network, floating)
         for port in await records.holders(id, asked.address):
             entering = msgspec.structs.replace(entering, leads_to="an endpoint's own address")
             return await _to_port(records, entering, network, port, asked.address, asked.number)
-        for router in decoded(Router, await records.read([keys.router(owner)]) if owner else {}):
+        for router in readable(Router, await read_all(records.store, [keys.router(owner)]) if owner else {}):
             if asked.protocol is Protocol.ICMP and _has_outside(router, network, asked.address):
                 entering = msgspec.structs.replace(
                     entering, leads_to=f"the address of router {router.name!r}"
@@ -154,7 +154,9 @@ async def _floating(
     if floating.port is None or floating.inside is None or floating.port_network is None:
         way_out = f"'plait floating assign {floating.name} PORT' assigns it"
         return msgspec.structs.replace(entering, reason=f"{called} is not assigned to a port: {way_out}")
-    ports = list(decoded(Port, await records.read([keys.port(floating.port_network, floating.port)])))
+    ports = list(
+        readable(Port, await read_all(records.store, [keys.port(floating.port_network, floating.port)]))
+    )
     if not ports:
         return msgspec.structs.replace(entering, reason=f"{called} is assigned to a port that is deleted")
     if floating.inside in ports[0].shared_ips:
@@ -295,7 +297,7 @@ async def _to_published_port(
     records: QuestionRecords, entering: Entering, network: Network, publication: Publication
 ) -> Entering:
     key = keys.port(publication.port_network or "", publication.port or "")
-    ports = list(decoded(Port, await records.read([key])))
+    ports = list(readable(Port, await read_all(records.store, [key])))
     inside = next((each for each in publication.inside if (":" in each) == (":" in entering.client)), None)
     if not ports or inside is None:
         reason = "its port has no address of that IP version" if ports else "its port is deleted"
@@ -325,9 +327,11 @@ async def _routed(
         is_routed = gateway.v6_way(interface.prefix) is V6Way.ROUTED
         if not is_routed or not span(interface.prefix).covers(span(entering.address)):
             continue
-        claims = await records.read([keys.address(interface.subnet, entering.address)])
+        claims = await read_all(records.store, [keys.address(interface.subnet, entering.address)])
         owners = [item.value.decode() for item in claims.values()]
-        ports = list(decoded(Port, await records.read([keys.port(interface.network, id) for id in owners])))
+        ports = list(
+            readable(Port, await read_all(records.store, [keys.port(interface.network, id) for id in owners]))
+        )
         external = stored.networks[network]
         entering = msgspec.structs.replace(
             entering, network=external.name, leads_to="an endpoint's own address, which is routed outside"

@@ -4,29 +4,26 @@
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple, TypedDict, TypeVar
+from typing import Literal, NamedTuple, TypedDict
 
 import msgspec
 
 from plait.intent.cluster.host_states import HostState
 from plait.intent.errors import counted
-from plait.intent.lookup import names
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.intent.services.service_state import ServiceState, state_of
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.entities import DEFAULT_PROJECT, Entity, Network, Port, PortState, PortStatus, Problem
+from plait.model.entities import DEFAULT_PROJECT, Network, Port, PortState, PortStatus, Problem
 from plait.model.external import Publication
 from plait.model.membership import Admission
 from plait.model.problems import ProblemReport
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.api import Item, Store
-
-E = TypeVar("E", bound=Entity)
+from plait.store.reads import read_all, readable
 
 PUBLISHED = "published"
 """The kind of the problems of published ports."""
@@ -100,8 +97,8 @@ async def bound_ports(store: Store) -> BoundPorts:
             found.up.add(id)
         else:
             not_up.append((host, decode(Port, item.value), status))
-    networks = await names.read_all(store, list({keys.network(port.network) for _, port, _ in not_up}))
-    disabled = {each.id for each in _readable(Network, networks) if not each.enabled}
+    networks = await read_all(store, list({keys.network(port.network) for _, port, _ in not_up}))
+    disabled = {each.id for each in readable(Network, networks) if not each.enabled}
     for host, port, status in not_up:
         is_disabled = not port.enabled or port.network in disabled
         if not (is_disabled and status is not None and status.state is PortState.DOWN):
@@ -150,10 +147,10 @@ async def service_problems(store: Store, hosts: Sequence[HostState], ports: Boun
     for key, item in records.items():
         by_part.get(key.removeprefix(keys.SERVICES).partition("/")[2].partition("/")[0], {})[key] = item
     backends: dict[str, list[Backend]] = {}
-    for backend in _readable(Backend, by_part["backend"]):
+    for backend in readable(Backend, by_part["backend"]):
         backends.setdefault(backend.service, []).append(backend)
     failing: dict[str, dict[str, BackendHealth]] = {}
-    for health in (each for each in _readable(BackendHealth, by_part["health"]) if not each.is_alive):
+    for health in (each for each in readable(BackendHealth, by_part["health"]) if not each.is_alive):
         failing.setdefault(health.service, {})[health.port] = health
     living = {each.host.name: each.live for each in hosts if each.live is not None and each.alive}
     # Only the ports of dead backends are read: their names and reasons are shown.
@@ -165,12 +162,12 @@ async def service_problems(store: Store, hosts: Sequence[HostState], ports: Boun
         or ports.hosts[each.port] not in living
         or each.port in failing.get(service, ())
     }
-    dead = {port.id: port for port in _readable(Port, await names.read_all(store, list(wanted)))}
+    dead = {port.id: port for port in readable(Port, await read_all(store, list(wanted)))}
     statuses = await read_statuses(store, dead.values())
     unready = {id: not_ready(port, living, statuses.get(id)) for id, port in dead.items()}
     states = (
         state_of(service, backends.get(service.id, ()), failing.get(service.id, {}), dead, unready)
-        for service in _readable(Service, by_part["info"])
+        for service in readable(Service, by_part["info"])
     )
     return [problem for state in states if (problem := _of_service(state))]
 
@@ -206,7 +203,7 @@ def publication_problems(
     """
     exits = {(each.network, host.host.name) for host in hosts if host.alive for each in host.exits}
     networks = {network for network, _ in exits}
-    for each in _readable(Publication, records):
+    for each in readable(Publication, records):
         if each.port is not None and each.port not in ports.hosts:
             text = "its port is on no host: 'plait port set PORT --host HOST' puts it on one"
         elif each.floating is None and each.host is None and each.network not in networks:
@@ -259,10 +256,3 @@ async def _in_force(store: Store, report: ProblemReport) -> Sequence[Problem]:
         for each in report.problems
         if (await store.snapshot(keys.names(Network.kind, each.project or DEFAULT_PROJECT))).items
     ]
-
-
-def _readable(kind: type[E], records: Mapping[str, Item]) -> Iterable[E]:
-    """Yield the records that can be decoded; the agents that need another one report it."""
-    for item in records.values():
-        with suppress(Invalid):
-            yield decode(kind, item.value)

@@ -14,14 +14,15 @@ from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.targets import Target, resolve
 from plait.intent.lookup import names
 from plait.intent.lookup.outside import external_networks
-from plait.intent.lookup.reading import Reading, decoded
+from plait.intent.lookup.reading import Reading
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import AddressPair, Endpoint, Health, Port, Subnet
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_autonomous
 from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys
-from plait.store.api import Item, Store
+from plait.store.api import Store
+from plait.store.reads import read_all, readable
 from plait.store.view_loader import ExitsSource, flow_sources
 
 
@@ -37,7 +38,7 @@ class QuestionRecords:
     """
 
     def __init__(self, store: Store, knowledge: AgentKnowledge = NOTHING) -> None:
-        self._store = store
+        self.store = store
         self._foreign_endpoints = knowledge.foreign_endpoints
         self.reading = Reading(store)
         self.stored = self.reading.stored
@@ -48,7 +49,7 @@ class QuestionRecords:
 
     async def resolved(self, project: str, sender: Port, target: str) -> Target:
         """Resolve `target` as the endpoint at `sender` would; `sender` was read before. Raises NotFound."""
-        resolved = await resolve(self.reading, self._store, project, sender, target)
+        resolved = await resolve(self.reading, self.store, project, sender, target)
         if resolved.address and (id := await self._service_at(resolved.address)) is not None:
             return Target(service=await self.reading.service(id), address=resolved.address)
         for each in self._foreign_endpoints_at(self.stored.networks, [resolved.address]):
@@ -65,7 +66,7 @@ class QuestionRecords:
         known = self._ports_passed()
         await self.reading.surroundings(new, flow_sources())
         if members := sorted(self._ports_passed() - known):
-            await self.at(decoded(Port, await self.read(members)))
+            await self.at(readable(Port, await read_all(self.store, members)))
 
     def _ports_passed(self) -> set[str]:
         return {key for each in features.DIAGNOSIS for key in each.ports_passed(self.stored)}
@@ -99,7 +100,7 @@ class QuestionRecords:
             return
         backends = [each for each in self.stored.backends if each.service == service]
         records = [keys.port(each.network, each.port) for each in backends]
-        await self.at(decoded(Port, await names.read_all(self._store, records)))
+        await self.at(readable(Port, await read_all(self.store, records)))
 
     async def outside(self) -> None:
         """The addresses outside that the hosts of the ports have that are asked about, and gateway hosts."""
@@ -111,22 +112,18 @@ class QuestionRecords:
 
     async def is_ours_outside(self, address: str) -> bool:
         """Whether an address of any physical network is a port's, a floating, a host's or a router's."""
-        prefixes = [keys.subnet_prefix(id) for id in await external_networks(self._store)]
-        found = await self._store.snapshots(prefixes) if prefixes else []
-        subnets = (subnet for each in found for subnet in decoded(Subnet, each.items))
+        prefixes = [keys.subnet_prefix(id) for id in await external_networks(self.store)]
+        found = await self.store.snapshots(prefixes) if prefixes else []
+        subnets = (subnet for each in found for subnet in readable(Subnet, each.items))
         claims = [
             keys.address(each.id, address) for each in subnets if span(each.prefix).covers(span(address))
         ]
-        return bool(await self.read(claims))
+        return bool(await read_all(self.store, claims))
 
     async def healths(self, hosts: Iterable[str]) -> dict[str, Health]:
         """Return the health that the agents of hosts report, by host."""
-        found = await self.read([keys.health(host) for host in sorted(set(hosts))])
-        return {each.host: each for each in decoded(Health, found)}
-
-    async def read(self, wanted: list[str]) -> dict[str, Item]:
-        """Read these keys."""
-        return await names.read_all(self._store, wanted)
+        found = await read_all(self.store, [keys.health(host) for host in sorted(set(hosts))])
+        return {each.host: each for each in readable(Health, found)}
 
     async def _service_at(self, address: str) -> str | None:
         """The id of the service that has an address in one of the networks that were read."""
@@ -134,30 +131,30 @@ class QuestionRecords:
 
     async def _claimed_by(self, address: str, record: Callable[[str], str]) -> str | None:
         """The id of the thing with such a record that an address is claimed for."""
-        claims = await names.read_all(self._store, list(self._claims(None, [address])))
+        claims = await read_all(self.store, list(self._claims(None, [address])))
         ids = {item.value.decode() for item in claims.values()}
-        found = await names.read_all(self._store, [record(id) for id in sorted(ids) if "/" not in id])
+        found = await read_all(self.store, [record(id) for id in sorted(ids) if "/" not in id])
         return next((id for id in sorted(ids) if record(id) in found), None)
 
     async def unready(self) -> dict[str, str]:
         """Return by id why ports can't be reached; reachable ones are missing."""
         await self.reading.hosts()
         hosts = self.stored.hosts
-        statuses = await read_statuses(self._store, self._ports.values())
+        statuses = await read_statuses(self.store, self._ports.values())
         reasons = {port.id: not_ready(port, hosts, statuses.get(port.id)) for port in self._ports.values()}
         return {id: reason for id, reason in reasons.items() if reason and id not in self.taken_for_up}
 
     async def _holders(self, networks: Iterable[str], addresses: Iterable[str]) -> None:
         """The ports that have addresses in networks: by the claims of addresses, and by address pairs."""
         wanted = set(networks)
-        found = await names.read_all(self._store, list(self._claims(wanted, addresses)))
+        found = await read_all(self.store, list(self._claims(wanted, addresses)))
         ids = {item.value.decode() for item in found.values()}
         for network in wanted:
             ids |= await self._with_pairs(network, addresses)
             unclaimed = [each for each in addresses if not any(key.endswith(f"/{each}") for key in found)]
             ids |= await self._that_made(network, unclaimed)
         records = [key for id in ids if (key := names.record_key(Port, id)) is not None]
-        await self.at(decoded(Port, await names.read_all(self._store, records)))
+        await self.at(readable(Port, await read_all(self.store, records)))
         for each in self._foreign_endpoints_at(wanted, addresses):
             self.reading.stranger(each.endpoint, each.host)
 
@@ -167,7 +164,7 @@ class QuestionRecords:
         asked = {each for each in addresses if is_autonomous(subnets, each)}
         if not asked:
             return set()
-        endpoints = decoded(Endpoint, (await self._store.snapshot(keys.reach_prefix(network))).items)
+        endpoints = readable(Endpoint, (await self.store.snapshot(keys.reach_prefix(network))).items)
         return {each.port for each in endpoints if not asked.isdisjoint(each.learned)}
 
     def _foreign_endpoints_at(
@@ -188,7 +185,7 @@ class QuestionRecords:
     async def _with_pairs(self, network: str, addresses: Iterable[str]) -> set[str]:
         """The ids of ports that may have one of these besides their own: wide prefixes attract no traffic."""
         prefix, asked = keys.address_pairs_prefix(network), set(addresses)
-        found = (await self._store.snapshot(prefix)).items
+        found = (await self.store.snapshot(prefix)).items
         return {
             key.removeprefix(prefix)
             for key, item in found.items()

@@ -16,13 +16,14 @@ import msgspec
 
 from plait.intent.errors import NotFound, Sought
 from plait.intent.lookup import names
-from plait.intent.lookup.reading import Reading, decoded
+from plait.intent.lookup.reading import Reading
 from plait.intent.services.service_spec import TASKS
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.reads import read_all, readable
 
 ZONE = "plait.internal"
 
@@ -118,14 +119,14 @@ async def _ports(store: Store, networks: Sequence[Network], name: str) -> list[P
     prefixes = [keys.called_prefix(network.id, name) for network in networks]
     called = await store.snapshots(prefixes)
     own = {network.id: keys.name(Port.kind, network.project, name) for network in networks}
-    claims = await names.read_all(store, sorted(set(own.values())))
+    claims = await read_all(store, sorted(set(own.values())))
     for network, found in zip(networks, called, strict=True):
         ids = {key.rpartition("/")[2] for key in found.items}
         claim = claims.get(own[network.id])
         if claim is not None and claim.value.decode().startswith(network.id):
             ids.add(claim.value.decode())
         records = [keys.port(network.id, id) for id in sorted(ids)]
-        ports = list(decoded(Port, await names.read_all(store, records)))
+        ports = list(readable(Port, await read_all(store, records)))
         if ports:
             return ports
     return []
@@ -135,8 +136,8 @@ async def _tasks(reading: Reading, store: Store, service: str, target: str) -> T
     """The first of the endpoints behind a service."""
     await reading.service(service)
     backends = [each for each in reading.stored.backends if each.service == service]
-    records = await names.read_all(store, [keys.port(each.network, each.port) for each in backends])
-    ports = sorted(decoded(Port, records), key=lambda each: each.name)
+    records = await read_all(store, [keys.port(each.network, each.port) for each in backends])
+    ports = sorted(readable(Port, records), key=lambda each: each.name)
     if not ports:
         return None
     return Target(port=ports[0], note=_note(target, [ip for port in ports for ip in port.ips]))

@@ -12,7 +12,7 @@ routing/   routers, with all that decides where they send packets
 cluster/   hosts, and the rest that belongs to no project
 external/  floating IPs, published ports, hosts' SNAT addresses
 ports/     ports: their requests, creation, deletion and state
-update.py  changing plain fields of any named object
+objects.py finding and changing any object of a project
 lookup/    reading objects from the store
 commit/    how a change is planned and committed
 

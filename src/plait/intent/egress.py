@@ -10,6 +10,7 @@ from functools import partial
 from plait.intent.errors import IntentError, InUse, NotFound, Taken, some
 from plait.intent.intent import Intent
 from plait.intent.lookup import names
+from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.outside import find_host_uplink
 from plait.model import host_uplink
 from plait.model.codec import decode
@@ -18,19 +19,12 @@ from plait.model.external import Publication
 from plait.model.routers import Router, RouterInterface
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.reads import read_all, read_below, read_objects
 
 
 def own_router(network: Network) -> str:
     """Return the name of the router that exists for this network alone."""
     return f"docker-{network.id}"
-
-
-async def routers_on(store: Store, network: str) -> list[Router]:
-    """Return the routers with an interface on a network (an id)."""
-    found = (await store.snapshot(keys.routers_on_network_prefix(network))).items
-    ids = sorted({decode(RouterInterface, item.value).router for item in found.values()})
-    records = await names.read_all(store, [keys.router(id) for id in ids])
-    return [decode(Router, item.value) for item in records.values()]
 
 
 async def connect(intent: Intent, network: Network, *, router: str | None, external: str | None) -> None:
@@ -100,7 +94,9 @@ async def disable_host_uplink(store: Store) -> None:
     uplink = await find_host_uplink(store)
     if uplink is None:
         return
-    _refuse_published(await _publications(store, uplink), "the host uplink")
+    _refuse_published(
+        await read_below(store, Publication, keys.publications_prefix(uplink.id)), "the host uplink"
+    )
     for router in await routers_to(store, uplink):
         intent = Intent(store, project=router.project)
         await intent.gateways.unset(router.id)
@@ -132,7 +128,7 @@ async def refuse_unconnectable(store: Store, network: Network, uplink: Network |
 async def leave_host_uplink(intent: Intent, network: Network, uplink: Network) -> None:
     """Isolate a network from the host uplink. Raises InUse while it has published ports, IntentError."""
     services = {each.id for each in await intent.services.list(network=network.id)}
-    published = await _publications(intent.store, uplink)
+    published = await read_below(intent.store, Publication, keys.publications_prefix(uplink.id))
     own = [each for each in published if each.port_network == network.id or each.service in services]
     _refuse_published(own, f"network {network.name!r}")
     for router in await routers_on(intent.store, network.id):
@@ -150,21 +146,14 @@ async def routers_to(store: Store, external: Network) -> list[Router]:
     """Return the routers of all projects that have a gateway to an external network."""
     prefix = keys.gateway_prefix(external.id)
     ids = [key.removeprefix(prefix) for key in (await store.snapshot(prefix)).items]
-    records = await names.read_all(store, [keys.router(id) for id in ids])
+    records = await read_all(store, [keys.router(id) for id in ids])
     return [decode(Router, item.value) for item in records.values()]
 
 
 async def networks_of(store: Store, router: Router) -> list[Network]:
     """Return the networks on which a router has an interface."""
-    found = (await store.snapshot(keys.router_interface_prefix(router.id))).items
-    ids = sorted({decode(RouterInterface, item.value).network for item in found.values()})
-    records = await names.read_all(store, [keys.network(id) for id in ids])
-    return [decode(Network, item.value) for item in records.values()]
-
-
-async def _publications(store: Store, external: Network) -> list[Publication]:
-    found = (await store.snapshot(keys.publications_prefix(external.id))).items
-    return [decode(Publication, item.value) for item in found.values()]
+    interfaces = await read_below(store, RouterInterface, keys.router_interface_prefix(router.id))
+    return await read_objects(store, Network, sorted(keys.network(each.network) for each in interfaces))
 
 
 def _refuse_published(published: Sequence[Publication], owner: str) -> None:

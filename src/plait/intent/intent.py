@@ -5,7 +5,8 @@ to import than the command takes to answer.
 """
 
 from functools import cached_property
-from typing import TYPE_CHECKING
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
 
 from plait.features import FeatureIntents
 from plait.model import checks, numbers
@@ -37,6 +38,17 @@ if TYPE_CHECKING:
     from plait.intent.services.services import Services
 
 
+def _part(path: str, *needs: str) -> Any:
+    """Declare a part by its "module:class". It gets the store, the project, and these further attributes."""
+    module, _, name = path.partition(":")
+
+    def create(intent: "Intent") -> Any:
+        part = getattr(import_module(f"plait.intent.{module}"), name)
+        return part(intent.store, intent.project, *(getattr(intent, each) for each in needs))
+
+    return cached_property(create)
+
+
 class Intent(FeatureIntents):
     """The networks, ports, routers, groups, services and so on of one project; the hosts of the cluster.
 
@@ -44,6 +56,27 @@ class Intent(FeatureIntents):
     `StoreError`; then nothing was written. After `StoreUnavailable` alone it is unknown whether it was: look
     before trying again.
     """
+
+    networks: "Networks" = _part("networks.networks:Networks", "_vnis", "subnets", "ports")
+    subnets: "Subnets" = _part("networks.subnets:Subnets")
+    ports: "Ports" = _part("ports.ports:Ports")
+    secondary_addresses: "SecondaryAddresses" = _part("ports.more_addresses:SecondaryAddresses")
+    routers: "Routers" = _part("routing.routers:Routers", "_vnis", "interfaces", "peerings")
+    interfaces: "Interfaces" = _part("routing.interfaces:Interfaces")
+    routes: "Routes" = _part("routing.routes:Routes")
+    peerings: "Peerings" = _part("routing.peerings:Peerings", "routes")
+    gateways: "Gateways" = _part("routing.gateways:Gateways")
+    floating: "FloatingAddresses" = _part("external.floating:FloatingAddresses")
+    published: "PublishedPorts" = _part("external.publishing:PublishedPorts")
+    limits: "Limits" = _part("networks.qos:Limits")
+    groups: "Groups" = _part("policy.groups:Groups")
+    members: "Members" = _part("policy.members:Members")
+    rules: "Rules" = _part("policy.rules:Rules")
+    address_groups: "AddressGroups" = _part("policy.address_groups:AddressGroups")
+    connections: "Connections" = _part("policy.connections:Connections")
+    services: "Services" = _part("services.services:Services")
+    declarations: "Declarations" = _part("services.declarations:Declarations", "backends", "published")
+    backends: "Backends" = _part("services.backends:Backends")
 
     def __init__(self, store: Store, *, project: str = DEFAULT_PROJECT, vnis: Space | None = None) -> None:
         """`vnis`: those that networks and routers get without asking for one (default 4096 to 16777215)."""
@@ -68,126 +101,6 @@ class Intent(FeatureIntents):
         for name, part in (vars(Intent) | vars(FeatureIntents)).items():
             if isinstance(part, cached_property):
                 getattr(self, name)
-
-    @cached_property
-    def networks(self) -> "Networks":
-        from plait.intent.networks.networks import Networks
-
-        return Networks(self.store, self.project, self._vnis, self.subnets, self.ports)
-
-    @cached_property
-    def subnets(self) -> "Subnets":
-        from plait.intent.networks.subnets import Subnets
-
-        return Subnets(self.store, self.project)
-
-    @cached_property
-    def ports(self) -> "Ports":
-        from plait.intent.ports.ports import Ports
-
-        return Ports(self.store, self.project)
-
-    @cached_property
-    def secondary_addresses(self) -> "SecondaryAddresses":
-        from plait.intent.ports.more_addresses import SecondaryAddresses
-
-        return SecondaryAddresses(self.store, self.project)
-
-    @cached_property
-    def routers(self) -> "Routers":
-        from plait.intent.routing.routers import Routers
-
-        return Routers(self.store, self.project, self._vnis, self.interfaces, self.peerings)
-
-    @cached_property
-    def interfaces(self) -> "Interfaces":
-        from plait.intent.routing.interfaces import Interfaces
-
-        return Interfaces(self.store, self.project)
-
-    @cached_property
-    def routes(self) -> "Routes":
-        from plait.intent.routing.routes import Routes
-
-        return Routes(self.store, self.project)
-
-    @cached_property
-    def peerings(self) -> "Peerings":
-        from plait.intent.routing.peerings import Peerings
-
-        return Peerings(self.store, self.project, self.routes)
-
-    @cached_property
-    def gateways(self) -> "Gateways":
-        from plait.intent.routing.gateways import Gateways
-
-        return Gateways(self.store, self.project)
-
-    @cached_property
-    def floating(self) -> "FloatingAddresses":
-        from plait.intent.external.floating import FloatingAddresses
-
-        return FloatingAddresses(self.store, self.project)
-
-    @cached_property
-    def published(self) -> "PublishedPorts":
-        from plait.intent.external.publishing import PublishedPorts
-
-        return PublishedPorts(self.store, self.project)
-
-    @cached_property
-    def limits(self) -> "Limits":
-        from plait.intent.networks.qos import Limits
-
-        return Limits(self.store, self.project)
-
-    @cached_property
-    def groups(self) -> "Groups":
-        from plait.intent.policy.groups import Groups
-
-        return Groups(self.store, self.project)
-
-    @cached_property
-    def members(self) -> "Members":
-        from plait.intent.policy.members import Members
-
-        return Members(self.store, self.project)
-
-    @cached_property
-    def rules(self) -> "Rules":
-        from plait.intent.policy.rules import Rules
-
-        return Rules(self.store, self.project)
-
-    @cached_property
-    def address_groups(self) -> "AddressGroups":
-        from plait.intent.policy.address_groups import AddressGroups
-
-        return AddressGroups(self.store, self.project)
-
-    @cached_property
-    def connections(self) -> "Connections":
-        from plait.intent.policy.connections import Connections
-
-        return Connections(self.store, self.project)
-
-    @cached_property
-    def services(self) -> "Services":
-        from plait.intent.services.services import Services
-
-        return Services(self.store, self.project)
-
-    @cached_property
-    def declarations(self) -> "Declarations":
-        from plait.intent.services.declarations import Declarations
-
-        return Declarations(self.store, self.project, self.backends, self.published)
-
-    @cached_property
-    def backends(self) -> "Backends":
-        from plait.intent.services.backends import Backends
-
-        return Backends(self.store, self.project)
 
     @cached_property
     def hosts(self) -> "Hosts":

@@ -23,6 +23,7 @@ from plait.model.policy import Group, Rule
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import Reader
+from plait.store.reads import read_item, read_objects
 
 _NAME_CHARACTERS = sorted(f"{string.ascii_letters}{string.digits}_.-:/")
 """The characters of positions in an index by name, in the order of keys."""
@@ -93,7 +94,7 @@ class Walk:
                 yield batch
             return
         claim = self._names(Group) + place
-        begun = (await self.store.get([claim])).items.get(claim)
+        begun = await read_item(self.store, claim)
         for each in await self._entries(Group, {place: begun.value.decode()} if begun else {}):
             async for batch in self._rules(each, after):
                 yield batch
@@ -107,7 +108,7 @@ class Walk:
         async for references in self._index(keys.REFERENCES):
             pairs = {position: pair for position in references if (pair := pair_at(position))}
             owners = [keys.group(one) for one, _, _ in pairs.values()]
-            projects = {each.id: each.project for each in await listing.records(self.store, Group, owners)}
+            projects = {each.id: each.project for each in await read_objects(self.store, Group, owners)}
             own = {at: pair for at, pair in pairs.items() if self._has(projects.get(pair[0]))}
             called = await labels(self.store, (id for pair in own.values() for id in pair[:2]))
             yield [
@@ -176,13 +177,13 @@ class Walk:
     async def _rules(self, group: Entry, after: str) -> Batches:
         async for claims in replace(self, after=after)._index(keys.names(Rule.kind, group.thing.id)):
             wanted = [keys.rule(group.thing.id, id) for id in claims.values()]
-            rules = await listing.records(self.store, Rule, wanted)
+            rules = await read_objects(self.store, Rule, wanted)
             yield [Entry(f"{group.position}/{each.name}", group.project, each) for each in rules]
 
     async def _entries(self, kind: type[Named], ids: dict[str, str]) -> list[Entry]:
         """Read the objects whose ids are at these positions."""
         wanted = [key for id in ids.values() if (key := names.record_key(kind, id))]
-        found = {each.id: each for each in await listing.records(self.store, kind, wanted)}
+        found = {each.id: each for each in await read_objects(self.store, kind, wanted)}
         return [
             Entry(position, found[id].project, found[id])
             for position, id in ids.items()

@@ -4,6 +4,7 @@ api.py                      the contract; `contract/` is its test suite
 open.py, url.py             from a URL to its driver
 keys.py                     the layout of Plait's records
 kinds.py, relations.py      one declaration for each kind of record; the claims and references of objects
+reads.py                    reading any number of records, and decoding them
 identity.py                 how a host recognises its store
 follow.py, lease.py         a prefix followed through outages; a lease that is renewed
 view_loader.py              the prefixes that a host needs, and how their records enter its view

@@ -5,6 +5,7 @@ from tests.unit.frontends.test_docker_networks import Cluster
 
 from plait.intent import InUse, PortSpec, audit, egress
 from plait.intent.external.publishing import PortNumber
+from plait.intent.lookup.listing import routers_on
 
 
 @pytest.fixture
@@ -17,7 +18,7 @@ async def cluster():
 
 async def leads_to(cluster: Cluster, network: str = "web") -> list[str]:
     """Return the names of the network's routers without a gateway, and of the others' external networks."""
-    routers = await egress.routers_on(cluster.store, (await cluster.intent.networks.get(network)).id)
+    routers = await routers_on(cluster.store, (await cluster.intent.networks.get(network)).id)
     names = await cluster.intent.gateways.networks(routers)
     return [each.name if each.gateway is None else names[each.gateway.network] for each in routers]
 

@@ -9,10 +9,11 @@ from typing import Any, TypeVar
 import msgspec
 
 from plait.intent import Intent
-from plait.intent.lookup.names import Named, find_all, read_all, record_key
+from plait.intent.lookup.names import Named, find_all, record_key
 from plait.model.checks import MAX_TITLE
 from plait.model.codec import decode
 from plait.model.entities import DEFAULT_PROJECT
+from plait.store.reads import read_all
 from plait_neutron.sync.kind import Row
 
 T = TypeVar("T")

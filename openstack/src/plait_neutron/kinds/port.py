@@ -19,7 +19,6 @@ from plait.features.metadata.model import Metadata, MetadataSettings
 from plait.features.metadata.records import METADATA
 from plait.intent import Intent, IntentError, InUse, NotFound, PortSpec, Taken
 from plait.intent.closing import closed_group
-from plait.intent.lookup.names import read_all
 from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.qos import Kind as Limited
 from plait.intent.ports.address_pairs import canonical_pairs
@@ -29,6 +28,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import FixedAddress, Network, Port, PortState, Subnet
 from plait.model.policy import CLOSED, PERSONAL, Group
+from plait.store.reads import read_all
 from plait_neutron import sync
 from plait_neutron.kinds import claims, logs, subports
 from plait_neutron.kinds.dhcp_options import known_options

@@ -21,6 +21,7 @@ from plait.model.external import FloatingAddress, Publication
 from plait.model.policy import Protocol
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS
+from plait.store.reads import read_all
 from plait_neutron.kinds.entities import neutron_ids
 from plait_neutron.l3.leading_in import LeadsIn
 from plait_neutron.l3.router import RouterKind
@@ -162,7 +163,7 @@ async def _published(plait: Intent, ids: Collection[str]) -> list[Publication]:
         for found in await plait.store.snapshots(some)
         for item in found.items.values()
     ]
-    records = await names.read_all(plait.store, [keys.publication(id) for id in claims])
+    records = await read_all(plait.store, [keys.publication(id) for id in claims])
     return [decode(Publication, item.value) for item in records.values()]
 
 

@@ -8,13 +8,13 @@ import asyncio
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from plait.intent.lookup.names import read_all
 from plait.model.codec import decode, encode
 from plait.model.problems import Problem, ProblemReport
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError, Write
 from plait.store.lease import LeaseKeeper
+from plait.store.reads import read_all
 from plait_neutron.sync.kind import Ref
 
 TTL_S = 60.0

@@ -22,9 +22,10 @@ from plait.model.codec import encode
 from plait.model.entities import Port
 from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, KeyAt, LeaseLost, Put, Snapshot, Store, StoreError
+from plait.store.api import KeyAt, LeaseLost, Put, Snapshot, Store, StoreError
 from plait.store.identity import Difference, HeldHost, StoreIdentity, identity_in
 from plait.store.lease import LeaseKeeper
+from plait.store.reads import read_all
 
 log = structlog.get_logger("plait.store")
 
@@ -128,10 +129,9 @@ async def _doubled(store: Store, ports: Collection[Port]) -> tuple[str, ...]:
     used = {
         keys.address(each.subnet, each.address): (port, each) for port in ports for each in port.addresses
     }
-    claims, doubled = sorted(used), []
-    for start in range(0, len(claims), MAX_COMMIT_OPS):
-        for claim, owner in (await store.get(claims[start : start + MAX_COMMIT_OPS])).items.items():
-            port, fixed = used[claim]
-            if owner.value != port.id.encode():
-                doubled.append(f"{fixed.address} of port {port.name!r}")
+    doubled = []
+    for claim, owner in (await read_all(store, sorted(used))).items():
+        port, fixed = used[claim]
+        if owner.value != port.id.encode():
+            doubled.append(f"{fixed.address} of port {port.name!r}")
     return tuple(sorted(doubled))

@@ -11,7 +11,6 @@ from plait.diagnose.question import QuestionRecords
 from plait.diagnose.who.inside import addresses_of
 from plait.diagnose.who.traffic import Allowed, Only, Traffic, allowed, kinds
 from plait.intent.lookup.outside import find_host_uplink
-from plait.intent.lookup.reading import decoded
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.lookup.uses import uses_of
 from plait.model.entities import LiveHost, Port
@@ -22,6 +21,7 @@ from plait.model.topology import span
 from plait.model.verdict import Attempt, Judgement
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.reads import readable
 
 _EVERYBODY = {4: "0.0.0.0/0", 6: "::/0"}
 
@@ -91,14 +91,14 @@ async def _entrances(store: Store, stored: Stored, port: Port) -> AsyncIterator[
     published = list(uses.publications)
     for backend in uses.backends:
         published += (await uses_of(store, backend.service)).publications
-    exits = list(decoded(Exit, (await store.snapshot(keys.EXITS)).items)) if published else []
+    exits = list(readable(Exit, (await store.snapshot(keys.EXITS)).items)) if published else []
     uplink = await find_host_uplink(store) if published else None
     uplinks = () if uplink is None else (uplink.id,)
-    living = list(decoded(LiveHost, (await store.snapshot(keys.HOSTS)).items)) if uplinks else []
+    living = list(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items)) if uplinks else []
     for each in sorted(published, key=lambda each: (each.number, each.protocol)):
         if each.floating is not None:
             shared = (await store.get([keys.floating(each.floating)])).items
-            addresses = [one.address for one in decoded(FloatingAddress, shared)]
+            addresses = [one.address for one in readable(FloatingAddress, shared)]
         elif each.network in uplinks:
             hosts = (one for one in living if each.host in (None, one.name))
             own_addresses = sorted(address for one in hosts for address in one.addresses)

@@ -12,9 +12,9 @@ from plait.fields import table
 from plait.fields.services import ALIVE, DEAD
 from plait.fields.table import REQUIRED, Flag, Notation, option, row_of
 from plait.intent import Intent
-from plait.intent.lookup import listing
 from plait.intent.policy.labels import labels
 from plait.model import spelling
+from plait.store.reads import read_objects
 
 STATES: tuple[str, ...] = CONDITIONS
 
@@ -180,7 +180,7 @@ async def function_rows(intent: Intent, functions: Sequence[Function]) -> list[F
     """Return functions with the states of their members."""
     states = await read_states(intent.store, functions)
     wanted = sorted({CHAIN.key(each.chain) for each in functions if each.chain is not None})
-    names = {each.id: each.name for each in await listing.records(intent.store, Chain, wanted)}
+    names = {each.id: each.name for each in await read_objects(intent.store, Chain, wanted)}
     return [
         row_of(FunctionRow, FunctionFields, each)
         | {
@@ -196,7 +196,7 @@ async def function_rows(intent: Intent, functions: Sequence[Function]) -> list[F
 async def chain_rows(intent: Intent, found: Sequence[Chain]) -> list[ChainRow]:
     """Return chains with the names of their groups and functions."""
     wanted = sorted({FUNCTION.key(id) for each in found for id in each.functions})
-    passed = await function_rows(intent, await listing.records(intent.store, Function, wanted))
+    passed = await function_rows(intent, await read_objects(intent.store, Function, wanted))
     names = await labels(intent.store, (id for each in found for id in (*each.sources, *each.targets)))
     names |= {each["id"]: each["name"] for each in passed}
     states = {each["id"]: each["state"] for each in passed}

@@ -35,6 +35,7 @@ from plait.model.policy import Group
 from plait.store import keys
 from plait.store.api import Compare, Delete, KeyAt, Put, Store, Write
 from plait.store.kinds import records_of
+from plait.store.reads import read_all
 
 Pairs = Sequence[tuple[str, str]]
 """Ingress and egress port of each member, by name or id."""
@@ -139,7 +140,7 @@ class Functions:
         return [each.unchanged for each in uses.values()]
 
     async def _refuse_physical(self, networks: Sequence[str]) -> None:
-        found = await names.read_all(self.store, sorted({keys.network(id) for id in networks}))
+        found = await read_all(self.store, sorted({keys.network(id) for id in networks}))
         for network in (decode(Network, item.value) for item in found.values()):
             if network.physical is not None:
                 raise IntentError(

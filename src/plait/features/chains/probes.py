@@ -28,7 +28,6 @@ from plait.features.chains.model import Function, Member, MemberHealth, Step
 from plait.features.chains.records import HEALTH, STEP, function_healths
 from plait.features.chains.view import STEP_KEY, members_may_differ
 from plait.flows.punt import Punt
-from plait.intent.lookup.reading import below, decoded
 from plait.model import codec
 from plait.model.entities import Port
 from plait.model.services import Check, HealthCheck
@@ -36,6 +35,7 @@ from plait.model.view.records import Key
 from plait.protocols.health import Course, Finding
 from plait.store import keys
 from plait.store.api import Item, Put, Store, Write
+from plait.store.reads import below, readable
 from plait.wire.datagram import Datagram, encode_datagram
 from plait.wire.openflow.actions import output
 
@@ -193,7 +193,7 @@ class _Verdicts(OwnRecords[MemberHealth]):
 
     def _due(self, id: str, record: MemberHealth | None, found: Mapping[str, Item]) -> Write | None:
         own, step, bound = self._depends_on(id)
-        function = next((each.function for each in decoded(Step, below(found, step))), None)
+        function = next((each.function for each in readable(Step, below(found, step))), None)
         if record is None or function is None or bound not in found or own not in function_healths(function):
             return None
         value = codec.encode(record)

@@ -8,13 +8,12 @@ import msgspec
 from plait.diagnose.extension import ObjectOverview
 from plait.features.chains.model import Chain, Function, Member, MemberHealth, OnFailure
 from plait.features.chains.records import CHAIN, FUNCTION, function_healths, port_keys
-from plait.intent.lookup import names
-from plait.intent.lookup.reading import decoded
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import LiveHost, Port
 from plait.model.losses import not_lost
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.reads import read_all, readable
 
 FunctionCondition = Literal["passing", "bypassed", "dropping"]
 """The fate of packets that come to a function, from best to worst."""
@@ -33,10 +32,10 @@ class MemberState(msgspec.Struct, frozen=True):
 async def read_states(store: Store, functions: Iterable[Function]) -> dict[str, list[MemberState]]:
     """Return the states of the members of each function, by its id."""
     functions = list(functions)
-    ports = {each.id: each for each in decoded(Port, await names.read_all(store, port_keys(functions)))}
+    ports = {each.id: each for each in readable(Port, await read_all(store, port_keys(functions)))}
     wanted = [key for function in functions for key in function_healths(function)]
-    healths = list(decoded(MemberHealth, await names.read_all(store, wanted)))
-    hosts = not_lost(decoded(LiveHost, (await store.snapshot(keys.HOSTS)).items))
+    healths = list(readable(MemberHealth, await read_all(store, wanted)))
+    hosts = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
     statuses = await read_statuses(store, ports.values())
     unready = {id: not_ready(port, hosts, statuses.get(id)) for id, port in ports.items()}
     return {each.id: states_of(each, healths, ports, unready) for each in functions}
@@ -72,13 +71,13 @@ def states_of(
 
 async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
     """Return all chains, by project and name, each with the worst condition of its functions."""
-    all_functions = decoded(Function, (await store.snapshot(FUNCTION.prefix)).items)
+    all_functions = readable(Function, (await store.snapshot(FUNCTION.prefix)).items)
     functions = {each.id: each for each in all_functions if each.chain is not None}
     if not functions:
         return ()
     members = await read_states(store, functions.values())
     ids = {each.chain for each in functions.values() if each.chain is not None}
-    chains = decoded(Chain, await names.read_all(store, [CHAIN.key(id) for id in ids]))
+    chains = readable(Chain, await read_all(store, [CHAIN.key(id) for id in ids]))
     return tuple(
         _overview(chain, [(functions[id], members[id]) for id in chain.functions if id in functions])
         for chain in sorted(chains, key=lambda each: (each.project, each.name))

@@ -4,7 +4,6 @@ It has a record of its own, because it may be a hundred times as large as the po
 record marks that it exists, so only the port's host reads it, also after a move.
 """
 
-from dataclasses import dataclass
 from typing import Unpack
 
 import msgspec
@@ -13,22 +12,19 @@ from plait.features.metadata.model import Metadata, MetadataSettings
 from plait.features.metadata.records import METADATA
 from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
 from plait.intent.errors import NotFound
-from plait.intent.lookup import names
+from plait.intent.objects import InProject
 from plait.model.codec import decode, encode
 from plait.model.entities import Port
-from plait.store.api import ABSENT, Delete, KeyAt, Put, Revision, Store
+from plait.store.api import ABSENT, Delete, KeyAt, Put, Revision
+from plait.store.reads import read_item
 
 
-@dataclass(frozen=True, slots=True)
-class GuestMetadata:
+class GuestMetadata(InProject):
     """The metadata of the ports of one project."""
-
-    store: Store
-    project: str
 
     async def get(self, ref: str) -> Metadata:
         """Return the metadata of a port. Raises NotFound if the port has none, or does not exist."""
-        port, _ = await names.resolve(self.store, Port, self.project, ref)
+        port, _ = await self._resolve(Port, ref)
         found, _ = await self._read(port)
         if found is None:
             raise NotFound(f"port {ref!r} has no metadata", f"'plait metadata set {ref}' gives it some")
@@ -38,7 +34,7 @@ class GuestMetadata:
         """Change the given fields; the port's host then serves the guest. Raises NotFound, Invalid."""
 
         async def make(failed: Failed) -> Plan[Metadata]:
-            port, revision = await names.resolve(self.store, Port, self.project, ref)
+            port, revision = await self._resolve(Port, ref)
             before, at = await self._read(port)
             after = msgspec.structs.replace(before or Metadata(port=port.id), **settings)
             marked = msgspec.structs.replace(port, has_metadata=True)
@@ -52,15 +48,15 @@ class GuestMetadata:
         """Remove all metadata of a port: its host serves the guest no more. Raises NotFound (port)."""
 
         async def make(failed: Failed) -> Plan[Port]:
-            port, revision = await names.resolve(self.store, Port, self.project, ref)
+            port, revision = await self._resolve(Port, ref)
             after = msgspec.structs.replace(port, has_metadata=False)
             compares, writes = updated(port, after, revision)
-            return Plan(after, tuple(compares), (*writes, Delete(METADATA.key(port.id))))
+            return Plan(after, compares, (*writes, Delete(METADATA.key(port.id))))
 
         return await carry_out(self.store, make, f"metadata of port {ref!r}")
 
     async def _read(self, port: Port) -> tuple[Metadata | None, Revision]:
         """Return a port's metadata and its record's revision."""
         key = METADATA.key(port.id)
-        item = (await self.store.get([key])).items.get(key)
+        item = await read_item(self.store, key)
         return (None, ABSENT) if item is None else (decode(Metadata, item.value), item.revision)

@@ -13,6 +13,7 @@ from plait.model.codec import decode
 from plait.model.collectors import collector
 from plait.model.entities import Port
 from plait.store import keys
+from plait.store.reads import read_all
 
 
 def _collector(text: str) -> str:
@@ -105,9 +106,7 @@ async def mirror_rows(intent: Intent, mirrors: Sequence[Mirror]) -> list[MirrorR
     tapped = {each for mirror in mirrors for each in mirror.tapped}
     whole = (each.network for each in tapped if not each.port)
     called = await names.network_names(intent.store, whole, project=intent.project)
-    found = await names.read_all(
-        intent.store, [keys.port(each.network, each.port) for each in tapped if each.port]
-    )
+    found = await read_all(intent.store, [keys.port(each.network, each.port) for each in tapped if each.port])
     called |= {port.id: port.name for port in (decode(Port, item.value) for item in found.values())}
     return [
         row_of(MirrorRow, MirrorFields, mirror)

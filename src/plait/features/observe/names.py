@@ -15,6 +15,7 @@ from plait.model.entities import Network, Port
 from plait.model.observation import Cause, Sample, Selector
 from plait.model.policy import Group
 from plait.store.api import Reader
+from plait.store.reads import read_all
 
 _KINDS = (Port.kind, Group.kind, Network.kind)
 _LIKE_ADDRESS = re.compile(r"\[?([0-9]+\.[0-9.]*|[0-9a-f]*:[0-9a-f.]*:[0-9a-f:.]*)(%\w*)?\]?(/\w*)?", re.I)
@@ -84,9 +85,7 @@ class Names:
             self.ports.clear()
         ports = {end.port for each in samples for end in (each.source, each.destination) if end.port}
         ports -= self.ports.keys()
-        found = await names.read_all(
-            self._store, [key for id in ports if (key := names.record_key(Port, id))]
-        )
+        found = await read_all(self._store, [key for id in ports if (key := names.record_key(Port, id))])
         records = (decode(Port, item.value) for item in found.values())
         self.ports |= dict.fromkeys(ports) | {
             port.id: port.name for port in records if port.project == self._project

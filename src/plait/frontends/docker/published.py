@@ -10,8 +10,8 @@ from plait.agent.frontend import Site
 from plait.frontends.docker.protocol import PortBinding
 from plait.frontends.publishing import outside_of, publish_here
 from plait.intent import Taken
-from plait.intent.egress import routers_on
 from plait.intent.external.publishing import PortNumber, merged
+from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.names import describe_port
 from plait.intent.lookup.outside import find_host_uplink
 from plait.intent.lookup.uses import uses_of

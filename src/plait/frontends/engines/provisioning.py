@@ -22,6 +22,7 @@ from plait.intent import Intent, IntentError, InUse, NotFound, Stale, Taken, egr
 from plait.intent.cluster.docker import docked_networks
 from plait.intent.egress import remove_own_router
 from plait.intent.external.publishing import PortNumber
+from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.outside import find_host_uplink, load_external
 from plait.intent.networks.qos import Kind, QosChange
 from plait.model import addresses, checks
@@ -274,7 +275,7 @@ async def retract(intent: Intent, removed: DockerNetwork) -> None:
             return
         moved = await _unpublished(intent, network)
         await egress.disconnect(intent, network, router)
-        if not await egress.routers_on(intent.store, network.id):
+        if not await routers_on(intent.store, network.id):
             await _publish_again(intent, moved, await _by_default(intent, network))
 
 
@@ -310,7 +311,7 @@ async def _publish_again(intent: Intent, moved: Sequence[Publication], external:
 
 
 async def _has_own_router(intent: Intent, network: Network) -> bool:
-    routers = await egress.routers_on(intent.store, network.id)
+    routers = await routers_on(intent.store, network.id)
     return any(each.name == egress.own_router(network) for each in routers)
 
 

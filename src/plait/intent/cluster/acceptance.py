@@ -9,17 +9,17 @@ from uuid import uuid4
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import NotFound, some
-from plait.intent.lookup.reading import decoded
 from plait.model.codec import encode
 from plait.store import keys
-from plait.store.api import ABSENT, KeyAt, Put, Store, Write
+from plait.store.api import Put, Store, Write
 from plait.store.identity import HeldHost, StoreIdentity, identity_in
+from plait.store.reads import as_read, readable
 
 
 async def held_hosts(store: Store) -> list[HeldHost]:
     """Return the hosts that run and do not follow this store, by name."""
     found = (await store.snapshot(keys.HELD)).items
-    return sorted(decoded(HeldHost, found), key=lambda held: held.host)
+    return sorted(readable(HeldHost, found), key=lambda held: held.host)
 
 
 async def waiting_hosts(store: Store, named: Collection[str] = ()) -> list[str]:
@@ -45,12 +45,10 @@ async def accept(store: Store, hosts: Collection[str]) -> None:
 
     async def make(failed: Failed) -> Plan[None]:
         found = await store.get([keys.STORE_IDENTITY])
-        standing = found.items.get(keys.STORE_IDENTITY)
         identity = identity_in(found) or StoreIdentity(id=str(uuid4()))
         writes: list[Write] = [Put(keys.accepted(host), identity.id.encode()) for host in hosts]
-        if standing is None:
+        if not found.items:
             writes.append(Put(keys.STORE_IDENTITY, encode(identity)))
-        unchanged = KeyAt(keys.STORE_IDENTITY, ABSENT if standing is None else standing.revision)
-        return Plan(None, (unchanged,), tuple(writes))
+        return Plan(None, [as_read(found.items, keys.STORE_IDENTITY)], writes)
 
     await carry_out(store, make, "accepting this store")

@@ -6,8 +6,9 @@ from plait.model.codec import encode
 from plait.model.entities import Host
 from plait.model.pool import AgentlessHost
 from plait.store import keys
-from plait.store.api import ABSENT, KeyAt, Put, Store, Write
+from plait.store.api import Put, Store, Write
 from plait.store.kinds import records_of
+from plait.store.reads import as_read
 
 
 async def add_host(store: Store, host: AgentlessHost, *, replaces: bool = False) -> None:
@@ -28,7 +29,6 @@ async def add_host(store: Store, host: AgentlessHost, *, replaces: bool = False)
         writes: list[Write] = [Put(own, encode(host))]
         if inventory not in found:
             writes += (Put(*record) for record in records_of(Host(name=host.name)).items())
-        compares = (KeyAt(key, found[key].revision if key in found else ABSENT) for key in read)
-        return Plan(None, tuple(compares), tuple(writes))
+        return Plan(None, [as_read(found, key) for key in read], writes)
 
     await carry_out(store, make, f"host {host.name!r}")

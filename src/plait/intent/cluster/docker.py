@@ -10,26 +10,26 @@ import msgspec
 
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all
 from plait.intent.errors import NotFound, Stale
-from plait.intent.lookup import names
 from plait.intent.lookup.network_view import load, touched
 from plait.model.codec import decode, encode
 from plait.model.docker import DockerNetwork
 from plait.store import keys
 from plait.store.api import KeyAt, Put, Store
 from plait.store.kinds import records_of
+from plait.store.reads import decode_all, read_all, read_object
 
 
 async def docker_networks(store: Store, host: str) -> list[DockerNetwork]:
     """Return the Docker networks of a host."""
     found = (await store.snapshot(keys.docker_prefix(host))).items
-    return [decode(DockerNetwork, item.value) for item in found.values()]
+    return decode_all(DockerNetwork, found)
 
 
 async def docked_networks(store: Store, network: str) -> list[DockerNetwork]:
     """Return the Docker networks of all hosts that map to a network (an id)."""
     docked = (await store.snapshot(keys.docked_prefix(network))).items
-    found = await names.read_all(store, [_record(key) for key in docked])
-    return [decode(DockerNetwork, item.value) for item in found.values()]
+    found = await read_all(store, [_record(key) for key in docked])
+    return decode_all(DockerNetwork, found)
 
 
 async def write_docker(store: Store, docker: DockerNetwork) -> None:
@@ -50,7 +50,7 @@ async def write_docker(store: Store, docker: DockerNetwork) -> None:
         beside = [_record(key) for key in docked]
         if not docker.is_made and docker.groups:
             beside = beside[:1]  # They agree, so one is enough to ask.
-        others = await names.read_all(store, beside)
+        others = await read_all(store, beside)
         known = {key: decode(DockerNetwork, item.value) for key, item in others.items()}
         is_made = docker.is_made or any(each.is_made for each in known.values())
         groups = docker.groups or tuple(sorted({group for each in known.values() for group in each.groups}))
@@ -67,14 +67,10 @@ async def write_docker(store: Store, docker: DockerNetwork) -> None:
 
 async def remove_docker(store: Store, host: str, id: str) -> DockerNetwork | None:
     """Remove a Docker network; returns None if there was none."""
-    key = keys.docker(host, id)
 
     async def make(failed: Failed) -> Plan[DockerNetwork | None]:
-        item = (await store.get([key])).items.get(key)
-        if item is None:
-            return Plan(None, (), ())
-        docker = decode(DockerNetwork, item.value)
-        return Plan(docker, (KeyAt(key, item.revision),), tuple(gone(records_of(docker))))
+        docker, unchanged = await read_object(store, DockerNetwork, keys.docker(host, id))
+        return Plan(None) if docker is None else Plan(docker, [unchanged], gone(records_of(docker)))
 
     return await carry_out(store, make, f"Docker network {id}")
 

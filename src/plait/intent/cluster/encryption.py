@@ -5,11 +5,12 @@ from msgspec.structs import replace
 from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import InUse, NotFound, some
-from plait.model.codec import decode, encode
+from plait.model.codec import encode
 from plait.model.membership import ClusterSettings
 from plait.model.mesh import MIGRATION_COMPONENT, Encryption
 from plait.store import keys
-from plait.store.api import KeyAt, Put, Store
+from plait.store.api import Put, Store
+from plait.store.reads import read_object
 
 
 async def switch_on(store: Store, wanted: Encryption) -> list[HostState]:
@@ -19,16 +20,16 @@ async def switch_on(store: Store, wanted: Encryption) -> list[HostState]:
     """
 
     async def make(failed: Failed) -> Plan[list[HostState]]:
-        item = (await store.get([keys.SETTINGS])).items.get(keys.SETTINGS)
-        if item is None:
+        settings, unchanged = await read_object(store, ClusterSettings, keys.SETTINGS)
+        if settings is None:
             way_out = f'set encryption = "{wanted}" on each host, and restart its agent'
             raise NotFound("this cluster was not created by 'plait cluster init'", way_out)
-        settings, states = decode(ClusterSettings, item.value), await host_states(store)
+        states = await host_states(store)
         if settings.encryption in (wanted, Encryption.WIREGUARD):
-            return Plan(states, (), ())
+            return Plan(states)
         _refuse_gap(states, wanted)
         write = Put(keys.SETTINGS, encode(replace(settings, encryption=str(wanted))))
-        return Plan(states, (KeyAt(keys.SETTINGS, item.revision),), (write,))
+        return Plan(states, (unchanged,), (write,))
 
     return await carry_out(store, make, "the settings of the cluster")
 

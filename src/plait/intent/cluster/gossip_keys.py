@@ -12,6 +12,7 @@ from plait.model import codec
 from plait.reach.gossip.key_ring import KeyRing, new_key
 from plait.store import keys
 from plait.store.api import Conflict, KeyAt, Put, Revision, Store
+from plait.store.reads import read_item
 
 Held = Mapping[str, Sequence[str]]
 """The ids of the keys that each living host has, in its order: it encrypts with the first."""
@@ -47,7 +48,7 @@ def _all_seal_with(key: str) -> Callable[[Held], bool]:
 
 
 async def _read(store: Store) -> tuple[KeyRing, Revision]:
-    item = (await store.get([keys.GOSSIP_KEYS])).items.get(keys.GOSSIP_KEYS)
+    item = await read_item(store, keys.GOSSIP_KEYS)
     if item is None:
         raise NotFound("there are no gossip keys yet", 'the first agent with reach = "gossip" creates them')
     return codec.decode(KeyRing, item.value), item.revision

@@ -1,7 +1,6 @@
 """Hosts as their agents describe them, read apart from writing."""
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 
 import msgspec
 from msgspec.structs import replace
@@ -16,6 +15,7 @@ from plait.model.losses import Losses
 from plait.model.pool import AgentlessHost
 from plait.store import keys
 from plait.store.api import ABSENT, Reader, Revision
+from plait.store.reads import readable
 
 _PREFIXES = (keys.INVENTORY, keys.HOSTS, keys.HEALTH, keys.EXITS)
 
@@ -82,7 +82,7 @@ async def read_hosts(store: Reader, names: Sequence[str]) -> list[tuple[HostStat
     states = [each for name in names if (each := await _read(store, name)) is not None]
     # Another host has noted its withdrawal, or its agent is stopped: only all records have the verdict.
     if any(each.live is not None and each.host.silent_since is not None for each, _ in states):
-        losses = await _losses(store)
+        losses = Losses(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
         return [(replace(each, lost_by=losses.lost_by(each.host.name)), at) for each, at in states]
     return states
 
@@ -97,15 +97,6 @@ async def _read(store: Reader, name: str) -> tuple[HostState, Revision] | None:
     exits = (await store.snapshot(keys.exit_prefix(name))).items.values()
     state = _state(name, inventory, live, health, [item.value for item in exits], pool_in(read))
     return state, ABSENT if inventory is None else found[keys.inventory(name)].revision
-
-
-async def _losses(store: Reader) -> Losses:
-    """Read the records of all hosts; an unreadable one does not keep commands from the others."""
-    records = []
-    for item in (await store.snapshot(keys.HOSTS)).items.values():
-        with suppress(checks.Invalid):
-            records.append(decode(LiveHost, item.value))
-    return Losses(records)
 
 
 def _state(

@@ -10,16 +10,27 @@ import msgspec
 
 from plait.intent.cluster.docker import docker_networks, remove_docker
 from plait.intent.cluster.host_states import HostState, host_states, read_host
-from plait.intent.cluster.mesh import leave_mesh, read_part
+from plait.intent.cluster.mesh import leave_mesh
 from plait.intent.cluster.silent_hosts import has_ended_on_purpose, note_silence
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, changed, gone, remove_all
+from plait.intent.commit.transactions import (
+    Failed,
+    Plan,
+    born,
+    carry_out,
+    gone,
+    plan_change,
+    plan_creation,
+    remove_all,
+)
 from plait.intent.errors import InUse, NotFound, Taken, counted
 from plait.model.codec import decode
 from plait.model.entities import Host
 from plait.model.external import Exit
+from plait.model.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import ABSENT, Delete, KeyAt, PrefixUnchanged, Put, Store, StoreUnavailable
 from plait.store.kinds import records_of
+from plait.store.reads import read_object
 
 _CUT_OFF_WITHIN_S = 10
 _MAY_RETURN_S = 30 * 86400.0
@@ -40,7 +51,7 @@ class Hosts:
             if keys.inventory(name) in failed and (await self.store.get([keys.inventory(name)])).items:
                 raise Taken(f"host {name!r} is known already", f"'plait host set {name}' changes it")
             compares, writes = born(records_of(host))
-            return Plan(host, tuple(compares), tuple(writes))
+            return Plan(host, compares, writes)
 
         return await carry_out(self.store, make, f"host {name!r}")
 
@@ -61,14 +72,7 @@ class Hosts:
             after = msgspec.structs.replace(
                 state.host, labels={label: value for label, value in kept.items() if value is not None}
             )
-            if revision == ABSENT:
-                compares, writes = born(records_of(after))
-            else:
-                before = records_of(state.host)
-                compares, writes = changed(
-                    before, records_of(after), key=keys.inventory(name), revision=revision
-                )
-            return Plan(after, tuple(compares), tuple(writes))
+            return plan_creation(after) if revision == ABSENT else plan_change(state.host, after, revision)
 
         return await carry_out(self.store, make, f"host {name!r}")
 
@@ -86,7 +90,7 @@ class Hosts:
             except NotFound:
                 if not (await self.store.get([keys.admitted(name)])).items:
                     raise
-                return Plan(Host(name=name), (), ())  # An earlier attempt was interrupted.
+                return Plan(Host(name=name))  # An earlier attempt was interrupted.
             if state.health is not None and state.agentless is None:
                 raise InUse(f"host {name!r} is alive", "stop its agent first")
             bound = await self.store.snapshot(keys.bound_prefix(name))
@@ -103,7 +107,7 @@ class Hosts:
                     f"give the router another gateway first ('plait router unset-gateway {router}')",
                 )
             exits = await self.store.snapshot(keys.exit_prefix(name))
-            part, part_unchanged = await read_part(self.store, name)
+            part, part_unchanged = await read_object(self.store, MeshHost, keys.mesh_host(name))
             compares = (
                 part_unchanged,
                 KeyAt(keys.inventory(name), revision),

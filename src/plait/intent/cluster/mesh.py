@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, gone
 from plait.intent.errors import Full, Taken
-from plait.model.codec import decode
 from plait.model.mesh import MeshHost
 from plait.store import keys
-from plait.store.api import ABSENT, KeyAt, Reader, Store
+from plait.store.api import Reader, Store
 from plait.store.kinds import records_of
+from plait.store.reads import read_object
 
 
 async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshHost:
@@ -26,7 +26,7 @@ async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshH
     """
 
     async def make(failed: Failed) -> Plan[MeshHost]:
-        known, unchanged = await read_part(store, here.name)
+        known, unchanged = await read_object(store, MeshHost, keys.mesh_host(here.name))
         if known is not None and known.public_key != here.public_key and known.identity != here.identity:
             await _refuse_rival(store, here.name)
         if known is not None and ip_address(known.address) in network:
@@ -37,7 +37,7 @@ async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshH
             wanted = here
         before = {} if known is None else records_of(known)
         compares, writes = changed(before, records_of(wanted), key=unchanged.key, revision=unchanged.revision)
-        return Plan(wanted, tuple(dict.fromkeys(compares)), tuple(writes))
+        return Plan(wanted, compares, writes)
 
     return await carry_out(store, make, f"the part of host {here.name!r} in the mesh")
 
@@ -46,19 +46,10 @@ async def leave_mesh(store: Store, host: str) -> None:
     """Remove a host's part in the mesh, if it has one: other hosts then drop its packets. Raises Stale."""
 
     async def make(failed: Failed) -> Plan[None]:
-        known, unchanged = await read_part(store, host)
-        return Plan(None, (unchanged,), tuple(gone(records_of(known) if known else ())))
+        known, unchanged = await read_object(store, MeshHost, keys.mesh_host(host))
+        return Plan(None, (unchanged,), gone(records_of(known) if known else ()))
 
     await carry_out(store, make, f"the part of host {host!r} in the mesh")
-
-
-async def read_part(store: Reader, host: str) -> tuple[MeshHost | None, KeyAt]:
-    """Return a host's part in the mesh, if it has one, and the compare that it is unchanged."""
-    key = keys.mesh_host(host)
-    item = (await store.get([key])).items.get(key)
-    if item is None:
-        return None, KeyAt(key, ABSENT)
-    return decode(MeshHost, item.value), KeyAt(key, item.revision)
 
 
 async def _refuse_rival(store: Reader, host: str) -> None:

@@ -1,19 +1,13 @@
 """The pool as the store has it, read apart from writing."""
 
 from collections.abc import Mapping
-from contextlib import suppress
-from typing import TypeVar
 
 import msgspec
 
-from plait.model.checks import Invalid
-from plait.model.codec import decode
-from plait.model.entities import Entity
 from plait.model.pool import AgentlessHost, Controller
 from plait.store import keys
-from plait.store.api import ABSENT, Item, KeyAt, Reader, Snapshot
-
-E = TypeVar("E", bound=Entity)
+from plait.store.api import Item, KeyAt, Reader, Snapshot
+from plait.store.reads import as_read, below, readable
 
 
 class Pool(msgspec.Struct, frozen=True):
@@ -26,7 +20,7 @@ class Pool(msgspec.Struct, frozen=True):
 
     def as_read(self, key: str) -> KeyAt:
         """Return a compare that holds while the key is unchanged."""
-        return KeyAt(key, self.items[key].revision if key in self.items else ABSENT)
+        return as_read(self.items, key)
 
 
 async def read_pool(store: Reader) -> Pool:
@@ -36,24 +30,12 @@ async def read_pool(store: Reader) -> Pool:
 
 def pool_in(found: Snapshot) -> Pool:
     """Return the pool without its unreadable records: `plait audit` names those."""
-    claims = {name: value.decode(errors="replace") for name, value in _below(keys.CLAIMS, found).items()}
+    hosts = readable(AgentlessHost, below(found.items, keys.AGENTLESS))
+    controllers = readable(Controller, below(found.items, keys.CONTROLLERS))
+    claims = below(found.items, keys.CLAIMS).items()
     return Pool(
-        _decoded(AgentlessHost, _below(keys.AGENTLESS, found)),
-        _decoded(Controller, _below(keys.CONTROLLERS, found)),
-        claims,
+        {each.name: each for each in hosts},
+        {each.name: each for each in controllers},
+        {key.removeprefix(keys.CLAIMS): item.value.decode(errors="replace") for key, item in claims},
         found.items,
     )
-
-
-def _below(prefix: str, found: Snapshot) -> dict[str, bytes]:
-    return {
-        key.removeprefix(prefix): item.value for key, item in found.items.items() if key.startswith(prefix)
-    }
-
-
-def _decoded(kind: type[E], values: Mapping[str, bytes]) -> dict[str, E]:
-    readable = {}
-    for name, value in values.items():
-        with suppress(Invalid):
-            readable[name] = decode(kind, value)
-    return readable

@@ -18,6 +18,7 @@ from plait.model.codec import decode, encode
 from plait.model.entities import Host
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Conflict, Item, KeyAt, Put, Reader, Store
+from plait.store.reads import read_item
 
 Silent = dict[str, float | None]
 """Silent hosts by name, and when their agents ended, in seconds since 1970; None: unknown."""
@@ -49,7 +50,7 @@ async def note_silence(
     """
     key = keys.inventory(host)
     while True:
-        item = (await store.get([key])).items.get(key)
+        item = await read_item(store, key)
         before = _known(item)
         if item is None or before is None:
             return
@@ -69,7 +70,7 @@ async def note_silence(
 
 async def has_ended_on_purpose(store: Reader, host: str) -> bool:
     """Return whether a host's agent was stopped, or the host shut out or deleted. Raises StoreError."""
-    known = _known((await store.get([keys.inventory(host)])).items.get(keys.inventory(host)))
+    known = _known(await read_item(store, keys.inventory(host)))
     return known is None or known.ended_on_purpose
 
 

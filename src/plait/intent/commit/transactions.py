@@ -14,7 +14,6 @@ from plait.model.entities import Entity
 from plait.retry import Retry
 from plait.store.api import (
     ABSENT,
-    MAX_COMMIT_OPS,
     Committed,
     Compare,
     Conflict,
@@ -29,6 +28,7 @@ from plait.store.api import (
 )
 from plait.store.keys import REPORTS
 from plait.store.kinds import key_of, records_of
+from plait.store.reads import portions
 
 ATTEMPTS = 64
 FIRST_PAUSE_S = 0.001
@@ -37,17 +37,18 @@ COMMITS_IN_FLIGHT = 4
 """Parallel commits of one large request: enough to hide the round trip to a cluster's majority."""
 
 R = TypeVar("R")
+E = TypeVar("E", bound=Entity)
 Failed = frozenset[str]
 """Keys and prefixes of the last attempt's compares that did not hold; empty at the first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan(Generic[R]):
-    """The compares and writes to commit, and the result to return afterwards."""
+    """The compares and writes to commit, and the result to return afterwards. A compare may be repeated."""
 
     result: R
-    compares: tuple[Compare, ...]
-    writes: tuple[Write, ...]
+    compares: Sequence[Compare] = ()
+    writes: Sequence[Write] = ()
 
 
 async def carry_out(store: Store, make: Callable[[Failed], Awaitable[Plan[R]]], what: str) -> R:
@@ -59,7 +60,7 @@ async def carry_out(store: Store, make: Callable[[Failed], Awaitable[Plan[R]]], 
     retry = Retry(lambda low, high: random.uniform(0, high), first_s=FIRST_PAUSE_S, last_s=LONGEST_PAUSE_S)
     for _ in range(ATTEMPTS):
         plan = await make(failed)
-        outcome = await _commit(store, plan.compares, plan.writes)
+        outcome = await _commit(store, list(dict.fromkeys(plan.compares)), plan.writes)
         if not isinstance(outcome, Conflict):
             return plan.result
         failed = frozenset(subject(compare) for compare in outcome.failed)
@@ -107,6 +108,25 @@ def updated(before: Entity, after: Entity, revision: Revision) -> tuple[list[Com
     return changed(records_of(before), records_of(after), key=key_of(before), revision=revision)
 
 
+def plan_creation(thing: E, *conditions: Compare, writes: Sequence[Write] = ()) -> Plan[E]:
+    """Return the plan that writes the records of a new object, and further `writes`."""
+    claims, own = born(records_of(thing))
+    return Plan(thing, (*conditions, *claims), (*own, *writes))
+
+
+def plan_change(
+    before: E, after: E, revision: Revision, *conditions: Compare, writes: Sequence[Write] = ()
+) -> Plan[E]:
+    """Return the plan that replaces an object, which was read at `revision`, and makes further `writes`."""
+    compares, own = updated(before, after, revision)
+    return Plan(after, (*conditions, *compares), (*own, *writes))
+
+
+def plan_deletion(thing: E, revision: Revision, *conditions: Compare) -> Plan[E]:
+    """Return the plan that removes the records of an object, which was read at `revision`."""
+    return Plan(thing, (KeyAt(key_of(thing), revision), *conditions), gone(records_of(thing)))
+
+
 def gone(keys: Iterable[str]) -> list[Write]:
     """Return the deletions of these keys, whether they exist or not."""
     return [Delete(key) for key in sorted(keys)]
@@ -114,5 +134,20 @@ def gone(keys: Iterable[str]) -> list[Write]:
 
 async def remove_all(store: Store, removed: Sequence[str], *compares: Compare) -> None:
     """Remove keys that nothing depends on any more, in as many commits as it takes, while `compares` hold."""
-    for first in range(0, len(removed), MAX_COMMIT_OPS):
-        await _commit(store, compares, gone(removed[first : first + MAX_COMMIT_OPS]))
+    for portion in portions(removed):
+        await _commit(store, compares, gone(portion))
+
+
+async def in_flight(parts: Iterable[R], commit: Callable[[R], Awaitable[object]]) -> None:
+    """Commit the parts of a large request, several at a time. Raises a failure once all have ended."""
+    import asyncio  # Listings import this module, and start faster without it.
+
+    remaining = iter(parts)
+
+    async def work() -> None:
+        for part in remaining:
+            await commit(part)
+
+    for outcome in await asyncio.gather(*(work() for _ in range(COMMITS_IN_FLIGHT)), return_exceptions=True):
+        if outcome is not None:
+            raise outcome

@@ -8,6 +8,7 @@ from plait.model.numbers import Space
 from plait.store import keys
 from plait.store.api import Store, Write
 from plait.store.kinds import OBJECT, kinds_with
+from plait.store.reads import read_item
 
 
 class VniChoice:
@@ -28,7 +29,7 @@ class VniChoice:
             return self._asked_for
         if not self._has_begun:
             cursor = self._search.cursor_key
-            self._search.begin((await self._store.get([cursor])).items.get(cursor))
+            self._search.begin(await read_item(self._store, cursor))
             self._has_begun = True
         if self._proposed is None or keys.vni(self._proposed) in failed:
             self._proposed = await self._next()
@@ -52,7 +53,7 @@ class VniChoice:
     async def _refuse_taken(self, vni: int, failed: Failed) -> None:
         if keys.vni(vni) not in failed:
             return
-        claim = (await self._store.get([keys.vni(vni)])).items.get(keys.vni(vni))
+        claim = await read_item(self._store, keys.vni(vni))
         if claim is not None:
             holder = await self._holder(claim.value.decode())
             raise Taken(f"VNI {vni} is taken by {holder}", "choose another or leave it out")

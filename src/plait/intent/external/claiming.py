@@ -16,12 +16,12 @@ from plait.intent.errors import Full, NotFound
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup.network_view import NetworkView, load
 from plait.model import addresses
-from plait.model.codec import decode
 from plait.model.entities import FixedAddress, Network
 from plait.model.external import Exit
 from plait.store import keys
-from plait.store.api import ABSENT, KeyAt, Revision, Store
+from plait.store.api import Store
 from plait.store.kinds import records_of
+from plait.store.reads import decode_all, read_object
 
 VERSIONS = (4, 6)
 
@@ -37,7 +37,7 @@ class Claimed:
 async def exits_of_host(store: Store, host: str) -> list[Exit]:
     """Return the host's SNAT addresses on all external networks."""
     found = (await store.snapshot(keys.exit_prefix(host))).items
-    return [decode(Exit, item.value) for item in found.values()]
+    return decode_all(Exit, found)
 
 
 async def claim_exit(
@@ -58,24 +58,22 @@ async def claim_exit(
         nonlocal attempt, last
         if last is not None:
             attempt += keys.mac(network, last.mac) in failed
-        standing, revision = await _read(store, host, network)
+        standing, same = await read_object(store, Exit, keys.exit(host, network))
         view = await _load(store, network)
         if view is None:
-            return Plan(Claimed(None), (), ())
+            return Plan(Claimed(None))
         kept = () if standing is None else standing.addresses
         own, problem = await _addresses(view, kept, choices, failed, foreign)
         if not own and not kept and versions and (problem or not view.subnets):
-            return Plan(Claimed(standing, problem), (), ())
+            return Plan(Claimed(standing, problem))
         mac = addresses.mac_of(f"{host}/{network}", attempt) if standing is None else standing.mac
         last = wanted = Exit(host=host, network=network, mac=mac, addresses=own)
         if wanted == standing:
-            return Plan(Claimed(wanted, problem), (), ())
+            return Plan(Claimed(wanted, problem))
         before = {} if standing is None else records_of(standing)
-        key = keys.exit(host, network)
-        compares, writes = changed(before, records_of(wanted), key=key, revision=revision)
+        compares, writes = changed(before, records_of(wanted), key=same.key, revision=same.revision)
         cursors = [write for choice in choices.values() for write in choice.cursor()]
-        compares = list(dict.fromkeys((*compares, view.unchanged)))
-        return Plan(Claimed(wanted, problem), tuple(compares), (*writes, *cursors))
+        return Plan(Claimed(wanted, problem), (*compares, view.unchanged), (*writes, *cursors))
 
     return await carry_out(store, make, f"external addresses of host {host!r}")
 
@@ -84,29 +82,21 @@ async def give_back_exit(store: Store, host: str, network: str) -> None:
     """Release the host's SNAT addresses on an external network (an id). Raises Stale."""
 
     async def make(failed: Failed) -> Plan[None]:
-        standing, revision = await _read(store, host, network)
+        standing, same = await read_object(store, Exit, keys.exit(host, network))
         if standing is None:
-            return Plan(None, (), ())
-        same = KeyAt(keys.exit(host, network), revision)
-        return Plan(None, (same,), tuple(gone(records_of(standing))))
+            return Plan(None)
+        return Plan(None, (same,), gone(records_of(standing)))
 
     await carry_out(store, make, f"external addresses of host {host!r}")
 
 
-async def _read(store: Store, host: str, network: str) -> tuple[Exit | None, Revision]:
-    key = keys.exit(host, network)
-    item = (await store.get([key])).items.get(key)
-    return (None, ABSENT) if item is None else (decode(Exit, item.value), item.revision)
-
-
 async def _load(store: Store, network: str) -> NetworkView | None:
     """The network, if it exists and is external."""
-    key = keys.network(network)
-    item = (await store.get([key])).items.get(key)
-    if item is None:
+    found, _ = await read_object(store, Network, keys.network(network))
+    if found is None:
         return None
     try:
-        view = await load(store, decode(Network, item.value).project, network)
+        view = await load(store, found.project, network)
     except NotFound:
         return None
     return view if view.network.physical is not None else None

@@ -36,8 +36,8 @@ async def exits_of(store: Store, network: str) -> list[tuple[Exit, Revision]]:
 class Leaving(msgspec.Struct, frozen=True):
     """A commit that takes the addresses of a subnet from some hosts; `are_all`: no other host has one."""
 
-    compares: tuple[Compare, ...]
-    writes: tuple[Write, ...]
+    compares: list[Compare]
+    writes: list[Write]
     are_all: bool
 
 
@@ -58,7 +58,7 @@ async def leaving(store: Store, subnet: Subnet) -> Leaving:
         more, puts = changed(records_of(exit), after, key=key, revision=revision)
         compares.extend(more)
         writes.extend(puts)
-    return Leaving(tuple(compares), tuple(writes), len(there) <= _AT_ONCE)
+    return Leaving(compares, writes, len(there) <= _AT_ONCE)
 
 
 async def leave_subnet(store: Store, subnet: Subnet) -> None:
@@ -78,7 +78,7 @@ async def leave_network(store: Store, network: str) -> None:
     async def make(failed: Failed) -> Plan[bool]:
         there = await exits_of(store, network)
         removed = [key for exit, _ in there[:_AT_ONCE] for key in records_of(exit)]
-        return Plan(bool(there[_AT_ONCE:]), (), tuple(gone(removed)))
+        return Plan(bool(there[_AT_ONCE:]), (), gone(removed))
 
     while await carry_out(store, make, f"host SNAT addresses of network {network}"):
         pass

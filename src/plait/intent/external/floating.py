@@ -1,33 +1,38 @@
 """Floating IPs: addresses of an external network that are assigned to an endpoint, or reserved for one."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 
 import msgspec
 
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, updated
+from plait.intent.commit.transactions import (
+    Failed,
+    Plan,
+    carry_out,
+    plan_change,
+    plan_creation,
+    plan_deletion,
+)
 from plait.intent.errors import IntentError, InUse, Taken, some
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.external.way_out import address_of, read_way_out, shared_address
 from plait.intent.lookup import names
 from plait.intent.lookup.outside import external_networks, load_external, refuse_host_uplink
 from plait.intent.lookup.uses import released, uses_of
+from plait.intent.objects import NamedObjects
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import FixedAddress, Network, Port
 from plait.model.external import FloatingAddress
 from plait.store import keys
-from plait.store.api import Compare, Item, KeyAt, PrefixUnchanged, Revision, Store
-from plait.store.kinds import records_of
+from plait.store.api import Compare, Item, KeyAt, PrefixUnchanged, Revision
+from plait.store.reads import decode_all, read_all, read_object
 
 
-@dataclass(frozen=True, slots=True)
-class FloatingAddresses:
+class FloatingAddresses(NamedObjects[FloatingAddress]):
     """The floating IPs of one project. `ref`: a name, an id or the address itself."""
 
-    store: Store
-    project: str
+    kind = FloatingAddress
 
     async def create(
         self,
@@ -57,8 +62,7 @@ class FloatingAddresses:
             raise Invalid(f"inside address {inside} belongs to a port: name it too")
 
         async def make(failed: Failed) -> Plan[FloatingAddress]:
-            if name is not None:
-                await names.refuse_taken(self.store, FloatingAddress, self.project, name, failed)
+            await self._refuse_taken(name, failed)
             view = await load_external(self.store, self.project, network)
             refuse_host_uplink(view.network, "a floating IP", "publish ports with 'plait publish'")
             if given is not None and keys.mac(view.network.id, given) in failed:
@@ -77,8 +81,7 @@ class FloatingAddresses:
             known: Sequence[Compare] = []
             if port is not None:
                 made, known = await self._assigned(made, view.network, port, wanted)
-            compares, writes = born(records_of(made))
-            return Plan(made, (view.unchanged, *known, *compares), (*writes, *choice.cursor()))
+            return plan_creation(made, view.unchanged, *known, writes=choice.cursor())
 
         return await carry_out(self.store, make, f"floating IP {address or name or ''}".strip())
 
@@ -102,7 +105,7 @@ class FloatingAddresses:
             network = await self._network(before)
             alone = await self._refuse_published(before)
             after, known = await self._assigned(before, network, port, wanted)
-            return _changed(before, after, revision, [alone, *known])
+            return plan_change(before, after, revision, alone, *known)
 
         return await carry_out(self.store, make, f"floating IP {ref!r}")
 
@@ -113,7 +116,7 @@ class FloatingAddresses:
             before, revision = await self.find(ref)
             if before.port is None:
                 raise IntentError(f"floating IP {before.address} is not assigned", "nothing is left to do")
-            return _changed(before, released(before), revision, [])
+            return plan_change(before, released(before), revision)
 
         return await carry_out(self.store, make, f"floating IP {ref!r}")
 
@@ -131,8 +134,7 @@ class FloatingAddresses:
 
         async def make(failed: Failed) -> Plan[FloatingAddress]:
             floating, revision = await self.find(ref)
-            compares = (KeyAt(keys.floating(floating.id), revision), await self._refuse_published(floating))
-            return Plan(floating, compares, tuple(gone(records_of(floating))))
+            return plan_deletion(floating, revision, await self._refuse_published(floating))
 
         return await carry_out(self.store, make, f"floating IP {ref!r}")
 
@@ -151,7 +153,7 @@ class FloatingAddresses:
         self, floating: FloatingAddress, network: Network, ref: str, inside: str | None
     ) -> tuple[FloatingAddress, Sequence[Compare]]:
         """Return the floating IP assigned to a port, and the compares that must hold for it."""
-        port, revision = await names.resolve(self.store, Port, self.project, ref)
+        port, revision = await self._resolve(Port, ref)
         version = checks.ip(floating.address).version
         more: Sequence[Compare] = ()
         if inside is not None and inside in port.shared_ips:
@@ -172,29 +174,27 @@ class FloatingAddresses:
         """Return an address that ports share, and compares that hold while it has no other floating IP."""
         of_network = keys.floating_of_network(port.network, "")
         floats = await self.store.snapshot(of_network)
-        others = (decode(FloatingAddress, item.value) for item in floats.items.values())
-        _refuse_second(floating, inside, port, others)
+        _refuse_second(floating, inside, port, decode_all(FloatingAddress, floats.items))
         return await shared_address(self.store, port, inside), [PrefixUnchanged(of_network, floats.revision)]
 
     async def _network(self, floating: FloatingAddress) -> Network:
-        key = keys.network(floating.network)
-        item = (await self.store.get([key])).items.get(key)
-        if item is None:
+        network, _ = await read_object(self.store, Network, keys.network(floating.network))
+        if network is None:
             raise IntentError(f"the network of floating IP {floating.address} is gone", "run 'plait audit'")
-        return decode(Network, item.value)
+        return network
 
     async def find(self, ref: str) -> tuple[FloatingAddress, Revision]:
         """Return a floating IP and its record's revision. Raises as `get`."""
         try:
             address = str(spelling.address(ref))
         except Invalid:
-            return await names.resolve(self.store, FloatingAddress, self.project, ref)
+            return await self._resolve(FloatingAddress, ref)
         found = await self._at(address)
         if len(found) > 1:
             raise IntentError(
                 f"there are {len(found)} floating IPs {address}, on different networks", "use an id"
             )
-        return found[0] if found else await names.resolve(self.store, FloatingAddress, self.project, ref)
+        return found[0] if found else await self._resolve(FloatingAddress, ref)
 
     async def _at(self, address: str) -> Sequence[tuple[FloatingAddress, Revision]]:
         """Return those with this address, found by its claims in the subnets of external networks."""
@@ -202,9 +202,9 @@ class FloatingAddresses:
         subnets = [
             key.rpartition("/")[2] for each in await self.store.snapshots(prefixes) for key in each.items
         ]
-        claims = await names.read_all(self.store, [keys.address(subnet, address) for subnet in subnets])
+        claims = await read_all(self.store, [keys.address(subnet, address) for subnet in subnets])
         records = [keys.floating(claim.value.decode()) for claim in claims.values()]
-        return self._decoded(await names.read_all(self.store, records))
+        return self._decoded(await read_all(self.store, records))
 
     async def _all(self) -> Sequence[tuple[FloatingAddress, Revision]]:
         return self._decoded((await self.store.snapshot(keys.FLOATING)).items)
@@ -231,13 +231,6 @@ def _refuse_second(
                 f"address {inside} of port {port.name!r} has floating IP {twin.address} already",
                 f"run 'plait floating release {twin.name}' first, or choose another of its addresses",
             )
-
-
-def _changed(
-    before: FloatingAddress, after: FloatingAddress, revision: Revision, known: Sequence[Compare]
-) -> Plan[FloatingAddress]:
-    compares, writes = updated(before, after, revision)
-    return Plan(after, (*known, *compares), tuple(writes))
 
 
 def _family(address: str | None, inside: str | None, version: int | None) -> int:

@@ -4,15 +4,16 @@ from collections.abc import Collection
 
 from plait.intent.commit.allocation import Search, SpaceExhausted
 from plait.intent.commit.transactions import Failed
-from plait.intent.errors import Full, IntentError, NotFound, Taken
+from plait.intent.errors import Full, NotFound, Taken
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView
 from plait.intent.ports.creation import address_search
-from plait.intent.ports.draft import choosable
+from plait.intent.ports.draft import choosable, subnet_around
 from plait.model import addresses, checks, spelling
 from plait.model.entities import FixedAddress, Subnet
 from plait.store import keys
 from plait.store.api import Store, Write
+from plait.store.reads import read_all, read_item
 
 
 class AddressChoice:
@@ -76,7 +77,7 @@ class AddressChoice:
     async def _begin(self, subnets: list[Subnet]) -> None:
         """One read for the cursors of subnets that were not searched yet."""
         new = {each: address_search(self._store, each) for each in subnets if each not in self._searches}
-        found = await names.read_all(self._store, [search.cursor_key for search in new.values()])
+        found = await read_all(self._store, [search.cursor_key for search in new.values()])
         for search in new.values():
             search.begin(found.get(search.cursor_key))
             for address in self._avoided:
@@ -86,17 +87,10 @@ class AddressChoice:
     async def _as_asked(self, view: NetworkView) -> FixedAddress:
         asked = self._asked_for
         assert asked is not None
-        subnet = next((each for each in view.subnets if asked in checks.prefix(each.prefix)), None)
-        if subnet is None:
-            prefixes = ", ".join(each.prefix for each in view.subnets)
-            raise IntentError(
-                f"address {asked} lies outside the subnets of network {view.network.name!r}"
-                + (f" ({prefixes})" if prefixes else ", which has none"),
-                "choose one inside, or create a subnet for it",
-            )
+        subnet = subnet_around(asked, view)
         addresses.check_choice(subnet, asked)
         key = keys.address(subnet.id, str(asked))
-        claim = (await self._store.get([key])).items.get(key)
+        claim = await read_item(self._store, key)
         if claim is not None:
             holder = await names.describe_port(self._store, claim.value)
             raise Taken(f"address {asked} is taken by {holder}", "choose another or leave it out")

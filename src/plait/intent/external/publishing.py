@@ -14,15 +14,25 @@ import random
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TypedDict, Unpack
 
-from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, born, carry_out, gone
+from plait.intent.commit.transactions import (
+    Failed,
+    Plan,
+    born,
+    carry_out,
+    gone,
+    in_flight,
+    plan_deletion,
+)
 from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.external.fronts import Front, find_front
 from plait.intent.external.way_out import address_of, read_way_out, shared_address
 from plait.intent.lookup import names
-from plait.intent.lookup.known_hosts import host_keys, known_host
+from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.lookup.outside import external_networks, load_external
+from plait.intent.objects import NamedObjects
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -41,10 +51,10 @@ from plait.store.api import (
     KeyAt,
     PrefixUnchanged,
     Revision,
-    Store,
     Write,
 )
 from plait.store.kinds import records_of
+from plait.store.reads import as_read, decode_all, portions, read_all, read_object, read_objects
 
 _TOGETHER = MAX_COMMIT_OPS // 7
 """Published ports in one commit: each has six claims that are compared, and their target has some, too."""
@@ -126,12 +136,10 @@ class PublishingOptions(TypedDict, total=False):
     address: str | None
 
 
-@dataclass(frozen=True, slots=True)
-class PublishedPorts:
+class PublishedPorts(NamedObjects[Publication]):
     """The published ports of one project. `ref`: a name, an id, or like `8080/tcp`."""
 
-    store: Store
-    project: str
+    kind = Publication
 
     async def publish(
         self, wanted: PortNumber, *, name: str | None = None, **options: Unpack[PublishingOptions]
@@ -150,18 +158,16 @@ class PublishedPorts:
         self, wanted: Sequence[PortNumber], **options: Unpack[PublishingOptions]
     ) -> Sequence[Publication]:
         """Publish all of these numbers, or none; as `publish`, in commits of several."""
-        portions = [wanted[first : first + _TOGETHER] for first in range(0, len(wanted), _TOGETHER)]
         made: list[Publication] = []
 
-        async def work() -> None:
-            while portions:
-                made.extend(await self._publish(portions.pop(), **options))
+        async def commit(portion: Sequence[PortNumber]) -> None:
+            made.extend(await self._publish(portion, **options))
 
-        outcomes = await asyncio.gather(*(work() for _ in range(COMMITS_IN_FLIGHT)), return_exceptions=True)
-        for outcome in outcomes:
-            if outcome is not None:
-                await asyncio.shield(self.unpublish_all([each.id for each in made]))
-                raise outcome
+        try:
+            await in_flight(reversed(list(portions(wanted, _TOGETHER))), commit)
+        except Exception:
+            await asyncio.shield(self.unpublish_all([each.id for each in made]))
+            raise
         return sorted(made, key=lambda each: each.number)
 
     async def _publish(
@@ -191,11 +197,10 @@ class PublishedPorts:
 
         async def make(failed: Failed) -> Plan[list[Publication]]:
             for each in wanted:
-                if each.name is not None:
-                    await names.refuse_taken(self.store, Publication, self.project, each.name, failed)
+                await self._refuse_taken(each.name, failed)
             at = None if address is None else await find_front(self.store, self.project, address)
             view = await load_external(self.store, self.project, network or (at.network if at else ""))
-            known = [] if host is None else [await self._known(host)]
+            known = await known_hosts(self.store, [] if host is None else [host])
             placed = await self._placed(view.network, wanted, host)
             free = await self._free(view.network, placed, host, at)
             target = (
@@ -236,7 +241,7 @@ class PublishedPorts:
                 made.append(publication)
                 compares.extend(absent)
                 writes.extend(records_of_it)
-            return Plan(made, tuple(dict.fromkeys(compares)), tuple(writes))
+            return Plan(made, compares, writes)
 
         return await carry_out(self.store, make, f"published port {first.number}/{first.protocol}")
 
@@ -244,27 +249,20 @@ class PublishedPorts:
         """Remove a published port. Raises NotFound, and IntentError if several match."""
 
         async def make(failed: Failed) -> Plan[Publication]:
-            publication, revision = await self._find(ref)
-            compares = (KeyAt(keys.publication(publication.id), revision),)
-            return Plan(publication, compares, tuple(gone(records_of(publication))))
+            return plan_deletion(*await self._find(ref))
 
         return await carry_out(self.store, make, f"published port {ref!r}")
 
     async def unpublish_all(self, ids: Sequence[str]) -> None:
         """Remove published ports, several in each commit. Those that are already removed are skipped."""
-        for first in range(0, len(ids), _TOGETHER):
-            portion = [keys.publication(id) for id in ids[first : first + _TOGETHER]]
 
-            async def make(failed: Failed, portion: Sequence[str] = portion) -> Plan[None]:
-                found = (await self.store.get(portion)).items
-                removed = [key for item in found.values() for key in records_of(_decoded(item))]
-                return Plan(
-                    None,
-                    tuple(KeyAt(key, item.revision) for key, item in found.items()),
-                    tuple(gone(removed)),
-                )
+        async def make(portion: Sequence[str], failed: Failed) -> Plan[None]:
+            found = (await self.store.get(portion)).items
+            removed = [key for each in decode_all(Publication, found) for key in records_of(each)]
+            return Plan(None, [as_read(found, key) for key in found], gone(removed))
 
-            await carry_out(self.store, make, f"{len(portion)} published ports")
+        for portion in portions([keys.publication(id) for id in ids], _TOGETHER):
+            await carry_out(self.store, partial(make, portion), f"{len(portion)} published ports")
 
     async def get(self, ref: str) -> Publication:
         """Raises NotFound, IntentError if several are meant."""
@@ -279,7 +277,7 @@ class PublishedPorts:
     async def _to_port(
         self, ref: str, external: Network, inside: Sequence[str], at: Front | None
     ) -> "_Target":
-        port, revision = await names.resolve(self.store, Port, self.project, ref)
+        port, revision = await self._resolve(Port, ref)
         way = await read_way_out(self.store, port, external)
         shared = set(port.shared_ips) - set(port.ips)
         if inside:
@@ -315,7 +313,7 @@ class PublishedPorts:
     async def _to_service(
         self, ref: str, external: Network, wanted: Sequence[PortNumber], at: Front | None
     ) -> "_Target":
-        service, revision = await names.resolve(self.store, Service, self.project, ref)
+        service, revision = await self._resolve(Service, ref)
         for each in wanted:
             if not any((has.protocol, has.number) == (each.protocol, each.inside) for has in service.ports):
                 ports = ", ".join(f"{has.number}/{has.protocol}" for has in service.ports) or "none"
@@ -353,7 +351,7 @@ class PublishedPorts:
         """Return the listeners of the published ports that have claimed a number at a host, or at any."""
         claims = await self.store.snapshot(keys.published_prefix(network.id, wanted.protocol, wanted.number))
         ids = [keys.publication(item.value.decode()) for item in claims.items.values()]
-        found = map(_decoded, (await names.read_all(self.store, ids)).values())
+        found = await read_objects(self.store, Publication, ids)
         return [at for each in found if host is None or each.host in (None, host) for at in each.listeners]
 
     async def _spare(self, network: Network, wanted: PortNumber) -> PortNumber:
@@ -374,12 +372,12 @@ class PublishedPorts:
 
         if at is not None:
             held = {claim(each, at.holder): each for each in wanted}
-            for key, item in (await names.read_all(self.store, list(held))).items():
+            for key, item in (await read_all(self.store, list(held))).items():
                 raise await self._taken(network, held[key], key, item, at)
             return []
         if host is not None:
             claims = {claim(each, at): each for each in wanted for at in (None, host)}
-            for key, item in (await names.read_all(self.store, list(claims))).items():
+            for key, item in (await read_all(self.store, list(claims))).items():
                 raise await self._taken(network, claims[key], key, item)
             return [KeyAt(claim(each, None), ABSENT) for each in wanted]
         prefixes = [keys.published_prefix(network.id, str(each.protocol), each.number) for each in wanted]
@@ -405,23 +403,15 @@ class PublishedPorts:
         )
 
     async def _leading_to(self, id: str) -> str:
-        item = (await self.store.get([keys.publication(id)])).items.get(keys.publication(id))
-        if item is None:
+        publication, _ = await read_object(self.store, Publication, keys.publication(id))
+        if publication is None:
             return f"as {id}"
-        publication = decode(Publication, item.value)
-        if publication.port is None:
-            holder = (publication.service or "").encode()
-        else:
-            holder = publication.port.encode()
+        holder = (publication.port or publication.service or "").encode()
         return f"as {publication.name!r}, and forwards to {await names.describe_port(self.store, holder)}"
-
-    async def _known(self, host: str) -> Compare:
-        found = (await self.store.get(host_keys(host))).items
-        return await known_host(self.store, host, found)
 
     async def _find(self, ref: str) -> tuple[Publication, Revision]:
         if "/" not in ref:
-            return await names.resolve(self.store, Publication, self.project, ref)
+            return await self._resolve(Publication, ref)
         meant = await self._published(ref)
         if len(meant) > 1:
             called = ", ".join(each.name for each, _ in meant)
@@ -442,7 +432,7 @@ class PublishedPorts:
         ]
         claims = [item for each in await self.store.snapshots(prefixes) for item in each.items.values()]
         records = [keys.publication(claim.value.decode()) for claim in claims]
-        if found := _of_project(await names.read_all(self.store, records), self.project):
+        if found := _of_project(await read_all(self.store, records), self.project):
             return found
         port = wanted.protocol, wanted.number
         return [each for each in await self._all() if (each[0].protocol, each[0].host_number) == port]
@@ -471,10 +461,6 @@ class _Target:
     is_shared: bool = False
     service: str | None = None
     router: Router
-
-
-def _decoded(item: Item) -> Publication:
-    return decode(Publication, item.value)
 
 
 def _overlap(some: Iterable[Listener], others: Sequence[Listener]) -> bool:

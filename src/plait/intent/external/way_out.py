@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 
 from plait.intent.errors import IntentError
-from plait.intent.lookup import names
 from plait.model.codec import decode
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.routers import Router, RouterInterface
@@ -12,6 +11,7 @@ from plait.model.topology import span
 from plait.model.view.way import no_router_on
 from plait.store import keys
 from plait.store.api import Compare, Item, KeyAt, Store
+from plait.store.reads import decode_all, read_all, read_below
 
 
 class WayOut:
@@ -98,10 +98,10 @@ class WayOut:
 async def read_way_out(store: Store, thing: Port | Service, external: Network) -> WayOut:
     """Read the current state, in two requests."""
     found = (await store.snapshot(keys.routers_on_network_prefix(thing.network))).items
-    interfaces = [decode(RouterInterface, item.value) for item in found.values()]
+    interfaces = decode_all(RouterInterface, found)
     ids = dict.fromkeys(each.router for each in interfaces)
     own = keys.network(thing.network)
-    items = await names.read_all(store, [own, *(keys.router(id) for id in ids)])
+    items = await read_all(store, [own, *(keys.router(id) for id in ids)])
     routers = {id: items[keys.router(id)] for id in ids if keys.router(id) in items}
     inside = decode(Network, items[own].value) if own in items else None
     return WayOut(thing, external, interfaces, routers, inside=inside)
@@ -109,8 +109,7 @@ async def read_way_out(store: Store, thing: Port | Service, external: Network) -
 
 async def shared_address(store: Store, port: Port, inside: str) -> FixedAddress:
     """Return an address pair of a port with its subnet. Raises IntentError if it is in none."""
-    found = (await store.snapshot(keys.subnet_prefix(port.network))).items
-    for subnet in (decode(Subnet, item.value) for item in found.values()):
+    for subnet in await read_below(store, Subnet, keys.subnet_prefix(port.network)):
         if span(subnet.prefix).covers(span(inside)):
             return FixedAddress(subnet.id, inside)
     raise IntentError(

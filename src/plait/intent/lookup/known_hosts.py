@@ -1,17 +1,24 @@
 """Checking that the cluster knows a host by a given name."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from plait.intent.errors import NotFound
 from plait.model import checks
 from plait.store import keys
 from plait.store.api import Compare, Item, KeyAt, Reader
+from plait.store.reads import read_all
 
 
 def host_keys(host: str) -> list[str]:
     """Return the keys of a host's records; a known host has at least one of them. Raises Invalid."""
     checks.name(host, "host")
     return [keys.inventory(host), keys.host(host)]
+
+
+async def known_hosts(store: Reader, hosts: Sequence[str]) -> list[Compare]:
+    """As `known_host`, for hosts whose records were not read yet."""
+    found = await read_all(store, (key for host in hosts for key in host_keys(host)))
+    return [await known_host(store, host, found) for host in hosts]
 
 
 async def known_host(store: Reader, host: str, found: Mapping[str, Item]) -> Compare:

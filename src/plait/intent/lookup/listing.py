@@ -5,21 +5,21 @@ The project None stands for all; a name then means the objects of that name in a
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from plait.intent.errors import NotFound
 from plait.model import checks
 from plait.model.codec import decode
-from plait.model.entities import Entity, Network, Port, Subnet
+from plait.model.entities import Network, Port, Subnet
 from plait.model.policy import Group
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Item, Reader
+from plait.store.api import Item, Reader
+from plait.store.reads import read_below, read_objects
 
 if TYPE_CHECKING:
     from plait.intent.lookup.names import Named
+    from plait.model.routers import Router
     from plait.model.services import Service
-
-E = TypeVar("E", bound=Entity)
 
 
 async def networks(store: Reader, project: str | None) -> list[Network]:
@@ -29,23 +29,15 @@ async def networks(store: Reader, project: str | None) -> list[Network]:
 
 async def network_names(store: Reader, within: "Iterable[Port | Subnet | Service]") -> dict[str, str]:
     """Return the names of the networks that these objects are in, by id."""
-    found = await records(store, Network, sorted({keys.network(each.network) for each in within}))
+    found = await read_objects(store, Network, sorted({keys.network(each.network) for each in within}))
     return {each.id: each.name for each in found}
 
 
 async def external_networks(store: Reader) -> list[Network]:
     """Return the external networks of all projects, which every project may use; by project and name."""
     external = {key.rpartition("/")[2] for key in (await store.snapshot(keys.EXTERNAL)).items}
-    found = await records(store, Network, [keys.network(id) for id in external])
+    found = await read_objects(store, Network, [keys.network(id) for id in external])
     return sorted(found, key=lambda each: (each.project, each.name))
-
-
-async def records(store: Reader, kind: type[E], wanted: Sequence[str]) -> list[E]:
-    """Return the objects at those of the keys that exist, in the order of the keys."""
-    found: dict[str, Item] = {}
-    for first in range(0, len(wanted), MAX_COMMIT_OPS):
-        found |= (await store.get(wanted[first : first + MAX_COMMIT_OPS])).items
-    return [decode(kind, found[key].value) for key in wanted if key in found]
 
 
 async def prefixes_of(store: Reader, networks: Sequence[Network]) -> dict[str, list[str]]:
@@ -143,9 +135,9 @@ async def refuse_unknown_project(store: Reader, project: str) -> None:
 
 async def refuse_unknown_host(store: Reader, host: str) -> None:
     """Raise NotFound if the cluster has no such host."""
-    from plait.intent.lookup.known_hosts import host_keys, known_host
+    from plait.intent.lookup.known_hosts import known_hosts
 
-    await known_host(store, host, (await store.get(host_keys(host))).items)
+    await known_hosts(store, [host])
 
 
 async def _below(store: Reader, prefixes: Iterable[str]) -> dict[str, Item]:
@@ -170,3 +162,11 @@ async def ids(store: Reader, kind: "type[Named]", project: str | None, ref: str 
     from plait.intent.lookup import names
 
     return {(await names.resolve(store, kind, project, ref))[0].id}
+
+
+async def routers_on(store: Reader, network: str) -> "list[Router]":
+    """Return the routers with an interface on a network (an id)."""
+    from plait.model.routers import Router, RouterInterface
+
+    interfaces = await read_below(store, RouterInterface, keys.routers_on_network_prefix(network))
+    return await read_objects(store, Router, sorted(keys.router(each.router) for each in interfaces))

@@ -21,6 +21,7 @@ from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Item, Reader, Revision
 from plait.store.kinds import kind_of
+from plait.store.reads import portions, read_all, read_item, read_objects
 
 if TYPE_CHECKING:
     from plait.intent.commit.transactions import Failed
@@ -80,7 +81,7 @@ async def resolve(store: Reader, kind: type[Named], project: str, ref: str) -> t
         if by_name not in found:
             return await resolve(store, kind, project, await _titled(store, kind, project, ref))
         key = _named_key(kind, ref, found[by_name])
-        item = (await store.get([key])).items.get(key)
+        item = await read_item(store, key)
         if item is not None:
             return decode(kind, item.value), item.revision
     raise Stale(f"{kind.kind} {ref!r} changes too often to be read", "try again")
@@ -111,9 +112,8 @@ async def resolve_all(
 ) -> list[tuple[Named, Revision]]:
     """As `resolve`, in the order of `refs`, with two reads for sixty of them."""
     found: list[tuple[Named, Revision]] = []
-    step = MAX_COMMIT_OPS // 2
-    for first in range(0, len(refs), step):
-        found.extend(await _resolve_some(store, kind, project, refs[first : first + step]))
+    for portion in portions(refs, MAX_COMMIT_OPS // 2):
+        found.extend(await _resolve_some(store, kind, project, portion))
     return found
 
 
@@ -225,10 +225,10 @@ async def network_names(store: Reader, ids: Iterable[str], *, project: str) -> d
     """Return the names of networks by id, as users of `project` write them: NAME, or PROJECT/NAME."""
     wanted = {keys.network(id): id for id in ids}
     called = {id: id for id in wanted.values()}
-    for key, item in (await read_all(store, list(wanted))).items():
-        network = decode(Network, item.value)
-        is_own = network.project == project
-        called[wanted[key]] = network.name if is_own else f"{network.project}/{network.name}"
+    for network in await read_objects(store, Network, wanted):
+        called[network.id] = (
+            network.name if network.project == project else f"{network.project}/{network.name}"
+        )
     return called
 
 
@@ -246,7 +246,7 @@ async def describe_port(store: Reader, owner: bytes) -> str:
         router = found.get(keys.router(id))
         return f"router {id}" if router is None else described(decode(Router, router.value))
     key = record_key(Port, id)
-    item = None if key is None else (await store.get([key])).items.get(key)
+    item = None if key is None else await read_item(store, key)
     return f"port {id}" if item is None else described(decode(Port, item.value))
 
 
@@ -256,11 +256,3 @@ def described(thing: Named) -> str:
     if thing.name == thing.id:
         return f"{_term(thing.kind)} {thing.id}{title}"
     return f"{_term(thing.kind)} {thing.name!r}{title} ({thing.id})"
-
-
-async def read_all(store: Reader, wanted: Sequence[str]) -> dict[str, Item]:
-    """Read any number of keys, in as few requests as the limit of a read allows."""
-    found: dict[str, Item] = {}
-    for first in range(0, len(wanted), MAX_COMMIT_OPS):
-        found |= (await store.get(wanted[first : first + MAX_COMMIT_OPS])).items
-    return found

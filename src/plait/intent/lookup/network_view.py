@@ -13,6 +13,7 @@ from plait.model.entities import AddressPair, Network, Subnet
 from plait.model.routers import RouterInterface
 from plait.store import keys
 from plait.store.api import KeyAt, Put, Revision, Snapshot, Store
+from plait.store.reads import portions
 
 _ATTEMPTS = 8
 _AT_ONCE = 50
@@ -51,8 +52,7 @@ async def load(store: Store, project: str, ref: str) -> NetworkView:
 async def load_all(store: Store, project: str, refs: Sequence[str]) -> dict[str, NetworkView]:
     """As `load`, in three reads for fifty networks; returns them by `refs`."""
     views = {}
-    for first in range(0, len(refs), _AT_ONCE):
-        some = refs[first : first + _AT_ONCE]
+    for some in portions(refs, _AT_ONCE):
         ids = [network.id for network, _ in await names.resolve_all(store, Network, project, some)]
         prefixes = list(dict.fromkeys(prefix for id in ids for prefix in _prefixes(id)))
         found = dict(zip(prefixes, await store.snapshots(prefixes), strict=True))
@@ -60,6 +60,16 @@ async def load_all(store: Store, project: str, refs: Sequence[str]) -> dict[str,
             view = _view(id, [found[prefix] for prefix in _prefixes(id)])
             views[ref] = view or await load(store, project, ref)
     return views
+
+
+async def load_subnet(store: Store, project: str, ref: str) -> tuple[Subnet, NetworkView]:
+    """Return a subnet and its network, both read at one revision. Raises NotFound."""
+    found, _ = await names.resolve(store, Subnet, project, ref)
+    view = await load(store, project, found.network)
+    subnet = next((each for each in view.subnets if each.id == found.id), None)
+    if subnet is None:
+        raise names.not_found(Subnet, project, ref)
+    return subnet, view
 
 
 def _prefixes(network: str) -> list[str]:

@@ -9,10 +9,10 @@ from plait.intent.errors import IntentError, NotFound
 from plait.intent.lookup.network_view import NetworkView, load
 from plait.intent.lookup.segments import refuse_lone
 from plait.model import checks, host_uplink
-from plait.model.codec import decode
 from plait.model.entities import Ipv6Mode, Network
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.reads import read_objects
 
 ENABLE_HOST_UPLINK = "'plait host-uplink enable' switches it on"
 
@@ -45,8 +45,7 @@ async def find_host_uplink(store: Store) -> Network | None:
     """Return the host uplink; None if the cluster has none."""
     found = (await store.snapshot(keys.external_prefix(host_uplink.PHYSICAL))).items
     records = [keys.network(key.rpartition("/")[2]) for key in found]
-    items = (await store.get(records)).items if records else {}
-    return next((decode(Network, item.value) for item in items.values()), None)
+    return next(iter(await read_objects(store, Network, records)), None)
 
 
 def refuse_host_uplink(network: Network, thing: str, way_out: str) -> None:

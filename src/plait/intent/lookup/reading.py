@@ -4,16 +4,12 @@ The agents' loader (`store/view_loader.py`) decides which objects these are.
 """
 
 import asyncio
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TypeVar
+from collections.abc import Iterable, Mapping, Sequence
 
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored, host_needs
-from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.entities import (
     Endpoint,
-    Entity,
     FixedAddress,
     LiveHost,
     Port,
@@ -29,8 +25,9 @@ from plait.model.view.needs import Needs, routing_needs
 from plait.model.view.records import Change, Uplinks
 from plait.model.view.view import View
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Item, Store
+from plait.store.api import Item, Store
 from plait.store.kinds import kind_of
+from plait.store.reads import below, portions, read_all, readable
 from plait.store.view_loader import (
     AddressesSource,
     GroupSource,
@@ -42,7 +39,6 @@ from plait.store.view_loader import (
     flow_sources,
 )
 
-E = TypeVar("E", bound=Entity)
 _AT_ONCE = 32
 """The number of concurrent reads."""
 _ROUTING = (NetworkSource, RouterSource)
@@ -62,7 +58,7 @@ class Reading:
 
     async def hosts(self) -> None:
         """Read the living hosts."""
-        self.stored.hosts |= not_lost(decoded(LiveHost, await self._snapshot(keys.HOSTS)))
+        self.stored.hosts |= not_lost(readable(LiveHost, await self._snapshot(keys.HOSTS)))
 
     async def objects(self, kind: type[Source], ids: Iterable[str]) -> None:
         """Read objects with their parts, such as networks with their subnets, but none that they name."""
@@ -141,15 +137,15 @@ class Reading:
             names.own_group_port_key(id) if id.startswith(PERSONAL) else keys.group(id) for id in others
         ]
         wanted += [keys.address_group(rule.address_group) for rule in rules if rule.address_group]
-        found = await names.read_all(self._store, sorted(filter(self._is_new, wanted)))
+        found = await read_all(self._store, sorted(filter(self._is_new, wanted)))
         for kind in (Port, Group, AddressGroup):
             self.stored.of(kind).update(
-                (each.id, each) for each in decoded(kind, below(found, kind_of(kind).prefix))
+                (each.id, each) for each in readable(kind, below(found, kind_of(kind).prefix))
             )
 
     async def _endpoints(self, network: str) -> None:
         if self._is_new(keys.port_prefix(network)):
-            ports = list(decoded(Port, await self._snapshot(keys.port_prefix(network))))
+            ports = list(readable(Port, await self._snapshot(keys.port_prefix(network))))
             await self._announced(ports, keys.reach_prefix(network))
 
     async def _announced(self, ports: Sequence[Port], prefix: str) -> None:
@@ -159,22 +155,20 @@ class Reading:
         store. This misses addresses that several ports may have, and multicast groups.
         """
         self.stored.ports |= {port.id: port for port in ports}
-        self.stored.announce(decoded(Endpoint, await self._snapshot(prefix)))
+        self.stored.announce(readable(Endpoint, await self._snapshot(prefix)))
         claims = self.stored.of(Endpoint)
         silent = {
             keys.status(port.host, port.id): port
             for port in ports
             if port.host is not None and keys.reach(port.network, port.id, port.host) not in claims
         }
-        asked = list(silent)
-        portions = [asked[start : start + MAX_COMMIT_OPS] for start in range(0, len(asked), MAX_COMMIT_OPS)]
-        for items in await asyncio.gather(*map(self._get, portions)):
-            for status in decoded(PortStatus, items):
+        for items in await asyncio.gather(*map(self._get, portions(list(silent)))):
+            for status in readable(PortStatus, items):
                 port = silent[keys.status(status.host, status.port)]
                 if status.state is PortState.UP and status.sequence == port.sequence:
                     self.stored.announce([endpoint_of(port, status.host, ())])
 
-    async def _get(self, wanted: list[str]) -> Mapping[str, Item]:
+    async def _get(self, wanted: Sequence[str]) -> Mapping[str, Item]:
         async with self._turns:
             return (await self._store.get(wanted)).items
 
@@ -188,23 +182,10 @@ class Reading:
             return (await self._store.snapshot(prefix)).items
 
 
-def below(items: Mapping[str, Item], prefix: str) -> Mapping[str, Item]:
-    return {key: item for key, item in items.items() if key.startswith(prefix)}
-
-
-def decoded(kind: type[E], items: Mapping[str, Item]) -> Iterator[E]:
-    """The records that can be read."""
-    for item in items.values():
-        try:
-            yield decode(kind, item.value)
-        except Invalid:
-            continue
-
-
 async def read_of_host(store: Store, host: str) -> Stored:
     """Read everything that the agent of `host` follows: its ports, and all that affects them."""
     reading = Reading(store, host)
-    own = decoded(Port, (await store.snapshot(keys.bound_prefix(host))).items)
+    own = readable(Port, (await store.snapshot(keys.bound_prefix(host))).items)
     await reading.hosts()
     await reading.endpoints(await reading.surroundings(own, flow_sources()))
     return reading.stored

@@ -14,7 +14,6 @@ from typing import TypeVar
 import msgspec
 
 from plait.intent.errors import InUse, counted, some
-from plait.intent.lookup import names
 from plait.model.codec import decode, encode
 from plait.model.entities import Entity, Port
 from plait.model.external import FloatingAddress, Publication
@@ -33,6 +32,7 @@ from plait.store.api import (
     Write,
 )
 from plait.store.kinds import all_kinds, kind_of, records_of
+from plait.store.reads import read_all
 from plait.store.relations import FLOATING, PUBLICATION, SUBPORT
 
 E = TypeVar("E", bound=Entity)
@@ -111,7 +111,7 @@ async def uses_of_all(store: Store, ids: Sequence[str]) -> Mapping[str, Uses]:
     """As `uses_of`, for some (`MAX_COMMIT_OPS` at most), in one read if they have no uses."""
     snapshots = await store.snapshots([keys.used_prefix(id) for id in ids])
     wanted = {id: list(_records_of(id, found)) for id, found in zip(ids, snapshots, strict=True)}
-    items = await names.read_all(store, [key for of_one in wanted.values() for key, _ in of_one])
+    items = await read_all(store, [key for of_one in wanted.values() for key, _ in of_one])
     return {
         id: Uses(
             tuple(_use(kind, key, items[key], id) for key, kind in wanted[id] if key in items),

@@ -16,9 +16,9 @@ from plait.intent.lookup.abilities import refuse_older_agents
 from plait.intent.lookup.segments import refuse_lost_place, refuse_taken_segments
 from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.subnets import FIRST_ADDRESS, Subnets, check_overlap, make_subnet
+from plait.intent.objects import NamedObjects
 from plait.intent.ports.ports import Ports
 from plait.intent.services.services import delete_service
-from plait.intent.update import update
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import (
@@ -34,22 +34,21 @@ from plait.model.entities import (
 )
 from plait.model.external import Publication
 from plait.model.numbers import Space
-from plait.model.routers import Router, RouterInterface
 from plait.model.segments import place_of
 from plait.store import keys
-from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Store
+from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision
 from plait.store.kinds import records_of
+from plait.store.reads import decode_all, read_all, read_below
 
 MAX_SUBNETS_AT_CREATION = 32
 """So that a network and its subnets fit into one commit (`MAX_COMMIT_OPS`)."""
 
 
-@dataclass(frozen=True, slots=True)
-class Networks:
+@dataclass(frozen=True)
+class Networks(NamedObjects[Network]):
     """The networks of one project."""
 
-    store: Store
-    project: str
+    kind = Network
     vnis: Space
     subnets: Subnets
     ports: Ports
@@ -84,8 +83,7 @@ class Networks:
         choice = VniChoice(self.store, self.vnis, vni)
 
         async def make(failed: Failed) -> Plan[Network]:
-            if name is not None:
-                await names.refuse_taken(self.store, Network, self.project, name, failed)
+            await self._refuse_taken(name, failed)
             number = await choice.number(failed)
             id = names.new_id()
             network = Network(
@@ -114,10 +112,6 @@ class Networks:
             return Plan(network, (*alone, *compares), (*writes, *choice.cursor()))
 
         return await carry_out(self.store, make, f"network {name or ''}".strip())
-
-    async def get(self, ref: str) -> Network:
-        """By name or id. Raises NotFound."""
-        return (await names.resolve(self.store, Network, self.project, ref))[0]
 
     async def list(self) -> list[Network]:
         """All of the project, by name."""
@@ -158,9 +152,9 @@ class Networks:
             await refuse_older_agents(self.store, DISABLES, "disable networks")
         await self._refuse_unasked_hosts(reach)
         if segments is UNSET:
-            return await update(self.store, Network, self.project, ref, wanted, check=self._check_internal)
+            return await self._update(ref, wanted, check=self._check_internal)
         wanted |= await self._on_segments(ref, segments)
-        return await update(self.store, Network, self.project, ref, wanted, check=self._check_segments)
+        return await self._update(ref, wanted, check=self._check_segments)
 
     async def delete(self, ref: str, *, cascade: bool = False) -> Network:
         """Remove a network without ports and subnets; with `cascade` remove these before.
@@ -170,7 +164,7 @@ class Networks:
         """
 
         async def make(failed: Failed) -> Plan[Network]:
-            network, revision = await names.resolve(self.store, Network, self.project, ref)
+            network, revision = await self._resolve(Network, ref)
             unused = await self._unused_outside(network) if network.physical is not None else ()
             at = await self._emptied(network, cascade=cascade)
             uses = await uses_of(self.store, network.id)
@@ -194,8 +188,7 @@ class Networks:
         """Return the fields of a network with a transport. Raises IntentError for `direct` in a mesh."""
         choice = TransportChoice(transport)
         if choice is TransportChoice.DIRECT:
-            records = (await self.store.snapshot(keys.HOSTS)).items.values()
-            hosts = (decode(LiveHost, each.value) for each in records)
+            hosts = await read_below(self.store, LiveHost, keys.HOSTS)
             if encrypting := sorted(each.name for each in hosts if each.encryption):
                 raise IntentError(
                     f"transport direct would bypass the encryption of {some('host', encrypting)}",
@@ -220,8 +213,7 @@ class Networks:
 
     async def _check_segments(self, network: Network) -> tuple[Compare, ...]:
         """Raises InUse if a subnet would lose its place, Taken if another network is on a segment."""
-        subnets = await self.store.snapshot(keys.subnet_prefix(network.id))
-        refuse_lost_place(network, [decode(Subnet, item.value) for item in subnets.items.values()])
+        refuse_lost_place(network, await read_below(self.store, Subnet, keys.subnet_prefix(network.id)))
         return await refuse_taken_segments(self.store, network)
 
     async def _check_internal(self, network: Network) -> None:
@@ -231,11 +223,7 @@ class Networks:
 
     async def _refuse_joined(self, network: Network) -> None:
         """Raises InUse if a router is on the network."""
-        routers = await self.store.snapshot(keys.routers_on_network_prefix(network.id))
-        if routers.items:
-            joined = [decode(RouterInterface, item.value).router for item in routers.items.values()]
-            found = await names.read_all(self.store, [keys.router(id) for id in dict.fromkeys(joined)])
-            called = [decode(Router, item.value).name for item in found.values()]
+        if called := [each.name for each in await listing.routers_on(self.store, network.id)]:
             raise InUse(
                 f"network {network.name!r} is joined to {some('router', called)}",
                 "run 'plait router interface remove ROUTER SUBNET' first",
@@ -253,7 +241,7 @@ class Networks:
         prefix = keys.publications_prefix(network.id)
         published = await self.store.snapshot(prefix)
         if published.items:
-            numbers = [decode(Publication, item.value) for item in published.items.values()]
+            numbers = decode_all(Publication, published.items)
             called = [f"{each.number}/{each.protocol}" for each in numbers]
             raise InUse(
                 f"network {network.name!r} has {some('published port', called)}",
@@ -262,7 +250,7 @@ class Networks:
         for subnet in await self.subnets.list(network.id):
             claims = (await self.store.snapshot(keys.address_prefix(subnet.id))).items
             owners = {keys.floating(item.value.decode()): key for key, item in claims.items()}
-            held = [owners[key].rpartition("/")[2] for key in await names.read_all(self.store, list(owners))]
+            held = [owners[key].rpartition("/")[2] for key in await read_all(self.store, list(owners))]
             if held:
                 raise InUse(
                     f"network {network.name!r} has {some('floating IP', held)}",
@@ -297,10 +285,10 @@ class Networks:
         await forget_docker(self.store, docked.items)
         ports = await self.store.snapshot(keys.port_prefix(network.id))
         if ports.items and cascade:
-            await self.ports.delete_all([decode(Port, item.value) for item in ports.items.values()])
+            await self.ports.delete_all(decode_all(Port, ports.items))
             return await self._emptied(network, cascade=cascade)
         subnets = await self.store.snapshot(keys.subnet_prefix(network.id))
-        prefixes = [decode(Subnet, item.value) for item in subnets.items.values()]
+        prefixes = decode_all(Subnet, subnets.items)
         if ports.items:
             holders = [decode(Port, item.value).name for item in ports.items.values()]
             raise InUse(

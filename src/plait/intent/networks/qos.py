@@ -1,7 +1,6 @@
 """Rate limits and DSCP marks of ports, networks and floating IPs."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
@@ -11,11 +10,11 @@ from msgspec import UNSET, UnsetType
 from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
 from plait.intent.errors import IntentError
 from plait.intent.external.floating import FloatingAddresses
-from plait.intent.lookup import names
+from plait.intent.objects import InProject
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.qos import Qos
-from plait.store.api import Revision, Store
+from plait.store.api import Revision
 
 Limited = Port | Network | FloatingAddress
 
@@ -48,12 +47,8 @@ class QosChange(msgspec.Struct, frozen=True, kw_only=True):
         return None if after == Qos() else after
 
 
-@dataclass(frozen=True, slots=True)
-class Limits:
+class Limits(InProject):
     """The rate limits and DSCP marks of the objects of one project."""
-
-    store: Store
-    project: str
 
     async def set(self, kind: Kind, ref: str, change: QosChange) -> Limited:
         """Change the limits of a port, network or floating IP, given by name, id or the floating IP's
@@ -69,11 +64,11 @@ class Limits:
 
     async def get(self, kind: Kind, ref: str) -> Limited:
         """Raises NotFound."""
-        return (await self._resolve(kind, ref))[0]
+        return (await self._find(kind, ref))[0]
 
     async def _change(self, kind: Kind, ref: str, change: Callable[[Qos | None], Qos | None]) -> Limited:
         async def make(failed: Failed) -> Plan[Limited]:
-            before, revision = await self._resolve(kind, ref)
+            before, revision = await self._find(kind, ref)
             qos = change(before.qos)
             if isinstance(before, FloatingAddress) and qos is not None and qos.dscp is not None:
                 raise IntentError(
@@ -81,15 +76,15 @@ class Limits:
                 )
             after = msgspec.structs.replace(before, qos=qos)
             compares, writes = updated(before, after, revision)
-            return Plan(after, tuple(compares), tuple(writes))
+            return Plan(after, compares, writes)
 
         return await carry_out(self.store, make, f"limits of {kind} {ref!r}")
 
-    async def _resolve(self, kind: Kind, ref: str) -> tuple[Limited, Revision]:
+    async def _find(self, kind: Kind, ref: str) -> tuple[Limited, Revision]:
         match kind:
             case Kind.PORT:
-                return await names.resolve(self.store, Port, self.project, ref)
+                return await self._resolve(Port, ref)
             case Kind.NETWORK:
-                return await names.resolve(self.store, Network, self.project, ref)
+                return await self._resolve(Network, ref)
             case Kind.FLOATING:
                 return await FloatingAddresses(self.store, self.project).find(ref)

@@ -5,43 +5,41 @@ the subnets compares one revision, and of two overlapping new subnets only one c
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Unpack
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, updated
+from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, plan_creation, updated
 from plait.intent.errors import InUse, NotFound, Taken, counted
 from plait.intent.external.exits import is_exit, leave_subnet, leaving
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.network_view import NetworkView, load, touched
+from plait.intent.lookup.network_view import NetworkView, load, load_subnet, touched
 from plait.intent.lookup.outside import default_settings
 from plait.intent.lookup.segments import check_place
 from plait.intent.networks.growth import plan_growth, refuse_docked
 from plait.intent.networks.subnet_options import EndpointSettings, fields
 from plait.intent.networks.subnet_options import check as check_settings
+from plait.intent.objects import NamedObjects, given
 from plait.intent.ports.address_pairs import refuse_covered
 from plait.intent.routing.router_checks import refuse_reached
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.entities import Network, Port, Subnet
 from plait.model.host_address import refuse_reserved
 from plait.store import keys
-from plait.store.api import ABSENT, Compare, KeyAt, PrefixUnchanged, Store
+from plait.store.api import ABSENT, Compare, KeyAt, PrefixUnchanged
 from plait.store.kinds import records_of
+from plait.store.reads import read_below, read_item
 
 FIRST_ADDRESS = "first"
 """As a gateway: the first address of the prefix, where it is large enough to spare one."""
 
 
-@dataclass(frozen=True, slots=True)
-class Subnets:
+class Subnets(NamedObjects[Subnet]):
     """The subnets of one project."""
 
-    store: Store
-    project: str
+    kind = Subnet
 
     async def create(
         self,
@@ -65,8 +63,7 @@ class Subnets:
         """
 
         async def make(failed: Failed) -> Plan[Subnet]:
-            if name is not None:
-                await names.refuse_taken(self.store, Subnet, self.project, name, failed)
+            await self._refuse_taken(name, failed)
             view = await load(self.store, self.project, network)
             subnet = make_subnet(view.network, prefix, name=name, gateway=gateway, pool=pool, **settings)
             subnet = msgspec.structs.replace(subnet, title=title, physical=physical, ipam=ipam)
@@ -74,23 +71,12 @@ class Subnets:
             check_overlap(subnet, view.network, view.subnets)
             _refuse_gateways_of_others(subnet, view)
             reached = await refuse_reached(self.store, view.network, subnet)
-            if subnet.gateway is not None:
-                await refuse_covered(
-                    self.store, view, checks.ip(subnet.gateway), f"the gateway {subnet.gateway}"
-                )
-            if subnet.resolver is not None:
-                await refuse_covered(
-                    self.store, view, checks.ip(subnet.resolver), f"the resolver {subnet.resolver}"
-                )
-            compares, writes = born(records_of(subnet))
-            conditions = dict.fromkeys((view.unchanged, *reached, *place, *compares))
-            return Plan(subnet, tuple(conditions), (*writes, touched(view.network)))
+            for what, address in (("gateway", subnet.gateway), ("resolver", subnet.resolver)):
+                if address is not None:
+                    await refuse_covered(self.store, view, checks.ip(address), f"the {what} {address}")
+            return plan_creation(subnet, view.unchanged, *reached, *place, writes=[touched(view.network)])
 
         return await carry_out(self.store, make, f"subnet {prefix}")
-
-    async def get(self, ref: str) -> Subnet:
-        """By name or id. Raises NotFound."""
-        return (await names.resolve(self.store, Subnet, self.project, ref))[0]
 
     async def list(self, network: str | None = None) -> list[Subnet]:
         """All of the project or of one network, by network and prefix."""
@@ -114,31 +100,20 @@ class Subnets:
         Raises NotFound, Taken (name; a port has the gateway or resolver), InUse (a router has the gateway, or
         a port an address that the ipv6 mode would not give it), Invalid.
         """
-        changes = fields(settings)
+        changes = given({"physical": physical, "ipam": ipam}) | fields(settings)
 
         async def make(failed: Failed) -> Plan[Subnet]:
-            before, view = await self._with_network(ref)
-            after = before
-            if prefix is not UNSET:
-                after = msgspec.structs.replace(after, prefix=_prefix(prefix))
-            if name is not UNSET:
-                after = msgspec.structs.replace(after, name=name)
-            if title is not UNSET:
-                after = msgspec.structs.replace(after, title=title)
+            before, view = await load_subnet(self.store, self.project, ref)
+            after = before if prefix is UNSET else msgspec.structs.replace(before, prefix=_prefix(prefix))
+            after = msgspec.structs.replace(after, **given({"name": name, "title": title}))
             if gateway is not UNSET:
-                chosen = _gateway(gateway, after.prefix)
-                after = msgspec.structs.replace(after, gateway=chosen)
+                after = msgspec.structs.replace(after, gateway=_gateway(gateway, after.prefix))
             if pool is not UNSET:
                 after = msgspec.structs.replace(after, pool=_pool(pool, after.prefix))
-            if physical is not UNSET:
-                after = msgspec.structs.replace(after, physical=physical)
-            if ipam is not UNSET:
-                after = msgspec.structs.replace(after, ipam=ipam)
-            if changes:
-                after = msgspec.structs.replace(after, **changes)
+            after = msgspec.structs.replace(after, **changes)
             check_settings(after)
             if after.name != before.name:
-                await names.refuse_taken(self.store, Subnet, self.project, after.name, failed)
+                await self._refuse_taken(after.name, failed)
             compares, writes = updated(before, after, view.revisions[before.id])
             if after.prefix != before.prefix:
                 check_overlap(after, view.network, tuple(each for each in view.subnets if each != before))
@@ -153,9 +128,7 @@ class Subnets:
                 compares.extend(await self._check_resolver(after, view))
             if after.is_autonomous and not before.is_autonomous:
                 compares.append(await self._check_autonomous(after))
-            return Plan(
-                after, tuple(dict.fromkeys((view.unchanged, *compares))), (*writes, touched(view.network))
-            )
+            return Plan(after, (view.unchanged, *compares), (*writes, touched(view.network)))
 
         return await carry_out(self.store, make, f"subnet {ref!r}")
 
@@ -167,10 +140,10 @@ class Subnets:
 
         async def make(failed: Failed) -> Plan[tuple[Subnet, bool] | None]:
             try:
-                subnet, view = await self._with_network(ref)
+                subnet, view = await load_subnet(self.store, self.project, ref)
             except NotFound:
                 if missing_is_fine:
-                    return Plan(None, (), ())
+                    return Plan(None)
                 raise
             interface = next((each for each in view.interfaces if each.subnet == subnet.id), None)
             if interface is not None:
@@ -208,15 +181,6 @@ class Subnets:
             await leave_subnet(self.store, subnet)
         return subnet
 
-    async def _with_network(self, ref: str) -> tuple[Subnet, NetworkView]:
-        """Return a subnet and its network, both read at one revision."""
-        found, _ = await names.resolve(self.store, Subnet, self.project, ref)
-        view = await load(self.store, self.project, found.network)
-        subnet = next((each for each in view.subnets if each.id == found.id), None)
-        if subnet is None:
-            raise names.not_found(Subnet, self.project, ref)
-        return subnet, view
-
     async def _check_gateway(self, before: Subnet, after: Subnet, view: NetworkView) -> Sequence[Compare]:
         """Return compares that hold while no router or port prevents another gateway. Raises InUse, Taken."""
         interfaces = [each for each in view.interfaces if each.subnet == before.id]
@@ -245,7 +209,7 @@ class Subnets:
         """Return compares that hold while `address` is free to be the subnet's `what`. Raises Taken."""
         await refuse_covered(self.store, view, checks.ip(address), f"the {what} {address}")
         key = keys.address(subnet.id, address)
-        holder = (await self.store.get([key])).items.get(key)
+        holder = await read_item(self.store, key)
         if holder is not None:
             port = await names.describe_port(self.store, holder.value)
             raise Taken(f"address {address} is taken by {port}", f"choose another {what}, or delete the port")
@@ -255,9 +219,7 @@ class Subnets:
         """Return a compare that holds while all ports have the address of their MAC. Raises InUse."""
         space = keys.address_prefix(subnet.id)
         claims = await self.store.snapshot(space)
-        found = (await self.store.snapshot(keys.port_prefix(subnet.network))).items
-        for item in found.values():
-            port = decode(Port, item.value)
+        for port in await read_below(self.store, Port, keys.port_prefix(subnet.network)):
             for fixed in port.addresses:
                 if fixed.subnet == subnet.id and fixed.address != addresses.autonomous(subnet, port.mac):
                     raise InUse(

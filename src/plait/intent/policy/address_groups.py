@@ -4,65 +4,58 @@ Writing an entry compares the group's own record; a group can be deleted only wh
 (`keys.reference`).
 """
 
-import asyncio
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
+from functools import partial
 
 from msgspec import UNSET, UnsetType
 
 from plait.intent.commit.transactions import (
-    COMMITS_IN_FLIGHT,
     Failed,
     Plan,
-    born,
     carry_out,
     gone,
+    in_flight,
+    plan_creation,
+    plan_deletion,
     remove_all,
 )
 from plait.intent.errors import InUse, NotFound
 from plait.intent.lookup import listing, names
+from plait.intent.objects import NamedObjects
 from plait.intent.policy.groups import group_called
-from plait.intent.update import update
 from plait.model import checks
-from plait.model.codec import decode, encode
+from plait.model.codec import encode
 from plait.model.policy import AddressEntry, AddressGroup
 from plait.store import keys
-from plait.store.api import ABSENT, MAX_COMMIT_OPS, KeyAt, PrefixUnchanged, Put, Store, Write
-from plait.store.kinds import records_of
+from plait.store.api import ABSENT, KeyAt, PrefixUnchanged, Put, Write
+from plait.store.reads import portions, read_all, read_below, read_item
 
 
-@dataclass(frozen=True, slots=True)
-class AddressGroups:
+class AddressGroups(NamedObjects[AddressGroup]):
     """The address groups of one project."""
 
-    store: Store
-    project: str
+    kind = AddressGroup
 
     async def create(self, name: str, prefixes: Sequence[str] = (), *, title: str = "") -> AddressGroup:
         """A new address group; with `prefixes` they are added after it is made. Raises Taken, Invalid."""
         parsed = canonical(prefixes)
 
         async def make(failed: Failed) -> Plan[AddressGroup]:
-            await names.refuse_taken(self.store, AddressGroup, self.project, name, failed)
+            await self._refuse_taken(name, failed)
             group = AddressGroup(id=names.new_id(), name=name, project=self.project, title=title)
-            compares, writes = born(records_of(group))
             # Rules refer to groups and address groups by id alone.
-            return Plan(group, (KeyAt(keys.group(group.id), ABSENT), *compares), tuple(writes))
+            return plan_creation(group, KeyAt(keys.group(group.id), ABSENT))
 
         group = await carry_out(self.store, make, f"address group {name!r}")
         if parsed:
             await self.add(group.id, parsed)
         return group
 
-    async def get(self, ref: str) -> AddressGroup:
-        """By name or id. Raises NotFound."""
-        return (await names.resolve(self.store, AddressGroup, self.project, ref))[0]
-
     async def entries(self, ref: str) -> list[str]:
         """The prefixes of an address group, in order of family and address. Raises NotFound."""
         group = await self.get(ref)
-        found = (await self.store.snapshot(keys.address_entry_prefix(group.id))).items
-        prefixes = [checks.prefix(decode(AddressEntry, item.value).prefix) for item in found.values()]
+        entries = await read_below(self.store, AddressEntry, keys.address_entry_prefix(group.id))
+        prefixes = [checks.prefix(each.prefix) for each in entries]
         ordered = sorted(prefixes, key=lambda each: (each.version, int(each.network_address), each.prefixlen))
         return [str(each) for each in ordered]
 
@@ -74,7 +67,7 @@ class AddressGroups:
         self, ref: str, *, name: str | UnsetType = UNSET, title: str | UnsetType = UNSET
     ) -> AddressGroup:
         """Change the given fields. Raises NotFound, Taken, Invalid."""
-        return await update(self.store, AddressGroup, self.project, ref, {"name": name, "title": title})
+        return await self._update(ref, {"name": name, "title": title})
 
     async def add(self, ref: str, prefixes: Sequence[str]) -> int:
         """Put prefixes or addresses in, many to a commit; how many they are. Raises NotFound, Invalid.
@@ -93,17 +86,15 @@ class AddressGroups:
         """Take prefixes out; how many they are. Raises NotFound for one that is not in it, Invalid."""
         parsed = canonical(prefixes)
         group = await self.get(ref)
-        for first in range(0, len(parsed), MAX_COMMIT_OPS):
-            some = parsed[first : first + MAX_COMMIT_OPS]
-            wanted = {keys.address_entry(group.id, prefix): prefix for prefix in some}
-            found = (await self.store.get(list(wanted))).items
-            missing = next((prefix for key, prefix in wanted.items() if key not in found), None)
-            if missing is not None:
-                raise NotFound(
-                    f"address group {group.name!r} has no {missing}",
-                    f"'plait addresses show {group.name}' shows its prefixes",
-                )
-        await self._write(group, gone(keys.address_entry(group.id, prefix) for prefix in parsed))
+        wanted = {keys.address_entry(group.id, prefix): prefix for prefix in parsed}
+        found = await read_all(self.store, wanted)
+        missing = next((prefix for key, prefix in wanted.items() if key not in found), None)
+        if missing is not None:
+            raise NotFound(
+                f"address group {group.name!r} has no {missing}",
+                f"'plait addresses show {group.name}' shows its prefixes",
+            )
+        await self._write(group, gone(wanted))
         return len(parsed)
 
     async def delete(self, ref: str) -> AddressGroup:
@@ -113,7 +104,7 @@ class AddressGroups:
         """
 
         async def make(failed: Failed) -> Plan[AddressGroup]:
-            group, revision = await names.resolve(self.store, AddressGroup, self.project, ref)
+            group, revision = await self._resolve(AddressGroup, ref)
             prefix = keys.reference_prefix(group.id)
             references = await self.store.snapshot(prefix)
             if references.items:
@@ -125,11 +116,7 @@ class AddressGroups:
                     f"address group {group.name!r} is in use by {rule}",
                     "remove these rules first",
                 )
-            compares = (
-                KeyAt(keys.address_group(group.id), revision),
-                PrefixUnchanged(prefix, references.revision),
-            )
-            return Plan(group, compares, tuple(gone(records_of(group))))
+            return plan_deletion(group, revision, PrefixUnchanged(prefix, references.revision))
 
         group = await carry_out(self.store, make, f"address group {ref!r}")
         entries = (await self.store.snapshot(keys.address_entry_prefix(group.id))).items
@@ -137,27 +124,16 @@ class AddressGroups:
         return group
 
     async def _write(self, group: AddressGroup, writes: Sequence[Write]) -> None:
-        chunks = iter([writes[i : i + MAX_COMMIT_OPS] for i in range(0, len(writes), MAX_COMMIT_OPS)])
-
-        async def work(chunks: Iterator[Sequence[Write]]) -> None:
-            for chunk in chunks:
-                await self._write_chunk(group, chunk)
-
-        outcomes = await asyncio.gather(
-            *(work(chunks) for _ in range(COMMITS_IN_FLIGHT)), return_exceptions=True
-        )
-        for outcome in outcomes:
-            if outcome is not None:
-                raise outcome
+        await in_flight(portions(writes), partial(self._write_chunk, group))
 
     async def _write_chunk(self, group: AddressGroup, writes: Sequence[Write]) -> None:
         key = keys.address_group(group.id)
 
         async def make(failed: Failed) -> Plan[None]:
-            item = (await self.store.get([key])).items.get(key)
+            item = await read_item(self.store, key)
             if item is None:
                 raise names.not_found(AddressGroup, self.project, group.name)
-            return Plan(None, (KeyAt(key, item.revision),), tuple(writes))
+            return Plan(None, (KeyAt(key, item.revision),), writes)
 
         await carry_out(self.store, make, f"entries of address group {group.name!r}")
 

@@ -23,6 +23,7 @@ from plait.model.policy import Group, Memberships
 from plait.store import keys
 from plait.store.api import KeyAt, Put, Store
 from plait.store.follow import Changes, Followed, Full, follow
+from plait.store.reads import portions, read_all, read_objects
 
 MAX_AWAITED = 500
 """Ports in one barrier, which keeps the record of a group small."""
@@ -52,8 +53,8 @@ async def wait_for_members(
     Only `confirming_hosts` are awaited. Returns those that did not confirm in time.
     """
     hosts, late = await confirming_hosts(store), set[str]()
-    for start in range(0, len(ports), MAX_AWAITED):
-        portion = tuple((port.id, port.groups) for port in ports[start : start + MAX_AWAITED])
+    for of_barrier in portions(ports, MAX_AWAITED):
+        portion = tuple((port.id, port.groups) for port in of_barrier)
         awaited: dict[str, list[Group]] = {}
         for group in await _raise_barriers(store, project, groups, portion):
             for host in await _hosts_of(store, group) & (hosts - late):
@@ -109,12 +110,12 @@ async def _hosts_of(store: Store, group: Group) -> set[str]:
     prefix = keys.member_prefix(group.id)
     members = (await store.snapshot(prefix)).items
     records = [key for each in members if (key := names.record_key(Port, each.removeprefix(prefix)))]
-    ports = (decode(Port, item.value) for item in (await names.read_all(store, records)).values())
+    ports = await read_objects(store, Port, records)
     return {port.host for port in ports if port.host is not None}
 
 
 async def _with_older_agents(store: Store, hosts: set[str]) -> list[str]:
-    found = await names.read_all(store, [keys.host(name) for name in hosts])
+    found = await read_all(store, [keys.host(name) for name in hosts])
     living = (decode(LiveHost, item.value) for item in found.values())
     return sorted(host.name for host in living if CONFIRMS not in host.abilities)
 

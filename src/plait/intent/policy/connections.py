@@ -7,14 +7,13 @@ transaction. A port takes part by a group of its own (`intent/ports/own_groups.p
 """
 
 from collections.abc import Container, Iterator, Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 
 import msgspec
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone
 from plait.intent.errors import NotFound, Sought
-from plait.intent.lookup import names
+from plait.intent.objects import InProject
 from plait.intent.policy.labels import labels
 from plait.intent.ports import own_groups
 from plait.model.checks import Invalid
@@ -22,8 +21,9 @@ from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.policy import MAX_PRIORITY, Action, Direction, Group, Rule
 from plait.store import keys
-from plait.store.api import ABSENT, Compare, Item, KeyAt, Put, Revision, Store, Write
+from plait.store.api import ABSENT, Compare, Item, KeyAt, Put, Revision, Write
 from plait.store.kinds import records_of
+from plait.store.reads import as_read, decode_all
 
 GROUP, PORT = "group:", "port:"
 """Prefixes that distinguish a group from a port of the same name."""
@@ -73,12 +73,8 @@ class _End(msgspec.Struct, frozen=True):
         return all(group.egress is Action.ALLOW for group in self.defaults)
 
 
-@dataclass(frozen=True, slots=True)
-class Connections:
+class Connections(InProject):
     """The pair policies of one project."""
-
-    store: Store
-    project: str
 
     async def connect(self, one: str, other: str, *, egress: Container[str] | None = None) -> Connection:
         """Let two groups or ports reach each other; a cut between them ends. Raises NotFound, Invalid.
@@ -137,9 +133,7 @@ class Connections:
                 if (not end.lets_out if egress is None else ref in egress)
             }
             wanted = _wanted(policy, possible, ends, found, silent)
-            compares: list[Compare] = [
-                KeyAt(key, found[key].revision if key in found else ABSENT) for key in possible
-            ]
+            compares: list[Compare] = [as_read(found, key) for key in possible]
             writes: list[Write] = []
             removed: set[str] = set()
             for key, rule in possible.items():
@@ -156,7 +150,7 @@ class Connections:
                 more, puts = await self._settle(end, stays=stays, removed=frozenset(removed))
                 compares.extend(more)
                 writes.extend(puts)
-            return Plan((ends[0].label, ends[1].label), tuple(compares), tuple(writes))
+            return Plan((ends[0].label, ends[1].label), compares, writes)
 
         return await carry_out(self.store, make, f"{policy or 'forget'} {one} {other}")
 
@@ -193,21 +187,20 @@ class Connections:
 
     async def _group(self, ref: str) -> _End | None:
         try:
-            group, revision = await names.resolve(self.store, Group, self.project, ref)
+            group, revision = await self._resolve(Group, ref)
         except NotFound:
             return None
         return _End(group.name, group, revision, (group,))
 
     async def _port(self, ref: str) -> _End | None:
         try:
-            port, revision = await names.resolve(self.store, Port, self.project, ref)
+            port, revision = await self._resolve(Port, ref)
         except NotFound:
             return None
         group = own_groups.group_of(port)
         found = (await self.store.get([keys.group(id) for id in {group.id, *port.groups}])).items
-        at = found[keys.group(group.id)].revision if keys.group(group.id) in found else ABSENT
-        defaults = tuple(decode(Group, item.value) for item in found.values())
-        return _End(port.name, group, at, defaults, port, revision)
+        at = as_read(found, keys.group(group.id)).revision
+        return _End(port.name, group, at, tuple(decode_all(Group, found)), port, revision)
 
 
 def pair_policy(rule: Rule) -> Pair | None:

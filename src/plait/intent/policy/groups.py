@@ -5,7 +5,6 @@ Adding a port to a group, or referring to the group in a rule, compares the grou
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from msgspec import UNSET, UnsetType
@@ -13,25 +12,24 @@ from msgspec import UNSET, UnsetType
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all
 from plait.intent.errors import InUse, some
 from plait.intent.lookup import listing, names
+from plait.intent.objects import NamedObjects
 from plait.intent.policy.rules import Rules
-from plait.intent.update import update
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.policy import PERSONAL, Action, Direction, Group, Logged, Rule
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Reader, Snapshot, Store
 from plait.store.kinds import all_kinds, records_of
+from plait.store.reads import read_all, read_item, read_objects
 
 MEMBERS_RULE = "members"
 """The rule of a group that lets its members reach each other."""
 
 
-@dataclass(frozen=True, slots=True)
-class Groups:
+class Groups(NamedObjects[Group]):
     """The groups of one project."""
 
-    store: Store
-    project: str
+    kind = Group
 
     async def create(
         self,
@@ -48,7 +46,7 @@ class Groups:
         check_group_name(name)
 
         async def make(failed: Failed) -> Plan[Group]:
-            await names.refuse_taken(self.store, Group, self.project, name, failed)
+            await self._refuse_taken(name, failed)
             group = Group(
                 id=names.new_id(),
                 name=name,
@@ -64,13 +62,9 @@ class Groups:
                 everything |= records_of(_members_rule(group))
             compares, writes = born(everything)
             # Rules refer to groups and address groups by id alone.
-            return Plan(group, (KeyAt(keys.address_group(group.id), ABSENT), *compares), tuple(writes))
+            return Plan(group, (KeyAt(keys.address_group(group.id), ABSENT), *compares), writes)
 
         return await carry_out(self.store, make, f"group {name!r}")
-
-    async def get(self, ref: str) -> Group:
-        """By name or id. Raises NotFound."""
-        return (await names.resolve(self.store, Group, self.project, ref))[0]
 
     async def list(self) -> list[Group]:
         """All of the project that were made by name: those that ports have for themselves are left out."""
@@ -105,9 +99,9 @@ class Groups:
         if name is not UNSET:
             check_group_name(name)
         if stateful is UNSET or (await self.get(ref)).stateful == stateful:
-            return await update(self.store, Group, self.project, ref, wanted)
+            return await self._update(ref, wanted)
         wanted["stateful"] = stateful
-        return await update(self.store, Group, self.project, ref, wanted, check=self._without_members)
+        return await self._update(ref, wanted, check=self._without_members)
 
     async def set_isolated(self, ref: str, *, isolated: bool) -> None:
         """Remove or add the rule that lets the members reach each other. Raises NotFound, Taken."""
@@ -127,7 +121,7 @@ class Groups:
         """
 
         async def make(failed: Failed) -> Plan[tuple[Group, Sequence[str]]]:
-            group, revision = await names.resolve(self.store, Group, self.project, ref)
+            group, revision = await self._resolve(Group, ref)
             members = await self.store.snapshot(keys.member_prefix(group.id))
             references = await self.store.snapshot(keys.reference_prefix(group.id))
             await self._refuse_used(group, members, references)
@@ -141,7 +135,7 @@ class Groups:
             removed = [*records_of(group)]
             for item in rules.items.values():
                 removed.extend(records_of(decode(Rule, item.value)))
-            return Plan((group, removed[MAX_COMMIT_OPS:]), compares, tuple(gone(removed[:MAX_COMMIT_OPS])))
+            return Plan((group, removed[MAX_COMMIT_OPS:]), compares, gone(removed[:MAX_COMMIT_OPS]))
 
         group, rest = await carry_out(self.store, make, f"group {ref!r}")
         await remove_all(self.store, rest)
@@ -193,16 +187,16 @@ async def group_called(store: Store, id: str) -> str:
     """A group as people know it: one that is a port's own by the port."""
     if id.startswith(PERSONAL):
         return await names.describe_port(store, id.removeprefix(PERSONAL).encode())
-    item = (await store.get([keys.group(id)])).items.get(keys.group(id))
+    item = await read_item(store, keys.group(id))
     return f"group {id}" if item is None else f"group {decode(Group, item.value).name!r}"
 
 
 async def isolated_among(store: Reader, groups: Sequence[Group]) -> set[str]:
     """Return the ids of those groups that lack the rule that lets their members reach each other."""
     claims = {keys.name(Rule.kind, each.id, MEMBERS_RULE): each.id for each in groups}
-    found = await names.read_all(store, list(claims))
+    found = await read_all(store, list(claims))
     wanted = [keys.rule(claims[key], item.value.decode()) for key, item in found.items()]
-    joined = {each.group for each in await listing.records(store, Rule, wanted) if joins_members(each)}
+    joined = {each.group for each in await read_objects(store, Rule, wanted) if joins_members(each)}
     return {each.id for each in groups} - joined
 
 

@@ -8,12 +8,13 @@ from plait.model.entities import Port
 from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
 from plait.store import keys
 from plait.store.api import Reader
+from plait.store.reads import read_all
 
 
 async def labels(store: Reader, ids: Iterable[str]) -> dict[str, str]:
     """Return names by id. A port's own group has the port's name, and a deleted group has its id."""
     wanted = sorted(set(ids))
-    found = await names.read_all(store, [key for id in wanted for key in _keys(id)])
+    found = await read_all(store, [key for id in wanted for key in _keys(id)])
     called: dict[str, str] = {}
     for id in wanted:
         group, port = found.get(keys.group(id)), found.get(names.own_group_port_key(id))

@@ -4,23 +4,22 @@ The port's record lists its `groups`; so does its copy below its host, and each 
 port (`keys.member`). The port's `sequence` stays, because the port stays on its host.
 """
 
-import asyncio
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
-from functools import partial
+from collections.abc import Callable, Sequence
 
 import msgspec
 
-from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, carry_out, updated
+from plait.intent.commit.transactions import Failed, Plan, carry_out, in_flight, updated
 from plait.intent.errors import NotFound
 from plait.intent.lookup import names
+from plait.intent.objects import InProject
 from plait.intent.ports.known_groups import refuse_mixed
 from plait.intent.ports.port_spec import check_policy
 from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.policy import Group
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, Store, Write
+from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, Write
+from plait.store.reads import portions, read_objects
 
 _WRITES_OF_A_PORT = 3
 """Its record, its projection, its seat."""
@@ -29,12 +28,8 @@ _PORTS_AT_ONCE = (MAX_COMMIT_OPS - 1) // _WRITES_OF_A_PORT
 Groups = tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Members:
+class Members(InProject):
     """The members of the groups of one project."""
-
-    store: Store
-    project: str
 
     async def add(self, group: str, ports: Sequence[str]) -> list[Port]:
         """Put ports (names or ids) into a group; those that are in it already stay as they are.
@@ -51,29 +46,18 @@ class Members:
     async def _change(
         self, ref: str, refs: Sequence[str], change: Callable[[str, Groups], Groups]
     ) -> list[Port]:
-        group, _ = await names.resolve(self.store, Group, self.project, ref)
+        group, _ = await self._resolve(Group, ref)
         found = await names.resolve_all(self.store, Port, self.project, refs)
         ports = list({port.id: port for port, _ in found}.values())
         for port in ports:
             check_policy(_changed(port, group.id, change))
-        chunks = iter([ports[i : i + _PORTS_AT_ONCE] for i in range(0, len(ports), _PORTS_AT_ONCE)])
         done: dict[str, Port] = {}
-        work = partial(self._work, group, chunks, change, done)
-        outcomes = await asyncio.gather(*(work() for _ in range(COMMITS_IN_FLIGHT)), return_exceptions=True)
-        for outcome in outcomes:
-            if outcome is not None:
-                raise outcome
-        return [done[port.id] for port in ports]
 
-    async def _work(
-        self,
-        group: Group,
-        chunks: Iterator[Sequence[Port]],
-        change: Callable[[str, Groups], Groups],
-        done: dict[str, Port],
-    ) -> None:
-        for chunk in chunks:
+        async def commit(chunk: Sequence[Port]) -> None:
             done.update({port.id: port for port in await self._change_chunk(group, chunk, change)})
+
+        await in_flight(portions(ports, _PORTS_AT_ONCE), commit)
+        return [done[port.id] for port in ports]
 
     async def _change_chunk(
         self, group: Group, ports: Sequence[Port], change: Callable[[str, Groups], Groups]
@@ -100,7 +84,7 @@ class Members:
                 compares.extend(more)
                 writes.extend(puts)
             await self._refuse_mixed(result)
-            return Plan(result, tuple(compares), tuple(writes))
+            return Plan(result, compares, writes)
 
         return await carry_out(self.store, make, f"members of group {group.name!r}")
 
@@ -108,13 +92,9 @@ class Members:
         """Raises Invalid for a port in stateful groups and others: a group with members stays as it is."""
         several = [port for port in ports if len(port.groups) > 1]
         wanted = {keys.group(id) for port in several for id in port.groups}
-        groups = {
-            key: decode(Group, item.value)
-            for key, item in (await names.read_all(self.store, sorted(wanted))).items()
-        }
+        groups = {each.id: each for each in await read_objects(self.store, Group, sorted(wanted))}
         for port in several:
-            found = (groups.get(keys.group(id)) for id in port.groups)
-            refuse_mixed(port.name, (group for group in found if group is not None))
+            refuse_mixed(port.name, (groups[id] for id in port.groups if id in groups))
 
 
 def _changed(port: Port, group: str, change: Callable[[str, Groups], Groups]) -> Port:

@@ -5,12 +5,12 @@ Writing a rule compares its group and the group that it refers to, and leaves a 
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any, TypedDict, Unpack
 
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
+from plait.intent.commit.transactions import Failed, Plan, born, carry_out, plan_deletion
 from plait.intent.errors import InUse, NotFound, Sought, Taken
 from plait.intent.lookup import names
+from plait.intent.objects import InProject
 from plait.intent.policy.connections import pair_policy
 from plait.model import checks
 from plait.model.checks import Invalid
@@ -20,6 +20,7 @@ from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group,
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, Revision, Store
 from plait.store.kinds import records_of
+from plait.store.reads import decode_all, read_item
 
 MAX_AT_ONCE = 32
 """Rules that fit into one commit."""
@@ -68,12 +69,8 @@ def rule_name(text: str) -> str:
     return text
 
 
-@dataclass(frozen=True, slots=True)
-class Rules:
+class Rules(InProject):
     """The rules of the groups of one project."""
-
-    store: Store
-    project: str
 
     async def add(
         self, group: str, direction: Direction, *, name: str | None = None, **settings: Unpack[RuleSettings]
@@ -93,16 +90,16 @@ class Rules:
         called = [None if name is None else numbered_name(rule_name(name), at) for at in range(len(rules))]
 
         async def make(failed: Failed) -> Plan[Sequence[Rule]]:
-            of, revision = await names.resolve(self.store, Group, self.project, group)
+            of, revision = await self._resolve(Group, group)
             for each in filter(None, called):
                 await refuse_taken(self.store, of, each, failed)
-            compares: dict[Compare, None] = {KeyAt(keys.group(of.id), revision): None}
+            compares: list[Compare] = [KeyAt(keys.group(of.id), revision)]
             made = [
                 await self._rule(of, direction, each, settings, compares)
                 for each, settings in zip(called, rules, strict=True)
             ]
             more, writes = born({key: value for each in made for key, value in records_of(each).items()})
-            return Plan(made, (*compares, *more), tuple(writes))
+            return Plan(made, (*compares, *more), writes)
 
         return await carry_out(self.store, make, f"rule {name or ''} of group {group!r}")
 
@@ -112,45 +109,44 @@ class Rules:
         direction: Direction,
         name: str | None,
         settings: RuleSettings,
-        compares: dict[Compare, None],
+        compares: list[Compare],
     ) -> Rule:
         """Return a new rule, and add the `compares` of the groups that it refers to."""
         found = settings.copy()
         if (ref := settings.get("remote_group")) is not None:
-            remote, revision = await names.resolve(self.store, Group, self.project, ref)
+            remote, revision = await self._resolve(Group, ref)
             found["remote_group"] = remote.id
             if remote.id != of.id:
-                compares[KeyAt(keys.group(remote.id), revision)] = None
+                compares.append(KeyAt(keys.group(remote.id), revision))
         if (ref := settings.get("address_group")) is not None:
-            entries, revision = await names.resolve(self.store, AddressGroup, self.project, ref)
+            entries, revision = await self._resolve(AddressGroup, ref)
             found["address_group"] = entries.id
-            compares[KeyAt(keys.address_group(entries.id), revision)] = None
+            compares.append(KeyAt(keys.address_group(entries.id), revision))
         id = names.new_id(of.id)
         return make_rule(found, id=id, name=name or id, group=of.id, direction=direction)
 
     async def list(self, group: str) -> list[Rule]:
         """Return all rules of a group, in the order in which they decide. Raises NotFound."""
-        of, _ = await names.resolve(self.store, Group, self.project, group)
+        of, _ = await self._resolve(Group, group)
         return await rules_of(self.store, of.id)
 
     async def of_port(self, port: str) -> Sequence[Rule]:
         """The rules that pair policies gave a port of its own. Raises NotFound."""
-        found, _ = await names.resolve(self.store, Port, self.project, port)
+        found, _ = await self._resolve(Port, port)
         return await rules_of(self.store, PERSONAL + found.id)
 
     async def remove(self, group: str, ref: str) -> Rule:
         """Remove a rule by its name or id. Raises NotFound, InUse for one of a pair policy."""
 
         async def make(failed: Failed) -> Plan[Rule]:
-            of, _ = await names.resolve(self.store, Group, self.project, group)
+            of, _ = await self._resolve(Group, group)
             rule, revision = await self._find(of, ref)
             if pair_policy(rule) is not None:
                 raise InUse(
                     f"rule {rule.name!r} is part of a pair policy",
                     "'plait connect' and 'plait disconnect', with --forget or not, change the whole policy",
                 )
-            key = keys.rule(of.id, rule.id)
-            return Plan(rule, (KeyAt(key, revision),), tuple(gone(records_of(rule))))
+            return plan_deletion(rule, revision)
 
         return await carry_out(self.store, make, f"rule {ref!r} of group {group!r}")
 
@@ -167,9 +163,9 @@ class Rules:
 
     async def _find(self, group: Group, ref: str) -> tuple[Rule, Revision]:
         by_name = keys.name(Rule.kind, group.id, checks.rule_name(ref))
-        claim = (await self.store.get([by_name])).items.get(by_name)
+        claim = await read_item(self.store, by_name)
         key = keys.rule(group.id, ref if claim is None else claim.value.decode())
-        item = (await self.store.get([key])).items.get(key)
+        item = await read_item(self.store, key)
         if item is None:
             raise NotFound(
                 f"group {group.name!r} has no rule {ref!r}",
@@ -182,7 +178,7 @@ class Rules:
 async def rules_of(store: Store, group: str) -> list[Rule]:
     """Return all rules of the group with this id, in the order in which they decide."""
     found = (await store.snapshot(keys.rule_prefix(group))).items
-    rules = [decode(Rule, item.value) for item in found.values()]
+    rules = decode_all(Rule, found)
     return sorted(rules, key=lambda each: (each.direction, -each.priority, each.action, each.name))
 
 

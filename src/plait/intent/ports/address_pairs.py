@@ -15,6 +15,7 @@ from plait.model.checks import Invalid, IPAddress
 from plait.model.entities import AddressPair, Port
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, KeyAt, Store
+from plait.store.reads import read_item
 
 _FREE = "leave it out, or choose an address that no port has"
 
@@ -105,7 +106,7 @@ def refuse_gateways(view: NetworkView, pair: AddressPair) -> None:
 
 async def _free(store: Store, key: str, what: str) -> Compare:
     """Return a compare that holds while `key` is not claimed. Raises Taken if it is."""
-    claim = (await store.get([key])).items.get(key)
+    claim = await read_item(store, key)
     if claim is not None:
         raise Taken(f"{what} is taken by {await names.describe_port(store, claim.value)}", _FREE)
     return KeyAt(key, ABSENT)

@@ -35,6 +35,7 @@ from plait.model.entities import LiveHost, Port, Subnet
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, Put, Store, Write
 from plait.store.kinds import COPY, Records, has_trait, records_of
+from plait.store.reads import portions
 
 INDEPENDENT_IN_FLIGHT = 20
 """Parallel commits that can't conflict with each other: the store writes some while the next are made."""
@@ -110,8 +111,8 @@ class Creation:
         """Read several hosts ahead, or all commits in flight read each of them. Raises NotFound."""
         hosts = list(dict.fromkeys(spec.host for spec in specs if spec.host is not None))
         if len(hosts) > 1:
-            for first in range(0, len(hosts), _HOSTS_AT_ONCE):
-                await self._prepare({}, hosts[first : first + _HOSTS_AT_ONCE])
+            for some in portions(hosts, _HOSTS_AT_ONCE):
+                await self._prepare({}, some)
 
     async def _work(self, chunks: Iterator[list[Draft]]) -> None:
         for drafts in chunks:
@@ -150,12 +151,10 @@ class Creation:
             compares.extend(await self._check(last, views))
             writes.extend(_with_pairs(last, views))
             writes.extend(_annexes(drafts, last))
-            # By name and by id it may be the same network, or group.
-            unchanged = dict.fromkeys(view.unchanged for view in views.values())
-            in_groups = dict.fromkeys(known.unchanged for known in groups.values())
-            of_parents = dict.fromkeys(each for parent in parents.values() for each in parent.compares)
-            conditions = (*unchanged, *known_hosts, *in_groups, *of_parents, *compares)
-            return Plan(last, conditions, tuple(writes))
+            compares += (each.unchanged for each in views.values())
+            compares += (each.unchanged for each in groups.values())
+            compares += (each for parent in parents.values() for each in parent.compares)
+            return Plan(last, (*known_hosts, *compares), writes)
 
         what = f"port {drafts[0].spec.name or ''} of network {drafts[0].spec.network!r}"
         ports = await carry_out(self._store, make, what)
@@ -198,7 +197,7 @@ class Creation:
             await check_ports(self._store, view, (port for port in ports if port.network == network))
         found = [await check_port(self._store, by_id[port.network], port) for port in ports]
         check_among(ports)
-        return list(dict.fromkeys(compare for compares in found for compare in compares))
+        return [compare for compares in found for compare in compares]
 
     async def _view(self, network: str) -> NetworkView:
         view = self._views.get(network)

@@ -1,9 +1,15 @@
 """Removing ports, with all records that depend on them."""
 
-import asyncio
 from collections.abc import Iterator, Sequence
 
-from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, carry_out, gone, remove_all
+from plait.intent.commit.transactions import (
+    Failed,
+    Plan,
+    carry_out,
+    gone,
+    in_flight,
+    remove_all,
+)
 from plait.intent.errors import NotFound
 from plait.intent.lookup.uses import uses_of, uses_of_all
 from plait.intent.ports import own_groups
@@ -13,6 +19,7 @@ from plait.model.entities import Port
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, Store
 from plait.store.kinds import records_of
+from plait.store.reads import read_object
 
 _SPARE_FOR_HOSTS = 6
 """Status and reach (two records) of the host, and of one that the port has just left."""
@@ -40,17 +47,12 @@ async def _delete(store: Store, ports: Sequence[Port], *, missing_is_fine: bool)
     if not ports:
         return
     announcers = await _announcers(store, ports)
-    chunks = _chunks(ports)
 
-    async def work() -> None:
-        for chunk in chunks:
-            for port in await _delete_chunk(store, chunk, announcers, missing_is_fine=missing_is_fine):
-                await _delete_alone(store, port, announcers)
+    async def commit(chunk: Sequence[Port]) -> None:
+        for port in await _delete_chunk(store, chunk, announcers, missing_is_fine=missing_is_fine):
+            await _delete_alone(store, port, announcers)
 
-    outcomes = await asyncio.gather(*(work() for _ in range(COMMITS_IN_FLIGHT)), return_exceptions=True)
-    for outcome in outcomes:
-        if outcome is not None:
-            raise outcome
+    await in_flight(_chunks(ports), commit)
 
 
 async def _delete_chunk(
@@ -77,7 +79,7 @@ async def _delete_chunk(
                 continue
             compares.extend((KeyAt(key, found[key].revision), uses[port.id].unchanged))
             removed.extend(_keys_of(port, announcers))
-        return Plan(left, tuple(compares), tuple(gone(removed[:MAX_COMMIT_OPS])))
+        return Plan(left, compares, gone(removed[:MAX_COMMIT_OPS]))
 
     return await carry_out(store, make, "deleting ports")
 
@@ -88,16 +90,15 @@ async def _delete_alone(store: Store, port: Port, announcers: Announcers) -> Non
     key = keys.port(port.network, port.id)
 
     async def make(failed: Failed) -> Plan[tuple[own_groups.Remains, list[str]] | None]:
-        item = (await store.get([key])).items.get(key)
-        if item is None:
-            return Plan(None, (), ())
-        now = decode(Port, item.value)
+        now, unchanged = await read_object(store, Port, key)
+        if now is None:
+            return Plan(None)
         remains, uses = await own_groups.remains(store, now), await uses_of(store, now.id)
         await refuse_parent(store, now, uses)
         releases = [write for use in uses.found for write in use.release()]
         removed = [*_keys_of(now, announcers), *remains.removed]
         room = MAX_COMMIT_OPS - len(releases)
-        compares = (KeyAt(key, item.revision), *remains.compares, *uses.compares)
+        compares = (unchanged, *remains.compares, *uses.compares)
         return Plan((remains, removed[room:]), compares, (*releases, *gone(removed[:room])))
 
     await _release_many(store, port)

@@ -22,6 +22,7 @@ from plait.model.entities import Port
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, KeyAt, PrefixUnchanged, Store
+from plait.store.reads import read_item
 
 _CHOOSE = "choose another name"
 
@@ -96,7 +97,7 @@ class Spelling:
         claim = keys.name(Port.kind, port.project, name)
         if claim not in self._doubted:
             return KeyAt(claim, ABSENT)
-        item = (await self._store.get([claim])).items.get(claim)
+        item = await read_item(self._store, claim)
         if (
             item is not None
             and item.value.decode().startswith(port.network)
@@ -115,7 +116,7 @@ def _respelled(port: Port, other: str) -> Taken:
 async def _no_port(store: Store, service: Service, name: str) -> list[Compare]:
     """Return compares that hold while no port of the service's network has this name. Raises Taken."""
     own = keys.name(Port.kind, service.project, name)
-    claim = (await store.get([own])).items.get(own)
+    claim = await read_item(store, own)
     others = await store.snapshot(keys.called_prefix(service.network, name))
     found = [key.rpartition("/")[2] for key in others.items]
     if claim is not None and claim.value.decode().startswith(service.network):

@@ -215,7 +215,7 @@ def explicit_addresses(asked: tuple[str, ...], view: NetworkView, mac: str) -> l
     fixed: list[FixedAddress] = []
     for text in asked:
         address = spelling.address(text)
-        subnet = _subnet_around(address, view)
+        subnet = subnet_around(address, view)
         canonical = addresses.check_choice(subnet, address)
         if subnet.is_autonomous:
             addresses.check_autonomous(subnet, canonical, mac)
@@ -225,7 +225,8 @@ def explicit_addresses(asked: tuple[str, ...], view: NetworkView, mac: str) -> l
     return fixed
 
 
-def _subnet_around(address: IPAddress, view: NetworkView) -> Subnet:
+def subnet_around(address: IPAddress, view: NetworkView) -> Subnet:
+    """Return the subnet that an address lies in. Raises IntentError."""
     for subnet in view.subnets:
         if address in checks.prefix(subnet.prefix):
             return subnet

@@ -1,15 +1,13 @@
 """Adding and removing addresses of an existing port, which keeps its id and its host."""
 
-from dataclasses import dataclass
-
 import msgspec
 
 from plait.intent.commit.allocation import Search, cursors_of
-from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
+from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
 from plait.intent.errors import NotFound
-from plait.intent.lookup import names
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.uses import readdressed
+from plait.intent.objects import InProject
 from plait.intent.ports.address_pairs import check_port
 from plait.intent.ports.creation import address_search
 from plait.intent.ports.draft import Draft
@@ -18,16 +16,12 @@ from plait.intent.ports.port_spec import PortSpec, check_counts
 from plait.model import addresses, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port, Subnet
-from plait.store.api import Store
 from plait.store.kinds import records_of
+from plait.store.reads import read_item
 
 
-@dataclass(frozen=True, slots=True)
-class SecondaryAddresses:
+class SecondaryAddresses(InProject):
     """The addresses of the ports of one project."""
-
-    store: Store
-    project: str
 
     async def add(
         self,
@@ -55,7 +49,7 @@ class SecondaryAddresses:
                 chosen = {addresses.text(each, number) for each, number in draft.chosen.values()}
                 await refuse_taken(self.store, last, failed, chosen=chosen)
                 await draft.learn(last, failed, searches)
-            before, revision = await names.resolve(self.store, Port, self.project, port)
+            before, revision = await self._resolve(Port, port)
             view = await load(self.store, self.project, before.network)
             draft.id = before.id
             for each in view.subnets if subnet is not None else ():
@@ -76,18 +70,16 @@ class SecondaryAddresses:
             check_counts(len(after.addresses), len(after.multicast))
             last = after
             free = await check_port(self.store, view, after)
-            compares, writes = updated(before, after, revision)
             cursors = cursors_of(searches[each] for each in draft.searched)
             conditions, service_writes = await readdressed(self.store, before, after)
-            return Plan(
-                after, (view.unchanged, *free, *compares, *conditions), (*writes, *cursors, *service_writes)
-            )
+            writes = (*cursors, *service_writes)
+            return plan_change(before, after, revision, view.unchanged, *free, *conditions, writes=writes)
 
         return await carry_out(self.store, make, f"an address of port {port!r}")
 
     async def _search(self, subnet: Subnet) -> Search:
         search = address_search(self.store, subnet)
-        search.begin((await self.store.get([search.cursor_key])).items.get(search.cursor_key))
+        search.begin(await read_item(self.store, search.cursor_key))
         return search
 
     async def remove(self, port: str, address: str) -> Port:
@@ -95,14 +87,13 @@ class SecondaryAddresses:
         wanted = str(spelling.address(address))
 
         async def make(failed: Failed) -> Plan[Port]:
-            before, revision = await names.resolve(self.store, Port, self.project, port)
+            before, revision = await self._resolve(Port, port)
             kept = tuple(each for each in before.addresses if each.address != wanted)
             if kept == before.addresses:
                 has = ", ".join(before.ips) or "none"
                 raise NotFound(f"port {before.name!r} has no address {wanted}", f"it has {has}")
             after = msgspec.structs.replace(before, addresses=kept)
-            compares, writes = updated(before, after, revision)
             conditions, service_writes = await readdressed(self.store, before, after)
-            return Plan(after, (*compares, *conditions), (*writes, *service_writes))
+            return plan_change(before, after, revision, *conditions, writes=service_writes)
 
         return await carry_out(self.store, make, f"an address of port {port!r}")

@@ -16,6 +16,7 @@ from plait.model.policy import PERSONAL, Action, Group, Rule
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Store, Write
 from plait.store.kinds import records_of
+from plait.store.reads import read_all
 
 Change = tuple[list[Compare], list[Write]]
 
@@ -36,12 +37,8 @@ def joined(port: Port, revision: Revision) -> Change:
     group = group_of(port)
     after = msgspec.structs.replace(port, groups=tuple(sorted((*port.groups, group.id))))
     check_policy(after)
-    made = records_of(group)
-    before, more = records_of(port), records_of(after)
-    compares, writes = changed(
-        before, {**more, **made}, key=keys.port(port.network, port.id), revision=revision
-    )
-    return compares, writes
+    records = records_of(after) | records_of(group)
+    return changed(records_of(port), records, key=keys.port(port.network, port.id), revision=revision)
 
 
 def left(port: Port, revision: Revision) -> Change:
@@ -67,14 +64,14 @@ async def _tidy(store: Store, id: str) -> None:
     async def make(failed: Failed) -> Plan[None]:
         found = (await store.get([keys.group(id), names.own_group_port_key(id)])).items
         if keys.group(id) not in found or names.own_group_port_key(id) not in found:
-            return Plan(None, (), ())
+            return Plan(None)
         empty, unused = await unused_but_for(store, id, frozenset())
         if not empty:
-            return Plan(None, (), ())
+            return Plan(None)
         item = found[names.own_group_port_key(id)]
         compares, writes = left(decode(Port, item.value), item.revision)
         at = KeyAt(keys.group(id), found[keys.group(id)].revision)
-        return Plan(None, (at, *unused, *compares), tuple(writes))
+        return Plan(None, (at, *unused, *compares), writes)
 
     await carry_out(store, make, f"group {id}")
 
@@ -107,7 +104,7 @@ async def remains(store: Store, port: Port) -> Remains:
     prefix = keys.reference_prefix(group.id)
     references = await store.snapshot(prefix)
     there = [tuple(key.removeprefix(prefix).split("/", 1)) for key in references.items]
-    others = await names.read_all(store, [keys.rule(of_group, rule) for of_group, rule in there])
+    others = await read_all(store, [keys.rule(of_group, rule) for of_group, rule in there])
     removed = [*records_of(group)]
     for item in (*rules.items.values(), *others.values()):
         removed.extend(records_of(decode(Rule, item.value)))

@@ -8,6 +8,7 @@ from plait.model.codec import decode
 from plait.model.entities import LiveHost, Port, PortState, PortStatus
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Reader, Store
+from plait.store.reads import read_all, read_objects
 
 
 async def port_statuses(store: Reader, ports: Sequence[Port]) -> dict[str, PortStatus]:
@@ -27,14 +28,13 @@ async def parents_of(store: Reader, ports: Sequence[Port]) -> dict[str, Port]:
     """Return the parents of those that are subports, by id."""
     ids = {port.parent for port in ports if port.parent is not None}
     wanted = [key for id in sorted(ids) if (key := names.record_key(Port, id)) is not None]
-    found = await names.read_all(store, wanted)
-    return {parent.id: parent for parent in (decode(Port, item.value) for item in found.values())}
+    return {parent.id: parent for parent in await read_objects(store, Port, wanted)}
 
 
 async def read_statuses(store: Store, ports: Iterable[Port]) -> dict[str, PortStatus]:
     """Return the status that each port's host reports, by port id."""
     wanted = {keys.status(port.host, port.id): port.id for port in ports if port.host is not None}
-    found = await names.read_all(store, list(wanted))
+    found = await read_all(store, list(wanted))
     return {wanted[key]: decode(PortStatus, item.value) for key, item in found.items()}
 
 

@@ -7,13 +7,14 @@ from typing import Unpack
 
 import msgspec
 
-from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
+from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
 from plait.intent.errors import IntentError
-from plait.intent.lookup import listing, names
+from plait.intent.lookup import listing
 from plait.intent.lookup.abilities import refuse_older_agents
-from plait.intent.lookup.known_hosts import host_keys, known_host
+from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.lookup.network_view import load, touched
 from plait.intent.lookup.uses import readdressed
+from plait.intent.objects import NamedObjects
 from plait.intent.ports.address_pairs import canonical_pairs, check_port
 from plait.intent.ports.creation import Creation, Views
 from plait.intent.ports.deletion import delete_ports
@@ -33,26 +34,25 @@ from plait.intent.ports.subports import carry_along, find_parent, refuse_own_pla
 from plait.intent.ports.waiting import wait_ports_up
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.dns_names import names_of_port
 from plait.model.entities import DISABLES, Endpoint, FixedAddress, Port, PortStatus
 from plait.model.policy import PERSONAL
 from plait.store import keys
-from plait.store.api import Compare, Delete, Store, Write
+from plait.store.api import Compare, Delete, Write
+from plait.store.reads import read_object
 
 _MAX_REMEMBERED = 256
 
 
-@dataclass(frozen=True, slots=True)
-class Ports:
+@dataclass(frozen=True)
+class Ports(NamedObjects[Port]):
     """The ports of one project.
 
     Networks are remembered from one creation to the next: every commit compares that they are still as
     remembered.
     """
 
-    store: Store
-    project: str
+    kind = Port
     _views: Views = field(default_factory=dict)
     _groups: KnownGroups = field(default_factory=dict)
 
@@ -109,10 +109,6 @@ class Ports:
             await asyncio.shield(self.delete_all(list(creation.created.values())))
             raise
 
-    async def get(self, ref: str) -> Port:
-        """By name or id. Raises NotFound."""
-        return (await names.resolve(self.store, Port, self.project, ref))[0]
-
     async def delete_all(self, ports: Sequence[Port]) -> None:
         """Remove those of `ports` that still exist."""
         await delete_ports(self.store, ports, missing_is_fine=True)
@@ -149,7 +145,7 @@ class Ports:
             nonlocal last
             if last is not None:
                 await refuse_taken(self.store, last, failed)
-            before, revision = await names.resolve(self.store, Port, self.project, ref)
+            before, revision = await self._resolve(Port, ref)
             compares: list[Compare] = []
             after = msgspec.structs.replace(before, **changes)
             more_writes: list[Write] = []
@@ -186,7 +182,7 @@ class Ports:
                 more_writes.extend(moves)
             if after.host != before.host:
                 after = msgspec.structs.replace(after, sequence=before.sequence + 1)
-                compares.extend(await self._known(after.host))
+                compares.extend(await known_hosts(self.store, [] if after.host is None else [after.host]))
                 more_writes.extend(
                     [Delete(keys.status(before.host, before.id))] if before.host is not None else []
                 )
@@ -197,8 +193,7 @@ class Ports:
             compares.extend(conditions)
             more_writes.extend(service_writes)
             last = after
-            more, writes = updated(before, after, revision)
-            return Plan(after, (*compares, *more), (*writes, *more_writes))
+            return plan_change(before, after, revision, *compares, writes=more_writes)
 
         return await carry_out(self.store, make, f"port {ref!r}")
 
@@ -216,9 +211,8 @@ class Ports:
         """The IPv6 addresses that the port's endpoint made itself, as its host announced them."""
         if port.host is None:
             return ()
-        key = keys.reach(port.network, port.id, port.host)
-        item = (await self.store.get([key])).items.get(key)
-        return () if item is None else decode(Endpoint, item.value).learned
+        endpoint, _ = await read_object(self.store, Endpoint, keys.reach(port.network, port.id, port.host))
+        return () if endpoint is None else endpoint.learned
 
     async def wait_up(self, port: Port, *, timeout_s: float) -> PortStatus:
         """Wait for the agent's `up`, for `timeout_s` at most.
@@ -251,9 +245,3 @@ class Ports:
             raise Invalid(f"port {before.name!r} has no parent, so it can't have a VLAN tag: name a --parent")
         host = settings.get("host")
         return msgspec.structs.replace(after, parent=None, vlan=None, host=host), ()
-
-    async def _known(self, host: str | None) -> Sequence[Compare]:
-        if host is None:
-            return []
-        found = (await self.store.get(host_keys(host))).items
-        return [await known_host(self.store, host, found)]

@@ -21,6 +21,7 @@ from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.store import keys
 from plait.store.api import Compare, Delete, KeyAt, Revision, Store, Write
+from plait.store.reads import read_all
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,5 +109,5 @@ async def refuse_parent(store: Store, port: Port, uses: Uses) -> None:
 
 async def _read(store: Store, uses: Uses) -> list[tuple[Port, Revision]]:
     wanted = [key for id in uses.subports.values() if (key := names.record_key(Port, id)) is not None]
-    found = await names.read_all(store, wanted)
+    found = await read_all(store, wanted)
     return [(decode(Port, item.value), item.revision) for item in found.values()]

@@ -1,16 +1,16 @@
 """Routers' gateways: egress to an external network. A gateway is stored in its router's record."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 
 import msgspec
 
-from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
+from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
 from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup import names
-from plait.intent.lookup.known_hosts import host_keys, known_host
+from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.lookup.outside import load_external, refuse_host_uplink
+from plait.intent.objects import InProject
 from plait.intent.routing.router_checks import PlannedRouters, RouterState
 from plait.model import checks, spelling
 from plait.model.addresses import mac_of
@@ -20,18 +20,14 @@ from plait.model.external import RouterGateway, V6Way
 from plait.model.host_uplink import is_host_uplink
 from plait.model.routers import Router
 from plait.store import keys
-from plait.store.api import Compare, Store
+from plait.store.api import Store
 
 MAX_HOSTS = 16
 """Gateway hosts of one router."""
 
 
-@dataclass(frozen=True, slots=True)
-class Gateways:
+class Gateways(InProject):
     """The gateways of the routers of one project."""
-
-    store: Store
-    project: str
 
     async def set(
         self,
@@ -56,7 +52,7 @@ class Gateways:
         if not hosts and (addresses or mac is not None):
             raise Invalid("only a router with gateway hosts has its own external address: name the hosts")
         given = None if mac is None else checks.mac(mac)
-        of, _ = await names.resolve(self.store, Router, self.project, router)
+        of, _ = await self._resolve(Router, router)
         choices = _choices(self.store, addresses)
         attempt = 0
         last: Router | None = None
@@ -93,13 +89,11 @@ class Gateways:
                 addresses=tuple(own),
                 mac=given or (mac_of(f"{of.id}/gateway", attempt) if hosts else None),
             )
-            known = await self._known(hosts)
+            known = await known_hosts(self.store, hosts)
             plan = await self._plan(planned, state, gateway)
             last = plan.result
             cursors = [write for choice in choices.values() for write in choice.cursor()]
-            # The network's record is compared by the check of what overlaps, too.
-            compares = dict.fromkeys((*plan.compares, *known, view.unchanged))
-            return Plan(plan.result, tuple(compares), (*plan.writes, *cursors))
+            return Plan(plan.result, (*plan.compares, *known, view.unchanged), (*plan.writes, *cursors))
 
         return await carry_out(self.store, make, f"gateway of router {router!r}")
 
@@ -107,11 +101,11 @@ class Gateways:
         """Remove the router's gateway. Raises NotFound."""
 
         async def make(failed: Failed) -> Plan[Router]:
-            of, _ = await names.resolve(self.store, Router, self.project, router)
+            of, _ = await self._resolve(Router, router)
             planned = PlannedRouters(self.store)
             state = await planned.router(of.id)
             if state.router.gateway is None:
-                raise NotFound(f"router {of.name!r} has no gateway", "nothing is left to do")
+                raise NotFound(f"router {state.router.name!r} has no gateway", "nothing is left to do")
             return await self._plan(planned, state, None)
 
         return await carry_out(self.store, make, f"gateway of router {router!r}")
@@ -129,8 +123,7 @@ class Gateways:
         for peer in sorted(state.asked):
             await planned.peek(peer)
         checked = await planned.check([after.id], leading=[], project=self.project)
-        compares, writes = updated(state.router, after, state.revision)
-        return Plan(after, tuple(dict.fromkeys((*checked, *compares))), tuple(writes))
+        return plan_change(state.router, after, state.revision, *checked)
 
     async def _refuse_second(self, state: RouterState) -> None:
         router = state.router
@@ -141,11 +134,6 @@ class Gateways:
             f"router {router.name!r} has a gateway already, to network {called!r}",
             f"run 'plait router unset-gateway {router.name}' first",
         )
-
-    async def _known(self, hosts: Sequence[str]) -> list[Compare]:
-        wanted = [key for host in hosts for key in host_keys(host)]
-        found = (await self.store.get(wanted)).items if wanted else {}
-        return [await known_host(self.store, host, found) for host in hosts]
 
 
 def _choices(store: Store, addresses: Sequence[str]) -> dict[int, AddressChoice]:

@@ -13,9 +13,10 @@ import msgspec
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import Clash, IntentError, InUse, NotFound, Taken
 from plait.intent.lookup import names
-from plait.intent.lookup.network_view import NetworkView, load, touched
+from plait.intent.lookup.network_view import NetworkView, load, load_subnet, touched
 from plait.intent.lookup.outside import refuse_host_uplink
 from plait.intent.lookup.segments import refuse_lone
+from plait.intent.objects import InProject
 from plait.intent.ports.address_pairs import refuse_covered
 from plait.intent.routing.router_checks import PlannedRouters, RouterState
 from plait.model import addresses, checks, spelling
@@ -26,19 +27,18 @@ from plait.model.routers import Router, RouterInterface
 from plait.model.topology import span
 from plait.model.view.way import no_router_on
 from plait.store import keys
-from plait.store.api import Compare, Store, Write
+from plait.store.api import Compare, Write
 from plait.store.kinds import Records, records_of
+from plait.store.reads import read_item
 
 MAX_BESIDE = 32
 """Other routers on a network: one commit compares all of them when a router joins it."""
 
 
-@dataclass(frozen=True, slots=True)
-class Interfaces:
+@dataclass(frozen=True)
+class Interfaces(InProject):
     """The interfaces of the routers of one project. `refuses_loops`: see `Routes`."""
 
-    store: Store
-    project: str
     refuses_loops: bool = True
 
     async def add(
@@ -60,10 +60,10 @@ class Interfaces:
         attempts: Counter[str] = Counter()
 
         async def make(failed: Failed) -> Plan[list[RouterInterface]]:
-            of, _ = await names.resolve(self.store, Router, self.project, router)
+            of, _ = await self._resolve(Router, router)
             planned = PlannedRouters(self.store)
             made: list[RouterInterface] = []
-            compares: dict[Compare, None] = {}
+            compares: list[Compare] = []
             writes: dict[str, Write] = {}
             for subnet in subnets:
                 state = await planned.router(of.id)
@@ -72,11 +72,11 @@ class Interfaces:
                 planned.put(after)
                 conditions, rewritten = await self._rewritten(planned, after, interface, view)
                 claims, puts = born(_own_records(interface, state))
-                compares |= dict.fromkeys((*conditions, *claims))
+                compares += (*conditions, *claims)
                 # A record that several interfaces concern is written once, as it is in the end.
                 writes |= {write.key: write for write in (*rewritten, *puts)}
                 made.append(interface)
-            return Plan(made, tuple(compares), tuple(writes.values()))
+            return Plan(made, compares, tuple(writes.values()))
 
         what = f"router {router!r} on subnet {', '.join(map(repr, subnets))}"
         return await carry_out(self.store, make, what)
@@ -92,11 +92,7 @@ class Interfaces:
     ) -> tuple[RouterInterface, NetworkView]:
         """The router's interface on a subnet, and the view of its network without it."""
         of = state.router
-        found, _ = await names.resolve(self.store, Subnet, self.project, subnet)
-        view = await load(self.store, self.project, found.network)
-        wanted = next((each for each in view.subnets if each.id == found.id), None)
-        if wanted is None:
-            raise names.not_found(Subnet, self.project, subnet)
+        wanted, view = await load_subnet(self.store, self.project, subnet)
         refuse_host_uplink(view.network, "a router", "use 'plait router set-gateway ROUTER host'")
         if view.network.is_internal:
             raise IntentError(*no_router_on(view.network))
@@ -127,7 +123,7 @@ class Interfaces:
         """
 
         async def make(failed: Failed) -> Plan[RouterInterface]:
-            of, _ = await names.resolve(self.store, Router, self.project, router)
+            of, _ = await self._resolve(Router, router)
             planned = PlannedRouters(self.store)
             state = await planned.router(of.id)
             interface = await self._find(state, subnet)
@@ -167,8 +163,8 @@ class Interfaces:
         compares = await planned.check(
             roots, leading=leading if self.refuses_loops else (), project=self.project
         )
-        conditions = dict.fromkeys((*compares, *planned.unchanged(beside), view.unchanged))
-        return tuple(conditions), (touched(view.network), *planned.touched(roots))
+        conditions = (*compares, *planned.unchanged(beside), view.unchanged)
+        return conditions, (touched(view.network), *planned.touched(roots))
 
     async def prefixes(self, routers: Sequence[str]) -> dict[str, list[str]]:
         """The prefixes of the subnets that routers (ids) are on, in one read."""
@@ -185,7 +181,7 @@ class Interfaces:
             if ref in (interface.subnet, interface.prefix):
                 return interface
         try:
-            subnet, _ = await names.resolve(self.store, Subnet, self.project, ref)
+            subnet, _ = await self._resolve(Subnet, ref)
         except Invalid:
             subnet = None  # a prefix is not a name
         for interface in state.interfaces:
@@ -223,7 +219,7 @@ class Interfaces:
         if address != subnet.gateway:
             addresses.check_choice(subnet, requested)
         key = keys.address(subnet.id, address)
-        claim = (await self.store.get([key])).items.get(key)
+        claim = await read_item(self.store, key)
         if claim is not None:
             holder = await names.describe_port(self.store, claim.value)
             way_out = "choose another with --address"

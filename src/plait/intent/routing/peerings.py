@@ -7,15 +7,14 @@ import msgspec
 
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import InUse, NotFound, Taken, some
-from plait.intent.lookup import names
+from plait.intent.objects import InProject
 from plait.intent.routing.router_checks import PlannedRouters, RouterState, called, find_router, read_router
 from plait.intent.routing.routes import Routes
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.routers import Peering, Router
 from plait.store import keys
-from plait.store.api import Store
 from plait.store.kinds import records_of
+from plait.store.reads import decode_all, read_all
 
 MAX_PEERINGS = 64
 """Limit of one router: a change of its interfaces writes the records of all its peers in one commit."""
@@ -36,12 +35,10 @@ class Peer(msgspec.Struct, frozen=True):
     state: PeeringState
 
 
-@dataclass(frozen=True, slots=True)
-class Peerings:
+@dataclass(frozen=True)
+class Peerings(InProject):
     """The peerings of the routers of one project."""
 
-    store: Store
-    project: str
     routes: Routes
 
     async def add(self, router: str, peer: str) -> Peer:
@@ -51,7 +48,7 @@ class Peerings:
         """
 
         async def make(failed: Failed) -> Plan[Peer]:
-            of, _ = await names.resolve(self.store, Router, self.project, router)
+            of, _ = await self._resolve(Router, router)
             other = await find_router(self.store, self.project, peer)
             if of.id == other.id:
                 raise Invalid(f"router {of.name!r} can't be joined to itself: name another router")
@@ -70,7 +67,7 @@ class Peerings:
             more, writes = born(records_of(peering))
             writes.extend(planned.touched(roots if joins else [of.id]))
             result = Peer(other, PeeringState.JOINED if joins else PeeringState.WAITING)
-            return Plan(result, (*compares, *more), tuple(writes))
+            return Plan(result, (*compares, *more), writes)
 
         return await carry_out(self.store, make, f"joining router {router!r} to {peer!r}")
 
@@ -78,7 +75,7 @@ class Peerings:
         """Withdraw the request. Raises NotFound, InUse while `router` has a route via `peer`, Clash."""
 
         async def make(failed: Failed) -> Plan[Router]:
-            of, _ = await names.resolve(self.store, Router, self.project, router)
+            of, _ = await self._resolve(Router, router)
             other = await find_router(self.store, self.project, peer)
             planned = PlannedRouters(self.store)
             state, theirs = await planned.router(of.id), await planned.router(other.id)
@@ -106,13 +103,13 @@ class Peerings:
 
     async def list(self, router: str) -> list[Peer]:
         """Return the routers that are joined to `router`, were asked by it, or ask it. Raises NotFound."""
-        of, _ = await names.resolve(self.store, Router, self.project, router)
+        of, _ = await self._resolve(Router, router)
         state = await read_router(self.store, of.id)
         asked = state.asked if state is not None else frozenset[str]()
         prefix = keys.asked_prefix(of.id)
         asking = {key.removeprefix(prefix) for key in (await self.store.snapshot(prefix)).items}
-        found = await names.read_all(self.store, [keys.router(id) for id in sorted(asked | asking)])
-        routers = [decode(Router, item.value) for item in found.values()]
+        found = await read_all(self.store, [keys.router(id) for id in sorted(asked | asking)])
+        routers = decode_all(Router, found)
         peers = [Peer(each, _state(each.id in asked, each.id in asking)) for each in routers]
         return sorted(peers, key=lambda each: (each.router.project, each.router.name))
 

@@ -26,7 +26,6 @@ from plait.model.topology import Topology, span
 from plait.store import keys
 from plait.store.api import (
     ABSENT,
-    MAX_COMMIT_OPS,
     Compare,
     KeyAt,
     PrefixUnchanged,
@@ -35,6 +34,7 @@ from plait.store.api import (
     Store,
     Write,
 )
+from plait.store.reads import as_read, below, decode_all, portions, read_all, read_item
 
 MAX_FOLLOWED = 80
 """Routers that one check may depend on, so that it fits into a commit."""
@@ -83,6 +83,11 @@ class PlannedRouters:
     def put(self, state: RouterState) -> None:
         """Use this state of a router from now on."""
         self._states[state.router.id] = state
+
+    async def read_peers(self, state: RouterState) -> None:
+        """Read the routers that a router asks to be joined to."""
+        for peer in sorted(state.asked):
+            await self.peek(peer)
 
     def joined(self, id: str) -> list[str]:
         """Return the routers that it is joined to, among those that were read."""
@@ -150,8 +155,7 @@ class PlannedRouters:
             self._followed[keys.router(id)] = KeyAt(keys.router(id), revision)
             if state is None:
                 continue
-            for peer in sorted(state.asked):
-                await self.peek(peer)
+            await self.read_peers(state)
             pending.extend(sorted(await self._next(state)))
 
     async def _next(self, state: RouterState) -> set[str]:
@@ -174,7 +178,7 @@ class PlannedRouters:
             if (interface.network, interface.address) == (own.network, hop)
         }
         wanted = {keys.address(own.subnet, hop): hop for hop, own in subnets.items()}
-        for key, claim in (await names.read_all(self._store, sorted(wanted))).items():
+        for key, claim in (await read_all(self._store, sorted(wanted))).items():
             holder = claim.value.decode()
             if names.record_key(Router, holder) is not None:
                 found.setdefault(wanted[key], holder)
@@ -199,8 +203,7 @@ class PlannedRouters:
         if state is None or state.router.gateway is None:
             return
         network = keys.network(state.router.gateway.network)
-        item = (await self._store.get([network])).items.get(network)
-        self._followed[network] = KeyAt(network, ABSENT if item is None else item.revision)
+        self._followed[network] = as_read((await self._store.get([network])).items, network)
         # Read behind the network's record: if they have changed since, so has the record.
         found = (await self._store.snapshot(keys.subnet_prefix(state.router.gateway.network))).items
         outside = [decode(Subnet, each.value) for each in found.values()]
@@ -225,6 +228,13 @@ class PlannedRouters:
         )
 
 
+async def read_planned(store: Store, project: str, ref: str) -> tuple[PlannedRouters, RouterState]:
+    """Begin a change of the router with this name or id. Raises NotFound."""
+    router, _ = await names.resolve(store, Router, project, ref)
+    planned = PlannedRouters(store)
+    return planned, await planned.router(router.id)
+
+
 async def read_router(store: Store, id: str) -> RouterState | None:
     """A router with its interfaces and peerings at one revision; None if there is none."""
     checks.name(id, "router id")
@@ -232,11 +242,7 @@ async def read_router(store: Store, id: str) -> RouterState | None:
     info = found.get(keys.router(id))
     if info is None:
         return None
-    interfaces = [
-        decode(RouterInterface, item.value)
-        for key, item in found.items()
-        if key.startswith(keys.router_interface_prefix(id))
-    ]
+    interfaces = decode_all(RouterInterface, below(found, keys.router_interface_prefix(id)))
     prefix = keys.peering_prefix(id)
     return RouterState(
         router=decode(Router, info.value),
@@ -255,13 +261,12 @@ async def refuse_reached(store: Store, network: Network, subnet: Subnet) -> list
     prefix = keys.gateway_prefix(network.id)
     leading = await store.snapshot(prefix)
     ids = [key.removeprefix(prefix) for key in leading.items]
-    routers = await names.read_all(store, [keys.router(id) for id in ids])
-    for first in range(0, len(ids), MAX_COMMIT_OPS):
-        some = ids[first : first + MAX_COMMIT_OPS]
+    routers = await read_all(store, [keys.router(id) for id in ids])
+    for some in portions(ids):
         snapshots = await store.snapshots([keys.router_interface_prefix(id) for id in some])
         for id, found in zip(some, snapshots, strict=True):
             if keys.router(id) in routers:
-                inside = [decode(RouterInterface, item.value) for item in found.items.values()]
+                inside = decode_all(RouterInterface, found.items)
                 refuse_overlap(decode(Router, routers[keys.router(id)].value), inside, [subnet])
     return [PrefixUnchanged(prefix, leading.revision)]
 
@@ -293,7 +298,7 @@ async def find_router(store: Store, project: str, ref: str) -> Router:
     try:
         return (await names.resolve(store, Router, project, ref))[0]
     except NotFound:
-        item = None if key is None else (await store.get([key])).items.get(key)
+        item = None if key is None else await read_item(store, key)
         if item is None:
             raise
         return decode(Router, item.value)

@@ -6,29 +6,28 @@ from dataclasses import dataclass
 
 from msgspec import UNSET, UnsetType
 
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all
+from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, plan_creation, remove_all
 from plait.intent.commit.vnis import VniChoice
 from plait.intent.errors import InUse, some
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.abilities import refuse_older_agents
+from plait.intent.objects import NamedObjects
 from plait.intent.routing.interfaces import Interfaces
 from plait.intent.routing.peerings import Peerings
 from plait.intent.routing.router_checks import RouterState, called, read_router
-from plait.intent.update import update
 from plait.model.entities import DISABLES
 from plait.model.numbers import Space
 from plait.model.routers import ROUTES_MULTICAST, Peering, Router
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
+from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged
 from plait.store.kinds import Records, records_of
 
 
-@dataclass(frozen=True, slots=True)
-class Routers:
+@dataclass(frozen=True)
+class Routers(NamedObjects[Router]):
     """The routers of one project."""
 
-    store: Store
-    project: str
+    kind = Router
     vnis: Space
     interfaces: Interfaces
     peerings: Peerings
@@ -38,20 +37,14 @@ class Routers:
         choice = VniChoice(self.store, self.vnis, vni)
 
         async def make(failed: Failed) -> Plan[Router]:
-            if name is not None:
-                await names.refuse_taken(self.store, Router, self.project, name, failed)
+            await self._refuse_taken(name, failed)
             number = await choice.number(failed)
             id = names.new_id()
             called = id if name is None else name
             router = Router(id=id, name=called, vni=number, project=self.project, title=title)
-            compares, writes = born(records_of(router))
-            return Plan(router, tuple(compares), (*writes, *choice.cursor()))
+            return plan_creation(router, writes=choice.cursor())
 
         return await carry_out(self.store, make, f"router {name or ''}".strip())
-
-    async def get(self, ref: str) -> Router:
-        """By name or id. Raises NotFound."""
-        return (await names.resolve(self.store, Router, self.project, ref))[0]
 
     async def state(self, ref: str) -> RouterState:
         """A router with its interfaces and those that it asked for. Raises NotFound."""
@@ -89,7 +82,7 @@ class Routers:
             await refuse_older_agents(self.store, ROUTES_MULTICAST, "route multicast")
         if enabled is False:
             await refuse_older_agents(self.store, DISABLES, "disable routers")
-        return await update(self.store, Router, self.project, ref, wanted)
+        return await self._update(ref, wanted)
 
     async def delete(self, ref: str, *, cascade: bool = False) -> Router:
         """Remove a router without interfaces and peerings; with `cascade` remove these before.
@@ -114,7 +107,7 @@ class Routers:
             # Requests of other routers that don't fit into this commit may be removed before it.
             await remove_all(self.store, removed[MAX_COMMIT_OPS:])
             unchanged = KeyAt(keys.router(router.id), state.revision)
-            return Plan(router, (unchanged, *compares), tuple(gone(removed[:MAX_COMMIT_OPS])))
+            return Plan(router, (unchanged, *compares), gone(removed[:MAX_COMMIT_OPS]))
 
         return await carry_out(self.store, make, f"router {ref!r}")
 

@@ -7,29 +7,28 @@ import msgspec
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import Clash, NotFound, Taken
-from plait.intent.lookup import names
+from plait.intent.objects import InProject
 from plait.intent.routing.router_checks import PlannedRouters, RouterState, called, find_router
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
-from plait.model.codec import decode, encode
+from plait.model.codec import encode
 from plait.model.entities import Subnet
 from plait.model.routers import Router, StaticRoute
 from plait.model.topology import span
 from plait.store import keys
-from plait.store.api import Put, Store
+from plait.store.api import Put
+from plait.store.reads import read_below
 
 MAX_ROUTES = 1000
 
 
-@dataclass(frozen=True, slots=True)
-class Routes:
+@dataclass(frozen=True)
+class Routes(InProject):
     """The static routes of the routers of one project.
 
     Without `refuses_loops` a route may close a loop; hosts drop the packets that would circle.
     """
 
-    store: Store
-    project: str
     refuses_loops: bool = True
 
     async def add(
@@ -45,7 +44,7 @@ class Routes:
         hops = tuple(str(spelling.address(each, "next hop")) for each in next_hops)
 
         async def make(failed: Failed) -> Plan[Router]:
-            of, _ = await names.resolve(self.store, Router, self.project, router)
+            of, _ = await self._resolve(Router, router)
             planned = PlannedRouters(self.store)
             state = await planned.router(of.id)
             other = None if via is None else await self._joined(planned, state, via)
@@ -62,14 +61,14 @@ class Routes:
         prefix = str(spelling.destination(destination, ()))
 
         async def make(failed: Failed) -> Plan[Router]:
-            of, _ = await names.resolve(self.store, Router, self.project, router)
+            of, _ = await self._resolve(Router, router)
             planned = PlannedRouters(self.store)
             state = await planned.router(of.id)
             kept = tuple(each for each in state.router.routes if each.destination != prefix)
             if len(kept) == len(state.router.routes):
                 raise NotFound(
-                    f"router {of.name!r} has no route for {prefix}",
-                    f"'plait router show {of.name}' shows those that it has",
+                    f"router {state.router.name!r} has no route for {prefix}",
+                    f"'plait router show {state.router.name}' shows those that it has",
                 )
             return await self._plan(planned, state, kept)
 
@@ -82,7 +81,7 @@ class Routes:
         planned.put(msgspec.structs.replace(state, router=after))
         leading = [after.id] if self.refuses_loops else []
         checked = await planned.check((), leading=leading, project=self.project)
-        compares = tuple(dict.fromkeys((*checked, *planned.unchanged([after.id]))))
+        compares = (*checked, *planned.unchanged([after.id]))
         return Plan(after, compares, (Put(keys.router(after.id), encode(after)),))
 
     async def _joined(self, planned: PlannedRouters, state: RouterState, ref: str) -> Router:
@@ -124,8 +123,8 @@ class Routes:
         """Whether the next hop is on the router's external network. Raises Clash for its own prefix."""
         if router.gateway is None:
             return False
-        found = (await self.store.snapshot(keys.subnet_prefix(router.gateway.network))).items
-        prefixes = [decode(Subnet, item.value).prefix for item in found.values()]
+        subnets = await read_below(self.store, Subnet, keys.subnet_prefix(router.gateway.network))
+        prefixes = [each.prefix for each in subnets]
         if route.destination in prefixes:
             raise Clash(
                 f"router {router.name!r} reaches {route.destination} without another hop",

@@ -12,18 +12,20 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
+from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, plan_creation
 from plait.intent.errors import Full, IntentError, NotFound, Stale, Taken
 from plait.intent.lookup import names
-from plait.intent.lookup.reading import Reading, below
+from plait.intent.lookup.reading import Reading
+from plait.intent.objects import InProject
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Network, Port
 from plait.model.services import MAX_SLOTS, MAX_WEIGHT, Backend, Declaration, Service
 from plait.model.view.way import no_router_on
 from plait.store import keys
-from plait.store.api import Item, KeyAt, PrefixUnchanged, Put, Store
+from plait.store.api import Item, KeyAt, PrefixUnchanged, Put
 from plait.store.kinds import records_of
+from plait.store.reads import below, decode_all, read_objects
 
 MAX_USES = 32
 """Services and addresses that may use one port: a change of its addresses updates them in one commit."""
@@ -50,11 +52,8 @@ class _Found(NamedTuple):
 
     @property
     def backends(self) -> _BackendsByPort:
-        prefix = keys.backend_prefix(self.of.id)
-        return {
-            key.removeprefix(prefix): decode(Backend, item.value)
-            for key, item in below(self.items, prefix).items()
-        }
+        backends = decode_all(Backend, below(self.items, keys.backend_prefix(self.of.id)))
+        return {each.port: each for each in backends}
 
     def backend(self) -> tuple[Backend, KeyAt]:
         """The port as a backend of the service, and compares that guard this. Raises NotFound."""
@@ -68,12 +67,10 @@ class _Found(NamedTuple):
         return decode(Backend, found.value), KeyAt(key, found.revision)
 
 
-@dataclass(frozen=True, slots=True)
-class Backends:
+@dataclass(frozen=True)
+class Backends(InProject):
     """The backends of the services of one project. Services and ports are named, or given by their ids."""
 
-    store: Store
-    project: str
     _places: dict[tuple[str, str], tuple[str, str]] = field(default_factory=dict, repr=False, compare=False)
     """The cached record keys of services and ports, by their requested names."""
 
@@ -110,8 +107,7 @@ class Backends:
                 is_draining=declared is not None,
                 declared=None if declared is None else _newest(declared, backends),
             )
-            compares, writes = born(records_of(backend))
-            return Plan(backend, (*found.unchanged, found.same_backends, *compares), tuple(writes))
+            return plan_creation(backend, *found.unchanged, found.same_backends)
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")
 
@@ -142,7 +138,7 @@ class Backends:
             found = await self._read(service, port)
             before, is_there = found.backend()
             removed = [*records_of(before), keys.backend_health(before.service, before.port)]
-            return Plan(before, (is_there,), tuple(gone(removed)))
+            return Plan(before, (is_there,), gone(removed))
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")
 
@@ -160,7 +156,7 @@ class Backends:
             before, is_there = found.backend()
             after = change(found.of, before, found.backends)
             if after == before:
-                return Plan(after, (), ())
+                return Plan(after)
             return Plan(after, (is_there, found.same_backends), (Put(is_there.key, encode(after)),))
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")
@@ -210,8 +206,7 @@ class Backends:
         """Raises IntentError if packets for the service could not get on to the port."""
         if not await self.reaches(of, at):
             wanted = [keys.network(at.network), keys.network(of.network)]
-            found = (await self.store.get(wanted)).items
-            networks = [decode(Network, found[key].value) for key in wanted if key in found]
+            networks = await read_objects(self.store, Network, wanted)
             theirs, ours = (
                 next((n.name for n in networks if keys.network(n.id) == key), key) for key in wanted
             )

@@ -18,6 +18,7 @@ from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.external.publishing import PortNumber, PublishedPorts
 from plait.intent.lookup.names import network_names
 from plait.intent.lookup.uses import uses_of
+from plait.intent.objects import InProject
 from plait.intent.services import merging, service_spec
 from plait.intent.services.backends import Backends
 from plait.model.checks import Invalid
@@ -26,8 +27,9 @@ from plait.model.external import Publication
 from plait.model.policy import Protocol
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service
 from plait.store import keys
-from plait.store.api import Compare, KeyAt, PrefixUnchanged, Put, Revision, Store, Write
+from plait.store.api import Compare, KeyAt, PrefixUnchanged, Put, Revision, Write
 from plait.store.kinds import records_of
+from plait.store.reads import decode_all
 
 _BACKENDS_AT_ONCE = 40
 _PUBLICATIONS_AT_ONCE = 8
@@ -56,12 +58,10 @@ def is_declared(publication: Publication) -> bool:
     return publication.name == publication_name(target, publication.protocol, publication.number)
 
 
-@dataclass(frozen=True, slots=True)
-class Declarations:
+@dataclass(frozen=True)
+class Declarations(InProject):
     """The declarations of one project's containers. Services and ports are given by their ids."""
 
-    store: Store
-    project: str
     backends: Backends
     published: PublishedPorts
 
@@ -131,8 +131,8 @@ class Declarations:
             after = _settled(edit(before))
             compares, writes = _changes(before, after, revisions)
             if not writes:
-                return Plan(after, (), ())
-            return Plan(None, tuple(dict.fromkeys((*unchanged, *compares))), tuple(writes))
+                return Plan(after)
+            return Plan(None, (*unchanged, *compares), writes)
 
         while (state := await carry_out(self.store, make, f"declarations of service {id}")) is None:
             pass
@@ -147,7 +147,7 @@ class Declarations:
         uses = await uses_of(self.store, id)
         state = _State(
             decode(Service, own.items[key].value),
-            [decode(Backend, item.value) for item in backends.items.values()],
+            decode_all(Backend, backends.items),
             uses.publications,
         )
         revisions = {each: item.revision for each, item in (*own.items.items(), *backends.items.items())}

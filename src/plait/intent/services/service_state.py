@@ -4,14 +4,13 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from plait.intent.lookup import names
-from plait.intent.lookup.reading import below, decoded
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import LiveHost, Port
 from plait.model.losses import not_lost
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.reads import below, read_all, readable
 
 
 class BackendState(msgspec.Struct, frozen=True):
@@ -59,12 +58,12 @@ class ServiceState(msgspec.Struct, frozen=True):
 async def read_state(store: Store, service: Service) -> ServiceState:
     """Read the state of a service's backends."""
     found = (await store.snapshot(keys.service_prefix(service.id))).items
-    backends = list(decoded(Backend, below(found, keys.backend_prefix(service.id))))
-    healths = decoded(BackendHealth, below(found, keys.backend_health(service.id, "")))
+    backends = list(readable(Backend, below(found, keys.backend_prefix(service.id))))
+    healths = readable(BackendHealth, below(found, keys.backend_health(service.id, "")))
     health_by_port = {each.port: each for each in healths}
-    records = await names.read_all(store, [keys.port(each.network, each.port) for each in backends])
-    ports = {port.id: port for port in decoded(Port, records)}
-    hosts = not_lost(decoded(LiveHost, (await store.snapshot(keys.HOSTS)).items))
+    records = await read_all(store, [keys.port(each.network, each.port) for each in backends])
+    ports = {port.id: port for port in readable(Port, records)}
+    hosts = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
     statuses = await read_statuses(store, ports.values())
     unready = {id: not_ready(port, hosts, statuses.get(id)) for id, port in ports.items()}
     return state_of(service, backends, health_by_port, ports, unready)

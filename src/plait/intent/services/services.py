@@ -5,17 +5,25 @@ writes the network's record again, which other changes on the network compare.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
 from plait.intent.commit.allocation import Search, cursors_of
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all, updated
+from plait.intent.commit.transactions import (
+    Failed,
+    Plan,
+    carry_out,
+    gone,
+    plan_creation,
+    remove_all,
+    updated,
+)
 from plait.intent.errors import IntentError, InUse, NotFound, Taken, some
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.network_view import NetworkView, load, touched
 from plait.intent.lookup.uses import uses_of
+from plait.intent.objects import NamedObjects, given
 from plait.intent.ports.address_pairs import refuse_covered
 from plait.intent.ports.creation import address_search
 from plait.intent.ports.dns_names import check_service
@@ -34,12 +42,10 @@ from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Sto
 from plait.store.kinds import records_of
 
 
-@dataclass(frozen=True, slots=True)
-class Services:
+class Services(NamedObjects[Service]):
     """The services of one project."""
 
-    store: Store
-    project: str
+    kind = Service
 
     async def create(self, spec: ServiceSpec) -> Service:
         """A new service without backends.
@@ -48,10 +54,6 @@ class Services:
         """
         making = _Making(self.store, self.project, spec)
         return await carry_out(self.store, making.plan, f"service {spec.name!r}")
-
-    async def get(self, ref: str) -> Service:
-        """By name or id. Raises NotFound."""
-        return (await names.resolve(self.store, Service, self.project, ref))[0]
 
     async def list(self, *, network: str | None = None) -> list[Service]:
         """All of the project, or of a network; by name."""
@@ -76,18 +78,17 @@ class Services:
         Raises NotFound, Taken (name, alias), InUse (a port that is published goes), Invalid.
         """
         aliases = aliases if aliases is UNSET else tuple(map(spelling.domain, aliases))
-        plain = {"name": name, "ports": ports, "affinity": affinity, "aliases": aliases}
-        changes = {field: value for field, value in plain.items() if value is not UNSET}
+        changes = given({"name": name, "ports": ports, "affinity": affinity, "aliases": aliases})
 
         async def make(failed: Failed) -> Plan[Service]:
-            before, revision = await names.resolve(self.store, Service, self.project, ref)
+            before, revision = await self._resolve(Service, ref)
             after = msgspec.structs.replace(before, **changes)
             if health is not UNSET:
                 wanted = None if health is None else health.of(before.health)
                 after = msgspec.structs.replace(after, health=wanted)
             service_spec.check(after)
             if after.name != before.name:
-                await names.refuse_taken(self.store, Service, self.project, after.name, failed)
+                await self._refuse_taken(after.name, failed)
             compares, writes = updated(before, after, revision)
             if after.ports != before.ports:
                 compares.append(await self._refuse_published(before, after))
@@ -96,7 +97,7 @@ class Services:
                 compares.append(view.unchanged)
                 compares.extend(await check_service(self.store, view, after, kept=names_of_service(before)))
                 writes.append(touched(view.network))
-            return Plan(after, tuple(compares), tuple(writes))
+            return Plan(after, compares, writes)
 
         return await carry_out(self.store, make, f"service {ref!r}")
 
@@ -171,9 +172,8 @@ class _Making:
         for each in fixed:
             await refuse_covered(self._store, view, checks.ip(each.address), f"address {each.address}")
         named = await check_service(self._store, view, service)
-        compares, writes = born(records_of(service))
         cursors = cursors_of(self._searches[each] for each in self._draft.searched)
-        return Plan(service, (view.unchanged, *compares, *named), (*writes, *cursors, touched(view.network)))
+        return plan_creation(service, view.unchanged, *named, writes=(*cursors, touched(view.network)))
 
     async def _begin(self, view: NetworkView) -> None:
         """One read for the cursors of subnets that were not searched yet."""
@@ -231,7 +231,7 @@ async def delete_service(
             now, revision = await names.resolve(store, Service, project, ref)
         except NotFound:
             if missing_is_fine:
-                return Plan([], (), ())
+                return Plan([])
             raise
         uses = await uses_of(store, now.id)
         if uses.publications and not cascade:
@@ -241,16 +241,16 @@ async def delete_service(
                 f"run 'plait unpublish {uses.publications[0].name}' first, or all at once with --force",
             )
         view = await load(store, now.project, now.network)
-        below = await store.snapshot(keys.service_prefix(now.id))
+        own = await store.snapshot(keys.service_prefix(now.id))
         removed = [*records_of(now), *(write.key for use in uses.found for write in use.release())]
-        removed += [key for key in below.items if key not in removed]
+        removed += [key for key in own.items if key not in removed]
         prefix = keys.backend_prefix(now.id)
-        for key, item in below.items.items():
+        for key, item in own.items.items():
             if key.startswith(prefix):
                 removed += [each for each in records_of(decode(Backend, item.value)) if each != key]
         compares = (
             KeyAt(keys.service(now.id), revision),
-            PrefixUnchanged(prefix, below.revision),
+            PrefixUnchanged(prefix, own.revision),
             view.unchanged,
             uses.unchanged,
         )

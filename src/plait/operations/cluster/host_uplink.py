@@ -5,6 +5,7 @@ from typing import TypedDict
 import click
 
 from plait.intent import Intent, egress
+from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.outside import find_host_uplink
 from plait.model.entities import Network
 from plait.model.host_uplink import ABILITY
@@ -87,7 +88,7 @@ async def _isolated(intent: Intent) -> list[Network]:
     """Return the networks without egress, except internal ones."""
     found = []
     for each in await intent.networks.list():
-        routers = await egress.routers_on(intent.store, each.id)
+        routers = await routers_on(intent.store, each.id)
         if each.physical is None and not each.is_internal and all(at.gateway is None for at in routers):
             found.append(each)
     return found
