@@ -21,6 +21,7 @@ from pathlib import Path
 
 from plait.cluster.certificates import Identity
 from plait.input_file import read_key_pair
+from plait.net.files import replace_file
 
 FOLDER = Path("/etc/plait")
 _ALL_BYTES = 128 << 10
@@ -170,16 +171,7 @@ class Files:
 def write(path: Path, content: bytes, *, mode: int = 0o644) -> None:
     """Write a file atomically. Raises OSError."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    fresh = path.with_name(f".{path.name}.{os.getpid()}")
-    try:
-        with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as file:
-            os.fchmod(file.fileno(), mode)  # Regardless of the umask.
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        fresh.replace(path)
-    finally:
-        fresh.unlink(missing_ok=True)
+    replace_file(path, content, mode=mode)
 
 
 def _link(path: Path, target: str) -> None:

@@ -25,6 +25,7 @@ from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model import checks
 from plait.model.entities import Port, PortStatus
+from plait.net.files import replace_file
 
 FALLBACK_MTU_BYTES = 1280
 """The MTU if the agent reported none: every IPv6 link supports it (RFC 8200 section 5)."""
@@ -296,9 +297,7 @@ class Endpoint:
 
     def _remember(self, record: Record) -> None:
         self.record = record
-        written = self._path.with_suffix(".new")
-        written.write_bytes(msgspec.json.encode(record))
-        written.replace(self._path)
+        replace_file(self._path, msgspec.json.encode(record), mode=0o644)
 
 
 def _setting_up(plug: Plug, *, dad: bool = False) -> list[str]:

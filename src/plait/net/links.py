@@ -31,6 +31,7 @@ from plait.net.netlink_messages import (
     ask,
     attribute,
     attributes,
+    join,
     messages,
     request_change,
 )
@@ -52,7 +53,7 @@ _IFF_UP, _IFF_NOARP = 0x1, 0x80
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST, _IFA_F_NODAD = 1, 2, 4, 0x02
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY = 1, 4, 5, 6
 _BY_KERNEL, _UNREACHABLE = 2, 7  # RTPROT_KERNEL, RTN_UNREACHABLE
-_OF_LINKS = 1  # RTMGRP_LINK
+_OF_LINKS = 1  # RTNLGRP_LINK
 _MAIN, _STATIC, _UNICAST, _LOCAL, _ON_LINK = 254, 4, 1, 2, 253
 _IP = socket.AF_INET, socket.AF_INET6
 _RTNH_F_ONLINK = 4
@@ -293,10 +294,7 @@ def make_unreachable(prefix: ipaddress.IPv4Network, *, metric: int) -> None:
 
 def subscribe() -> socket.socket:
     """Return a socket for `gone` or `changed`; it does not block. Raises OSError."""
-    kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
-    changes = socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE)
-    changes.bind((0, _OF_LINKS))
-    return changes
+    return join(socket.NETLINK_ROUTE, _OF_LINKS)
 
 
 def gone(changes: socket.socket) -> list[str]:

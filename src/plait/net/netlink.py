@@ -10,7 +10,7 @@ import socket
 import struct
 import sys
 
-from plait.net.netlink_messages import ACKNOWLEDGE, DUMP, ask, attribute, attributes
+from plait.net.netlink_messages import ACKNOWLEDGE, DUMP, ask, attribute, attributes, join
 
 _GENERIC = struct.Struct("=BBH")  # genlmsghdr: command, version, reserved
 _DATAPATH = struct.Struct("=i")  # ovs_header: interface index, 0 where a name follows
@@ -106,12 +106,5 @@ def route_mtu_bytes(address: str) -> int:
 
 
 def subscribe() -> socket.socket:
-    """A socket that gets something to read whenever a link, a route or a rule of this namespace changes.
-
-    It does not block. Raises OSError.
-    """
-    groups = sum(1 << group - 1 for group in (_LINKS, _V4_ROUTES, _V4_RULES, _V6_ROUTES, _V6_RULES))
-    kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
-    changes = socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE)
-    changes.bind((0, groups))
-    return changes
+    """Return a socket that gets a notice when a link, a route or a rule changes. Raises OSError."""
+    return join(socket.NETLINK_ROUTE, _LINKS, _V4_ROUTES, _V4_RULES, _V6_ROUTES, _V6_RULES)

@@ -45,6 +45,13 @@ def ask(protocol: int, kind: int, flags: int, body: bytes) -> Iterator[tuple[int
                 raise OSError(errno.EIO, "netlink ended in the middle of an answer")
 
 
+def join(protocol: int, *groups: int) -> socket.socket:
+    """Return a socket that gets the notices of these multicast groups, and does not block. Raises OSError."""
+    changes = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol)
+    changes.bind((0, sum(1 << group - 1 for group in groups)))
+    return changes
+
+
 def attribute(kind: int, value: bytes) -> bytes:
     """Return an attribute with its length before and its padding behind it. Attributes in a row can be the
     value of another."""

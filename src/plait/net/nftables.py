@@ -4,7 +4,7 @@ import re
 import socket
 
 from plait.net.namespaces import output, run
-from plait.net.netlink_messages import messages
+from plait.net.netlink_messages import join, messages
 
 _NETLINK_NETFILTER, _NFNLGRP_NFTABLES = 12, 7
 _OF_RULES = {10 << 8 | kind for kind in (0, 2, 3, 5, 6, 8)}
@@ -49,9 +49,7 @@ def remove(table: str) -> None:
 
 def subscribe() -> socket.socket:
     """Return a socket that gets a notice of each change in nftables. Raises OSError."""
-    changes = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, _NETLINK_NETFILTER)
-    changes.bind((0, 1 << _NFNLGRP_NFTABLES - 1))
-    return changes
+    return join(_NETLINK_NETFILTER, _NFNLGRP_NFTABLES)
 
 
 def changes_rules(notice: bytes) -> bool:

@@ -4,11 +4,13 @@ import socket
 from contextlib import suppress
 from ipaddress import ip_address
 
+from plait.net.netlink_messages import join
+
 ANY_HOST = ("192.0.2.1", "2001:db8::1")
 """Destinations that only a default route matches (RFC 5737, RFC 3849)."""
 
 _DISCARD_PORT = 9
-_OF_ADDRESSES = 0x10 | 0x100  # RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR: rtnetlink(7)
+_OF_ADDRESSES = 5, 9  # RTNLGRP_IPV4_IFADDR, RTNLGRP_IPV6_IFADDR: rtnetlink(7)
 
 
 def source_towards(host: str) -> str | None:
@@ -26,7 +28,4 @@ def source_towards(host: str) -> str | None:
 
 def subscribe() -> socket.socket:
     """Return a socket that receives a message when an address is added or removed. Raises OSError."""
-    kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
-    changes = socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE)
-    changes.bind((0, _OF_ADDRESSES))
-    return changes
+    return join(socket.NETLINK_ROUTE, *_OF_ADDRESSES)

@@ -19,7 +19,7 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Transport
-from plait.net.udp_ports import in_use
+from plait.net.sockets import in_use
 from plait.store import keys
 
 pytestmark = pytest.mark.slow

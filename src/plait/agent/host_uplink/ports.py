@@ -17,7 +17,8 @@ from pathlib import Path
 
 from plait.agent.host_uplink.desired import HostPort
 from plait.model.host_uplink import Listener
-from plait.net.host_uplink import relay, sockets
+from plait.net import sockets
+from plait.net.host_uplink import relay
 from plait.net.process_id import ProcessId
 from plait.own_modules import environment
 

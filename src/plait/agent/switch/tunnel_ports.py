@@ -21,7 +21,7 @@ from plait.agent.switch.collectors import Collectors, existing_collectors
 from plait.model.entities import LiveHost, Transport
 from plait.model.tunnels import Tunnel, needed, own_ports
 from plait.model.view.records import Change, Key, Tunnels
-from plait.net.udp_ports import UdpPorts, in_use
+from plait.net.sockets import UdpPorts, in_use
 from plait.net.vswitch import TunnelPort, Vswitch
 from plait.retry import Retry
 from plait.tasks import wait_at_most

@@ -1,6 +1,5 @@
 """`plait cni` and `plait podman`: the executable by which containerd, Kubernetes and podman use Plait."""
 
-import os
 from importlib.resources import files
 from pathlib import Path
 
@@ -10,6 +9,7 @@ from plait.cli.commands import local_command
 from plait.cli.output import remark
 from plait.cli.session import Session
 from plait.fields.table import NamedRow
+from plait.net.files import replace_file
 from plait.operations.operation import names_of
 from plait.operations.results import deleted
 
@@ -25,13 +25,10 @@ DRIVER = "plait"
 
 def put_plugin(file: Path) -> Path:
     """Write the executable that container runtimes start. Raises ClickException."""
-    written = file.with_name(f".{file.name}.new")
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
-        written.write_bytes((files("plait.frontends.cni") / PLUGIN).read_bytes())
-        written.chmod(0o755)
         # A runtime that starts it meanwhile gets either the old file or the new one.
-        os.replace(written, file)
+        replace_file(file, (files("plait.frontends.cni") / PLUGIN).read_bytes(), mode=0o755)
     except OSError as error:
         raise click.ClickException(
             f"{file} can't be written: {error.strerror}: name another directory, or run this as root"

@@ -1,7 +1,5 @@
 """`plait store dump`, `load`, `copy`, `reopen` and `schema`: for all projects, and not in the API."""
 
-import os
-import tempfile
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -12,6 +10,7 @@ import click
 from plait.cli.commands import local_command
 from plait.cli.session import Session
 from plait.intent.errors import counted
+from plait.net.files import replace_file
 from plait.operations.cluster.membership import accept
 from plait.operations.operation import examples
 from plait.store.moving import dump_file, transfer
@@ -158,17 +157,8 @@ def _replace(path: Path, content: bytes) -> None:
     """Write a file that only its owner can read; an earlier backup stays until the new one is on the disk."""
     if path.exists() and not path.is_file():
         path.write_bytes(content)
-        return
-    path = path.resolve()
-    descriptor, draft = tempfile.mkstemp(dir=path.parent, prefix=".plait-dump-")
-    try:
-        with open(descriptor, "wb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(file)
-        os.replace(draft, path)
-    finally:
-        Path(draft).unlink(missing_ok=True)
+    else:
+        replace_file(path.resolve(), content, mode=0o600)
 
 
 @click.group(commands=(dump, load, copy, reopen, schema, accept))

@@ -16,7 +16,7 @@ from plait.model.tunnels import own_ports
 from plait.net import namespaces
 from plait.net.host_services import digest_of
 from plait.net.netlink import device_with_address
-from plait.net.udp_ports import in_use
+from plait.net.sockets import in_use
 from plait.net.vswitch import Underlay
 from plait.net.vswitch.tunnels import tunnel_ofports
 from plait.net.vswitch.types import UnderlayUnusable

@@ -31,9 +31,9 @@ from plait.model.checks import Invalid
 from plait.model.entities import LiveHost
 from plait.model.mesh import IN_FRAGMENTS, Encryption, MeshHost, endpoint_text
 from plait.net.appctl import AppctlError
+from plait.net.files import read_secret, write_secret
 from plait.net.host_services import digest_of
 from plait.net.threads import to_its_end
-from plait.reach.gossip.secrets_on_disk import read_secret, write_secret
 from plait.retry import Retry
 from plait.store.api import Store, StoreError
 from plait.store.seal import Unsealed

@@ -6,7 +6,6 @@ ruleset     the table of nftables that translates and guards, as text
 firewalls   the rules by which other programs' firewalls let the link's packets pass
 docker_dns  the DNS server for Docker's containers that can't reach Plait's resolver
 relay       the process that holds published ports, and relays clients that NAT can't serve
-sockets     the process that has a port, by name
 
 Calls block: use a thread.
 """

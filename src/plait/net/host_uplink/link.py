@@ -15,6 +15,7 @@ from typing import Any
 from plait.model.host_uplink import GATEWAY, GATEWAY_MAC, PROXY
 from plait.net import links
 from plait.net.namespaces import batch, output
+from plait.net.netlink_messages import join
 from plait.net.offloads import checksum_offload_off
 
 DEVICE, TO_SWITCH = "plait-host", "plait-uplink"
@@ -109,9 +110,7 @@ def own_addresses() -> set[str]:
 
 def subscribe() -> socket.socket:
     """Return a socket that gets a notice when a link, an address, a route or forwarding changes."""
-    changes = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE)
-    changes.bind((0, sum(1 << group - 1 for group in _LINKS_AND_ADDRESSES)))
-    return changes
+    return join(socket.NETLINK_ROUTE, *_LINKS_AND_ADDRESSES)
 
 
 def ip(*arguments: str) -> list[dict[str, Any]]:

@@ -18,7 +18,7 @@ from contextlib import contextmanager, suppress
 from ipaddress import ip_address
 from typing import Any, NamedTuple
 
-from plait.net.host_uplink.sockets import bound
+from plait.net.sockets import bound
 
 MOST_CLIENTS = 2048
 """Limit of TCP connections and UDP clients that one port relays at a time."""

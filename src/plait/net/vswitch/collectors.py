@@ -4,7 +4,7 @@ No flow takes packets from them. Their key is fixed, so they take none from the 
 """
 
 import hashlib
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from typing import Any
 
 from plait.model.collectors import Collector, Encapsulation
@@ -22,7 +22,7 @@ def plan_collectors(index: SwitchIndex, bridge: str, collectors: Collection[Coll
     """Make these the bridge's ports to collectors; an existing one keeps its number."""
     if not (collectors or index.collectors):
         return []
-    existing = {each.name: each for each in _ours(index, bridge)}
+    existing = {each.name: each for each in index.owned(index.collectors, bridge)}
     wanted = {str(row["name"]): row for row in map(_row, sorted(collectors))}
     taken = {number or 0 for each in index.on_bridge(bridge) for number in (each.ofport, each.ofport_request)}
     operations: list[Operation] = []
@@ -43,12 +43,7 @@ def plan_collectors(index: SwitchIndex, bridge: str, collectors: Collection[Coll
 
 def collector_ports(index: SwitchIndex, bridge: str) -> dict[str, Interface]:
     """Return the bridge's ports to collectors, by `Collector.id`."""
-    return {each.collector or "": each for each in _ours(index, bridge)}
-
-
-def _ours(index: SwitchIndex, bridge: str) -> Iterator[Interface]:
-    found = (index.interfaces[name] for name in sorted(index.collectors))
-    return (each for each in found if each.is_owned and each.bridge == bridge)
+    return {each.collector or "": each for each in index.owned(index.collectors, bridge)}
 
 
 def _row(collector: Collector) -> dict[str, Any]:

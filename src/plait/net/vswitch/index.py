@@ -105,6 +105,11 @@ class SwitchIndex:
         """The bridge's interfaces."""
         return (self.interfaces[name] for name in self._on_bridge.get(bridge, ()))
 
+    def owned(self, names: Iterable[str], bridge: str) -> Iterator[Interface]:
+        """Yield those of these interfaces that Plait has created on the bridge, sorted by name."""
+        found = (self.interfaces[name] for name in sorted(names))
+        return (each for each in found if each.is_owned and each.bridge == bridge)
+
     def with_port_id(self, port_id: str, bridge: str) -> list[Interface]:
         """Return the bridge's interfaces with this port id: one, unless an operator gave it to two.
 

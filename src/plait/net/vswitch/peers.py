@@ -25,7 +25,7 @@ def plan_peers(index: SwitchIndex, bridge: str, peers: Sequence[PeerPort]) -> li
     """Make these the bridge's monitoring ports; an existing one keeps its session, and its number."""
     if bridge not in index.bridges or not (peers or index.peers):
         return []
-    existing = {each.name: each for each in _ours(index, bridge)}
+    existing = {each.name: each for each in index.owned(index.peers, bridge)}
     wanted = {str(row["name"]): row for peer in peers for row in _ends(bridge, peer)}
     # A foreign interface of that name stays; Open vSwitch could have only one of the two.
     missing = [name for name in wanted if name not in index.interfaces]
@@ -64,14 +64,7 @@ def peers_up(index: SwitchIndex, bridge: str) -> frozenset[str]:
 
 
 def _sessions(index: SwitchIndex, bridge: str) -> Iterator[Interface]:
-    return (each for each in _ours(index, bridge) if each.bfd and each.is_attached)
-
-
-def _ours(index: SwitchIndex, bridge: str) -> Iterator[Interface]:
-    for name in sorted(index.peers):
-        interface = index.interfaces[name]
-        if interface.is_owned and interface.bridge == bridge:
-            yield interface
+    return (each for each in index.owned(index.peers, bridge) if each.bfd and each.is_attached)
 
 
 def _ends(bridge: str, peer: PeerPort) -> tuple[dict[str, Any], dict[str, Any]]:

@@ -48,7 +48,11 @@ def plan_tunnels(index: SwitchIndex, bridge: str, tunnels: Sequence[TunnelPort])
             taken.add(number)
     rows, added = new_ports(missing)
     wanted = {each.name for each in tunnels}
-    removed = [each.port_uuid for each in _ours(index, bridge) if each.name not in wanted and each.port_uuid]
+    removed = [
+        each.port_uuid
+        for each in index.owned(index.tunnels, bridge)
+        if each.name not in wanted and each.port_uuid
+    ]
     return [*corrections, *rows, *moved_ports(index.bridges[bridge][0], added=added, removed=removed)]
 
 
@@ -56,14 +60,16 @@ def tunnel_ofports(index: SwitchIndex, bridge: str) -> dict[Tunnel, int]:
     """Return the OpenFlow port number of each tunnel that the switch has."""
     return {
         each.tunnel: each.ofport
-        for each in _ours(index, bridge)
+        for each in index.owned(index.tunnels, bridge)
         if each.tunnel is not None and each.ofport is not None and each.is_attached
     }
 
 
 def tunnel_problems(index: SwitchIndex, bridge: str) -> dict[Tunnel, str]:
     """Return why the switch can't have a tunnel that was asked for."""
-    return {each.tunnel: each.error for each in _ours(index, bridge) if each.tunnel and each.error}
+    return {
+        each.tunnel: each.error for each in index.owned(index.tunnels, bridge) if each.tunnel and each.error
+    }
 
 
 def rival_tunnels(index: SwitchIndex, bridge: str, address: str) -> dict[Tunnel, str]:
@@ -78,13 +84,6 @@ def rival_tunnels(index: SwitchIndex, bridge: str, address: str) -> dict[Tunnel,
         if each.bridge != bridge or not each.is_owned
         if each.options.get("local_ip", address) in (address, "flow")
     }
-
-
-def _ours(index: SwitchIndex, bridge: str) -> Iterator[Interface]:
-    for name in sorted(index.tunnels):
-        interface = index.interfaces[name]
-        if interface.is_owned and interface.bridge == bridge:
-            yield interface
 
 
 def _row(tunnel: TunnelPort, datapath_type: str) -> dict[str, Any]:

@@ -26,7 +26,7 @@ from plait.features.encryption.kernel.wireguard import WireguardUnusable
 from plait.net import links, namespaces, netlink
 from plait.net.links import Reached
 from plait.net.namespaces import NamespaceUnusable, batch, inside, make, output, run
-from plait.net.udp_ports import in_use
+from plait.net.sockets import in_use
 
 T = TypeVar("T")
 

@@ -1,12 +1,19 @@
-"""Find out whether a port of the host is free, and which process has it. Source: proc(5)."""
+"""The TCP and UDP ports of this host: whether one is free, and which process has it. Source: proc(5).
+
+The kernel's datapath has a socket for each tunnel port. The userspace one has none, and takes packets before the
+kernel looks for a socket: another program could open the port, and would miss all packets.
+"""
 
 import errno
 import os
 import socket
+from collections.abc import Iterable
 from contextlib import suppress
+from itertools import product
 from pathlib import Path
 
 _LISTEN = "0A"
+_EVERYWHERE = ("0.0.0.0", "::")
 
 
 def bound(protocol: str, address: str, number: int) -> socket.socket:
@@ -66,3 +73,37 @@ def _targets(descriptors: Path) -> set[str]:
         with suppress(OSError):
             found.add(os.readlink(each))
     return found
+
+
+class UdpPorts:
+    """Holds a socket for each port, bound to the underlay address. The sockets are never read."""
+
+    def __init__(self, address: str) -> None:
+        self._address = address
+        self._held: dict[int, socket.socket] = {}
+
+    def hold(self, ports: Iterable[int]) -> frozenset[int]:
+        """Hold these ports and no others; returns those that another program has."""
+        wanted, taken = set(ports), set()
+        for port in self._held.keys() - wanted:
+            self._held.pop(port).close()
+        for port in sorted(wanted - self._held.keys()):
+            try:
+                self._held[port] = bound("udp", self._address, port)
+            except OSError as error:
+                # Other errors, such as an address that is gone for a moment, show no other program.
+                if error.errno == errno.EADDRINUSE:
+                    taken.add(port)
+        return frozenset(taken)
+
+
+def in_use(ports: Iterable[int]) -> frozenset[int]:
+    """Return those of these ports that a socket has at any address: the kernel's datapath needs them all."""
+    found = set()
+    for port, address in product(set(ports), _EVERYWHERE):
+        try:
+            bound("udp", address, port).close()
+        except OSError as error:
+            if error.errno == errno.EADDRINUSE:
+                found.add(port)
+    return frozenset(found)
