@@ -32,7 +32,7 @@ from frame.record import Record
 from peers.ovn import missing
 from peers.ovn_crossing import ovn_crossing
 from plait.lab.waiting import wait_until
-from plait.net.vswitch import PortIo
+from plait.net.vswitch.types import PortIo
 
 GOAL = 1.3
 WINDOWS = {"64 KiB window": ("-w", "64K"), "default window": ()}

@@ -16,7 +16,7 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.policy import Direction, Protocol
 from plait.net.offloads import gather_segments
-from plait.net.vswitch import PortIo
+from plait.net.vswitch.types import PortIo
 
 SIDES = ("left", "right")
 GROUP = "ends"

@@ -20,7 +20,7 @@ from peers.rows import Operation, Rows, add, insert, named, plug, raise_by_one, 
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.net.vswitch import PortIo
+from plait.net.vswitch.types import PortIo
 
 PORTION = 100
 """Ports in one transaction."""

@@ -19,8 +19,7 @@ from plait.lab.streams import TcpStream
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.policy import Direction, Protocol
-from plait.net.vswitch import PortIo
-from plait.net.vswitch.types import AFXDP_MTU_BYTES
+from plait.net.vswitch.types import AFXDP_MTU_BYTES, PortIo
 
 AF_XDP = 44
 V4, V6 = 28, 48

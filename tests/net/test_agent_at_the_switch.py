@@ -27,7 +27,8 @@ from plait.model.entities import LiveHost, Network, Port, Transport
 from plait.model.qos import Qos
 from plait.model.view.records import Attachment, Change, Key, Neighbour, Number, Tunnels, Uplinks
 from plait.net.openflow import OpenFlowConnection
-from plait.net.vswitch import BridgeInfo, Underlay, Vswitch
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import BridgeInfo, Underlay
 from plait.wire.openflow.mods import FlushConnections
 from plait.wire.ovsdb.operations import OvsdbError
 

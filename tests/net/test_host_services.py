@@ -13,8 +13,8 @@ import pytest
 
 from plait.net import namespaces
 from plait.net.host_services import Place, ensure, place_of
-from plait.net.vswitch import SwitchChange, SwitchConfig, Vswitch
-from plait.net.vswitch.types import KERNEL
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import KERNEL, SwitchChange, SwitchConfig
 
 from .conftest import DATAPATH
 

@@ -13,14 +13,8 @@ from tests.support.openflow import delete_all_flows
 
 from plait.net import conntrack
 from plait.net.namespaces import inside
-from plait.net.openflow import (
-    EVENTS_MAX,
-    PACKETS_MAX,
-    EventsLost,
-    OpenFlowConnection,
-    SwitchRefused,
-    SwitchUnavailable,
-)
+from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow_link import EVENTS_MAX, PACKETS_MAX, EventsLost, SwitchRefused, SwitchUnavailable
 from plait.net.vswitch.types import KERNEL
 from plait.wire.openflow.actions import (
     apply,

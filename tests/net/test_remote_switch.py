@@ -9,10 +9,12 @@ import pytest
 from plait.controller.listener import HostConnections
 from plait.controller.remote_switch import RemoteSwitch, SwitchMemory
 from plait.model.pool import AgentlessHost
-from plait.net.openflow import OpenFlowConnection, SwitchUnavailable
+from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow_link import SwitchUnavailable
 from plait.net.ovsdb import OvsdbConnection
 from plait.net.stream import Unreachable
-from plait.net.vswitch import SwitchConfig, Vswitch
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import SwitchConfig
 from plait.wire.ovsdb.operations import OvsdbError, update
 
 from .conftest import DATAPATH

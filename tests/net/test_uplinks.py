@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from plait.net.vswitch import SwitchChange, SwitchConfig, UplinkPort, Vswitch
-from plait.net.vswitch.types import KERNEL, USERSPACE
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import KERNEL, USERSPACE, SwitchChange, SwitchConfig, UplinkPort
 
 from .conftest import DATAPATH
 

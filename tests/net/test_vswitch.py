@@ -13,7 +13,9 @@ from plait.model.tunnels import Tunnel
 from plait.net.appctl import AppctlError, appctl, control_socket
 from plait.net.netlink import has_kernel_datapath
 from plait.net.stream import Unreachable
-from plait.net.vswitch import (
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import (
+    KERNEL,
     Attachment,
     InterfaceProblem,
     PlugRequest,
@@ -23,9 +25,7 @@ from plait.net.vswitch import (
     SwitchNotResponding,
     TunnelPort,
     UnderlayUnusable,
-    Vswitch,
 )
-from plait.net.vswitch.types import KERNEL
 
 from .conftest import DATAPATH, wait_for
 

@@ -8,7 +8,12 @@ from hypothesis import strategies as st
 
 from plait.model.entities import Transport
 from plait.model.tunnels import Tunnel
-from plait.net.vswitch import (
+from plait.net.vswitch.index import RECORDED_IFINDEX, SwitchIndex
+from plait.net.vswitch.plan import PORT_NUMBERS, PlugPlan, plan_bridge, plan_plug, plan_unplug
+from plait.net.vswitch.report import Report
+from plait.net.vswitch.subports import subport_device, trunk_device
+from plait.net.vswitch.tunnels import plan_tunnels, rival_tunnels, tunnel_ofports
+from plait.net.vswitch.types import (
     Attachment,
     PlugFailure,
     PlugRequest,
@@ -18,11 +23,6 @@ from plait.net.vswitch import (
     SwitchMisconfigured,
     TunnelPort,
 )
-from plait.net.vswitch.index import RECORDED_IFINDEX, SwitchIndex
-from plait.net.vswitch.plan import PORT_NUMBERS, PlugPlan, plan_bridge, plan_plug, plan_unplug
-from plait.net.vswitch.report import Report
-from plait.net.vswitch.subports import subport_device, trunk_device
-from plait.net.vswitch.tunnels import plan_tunnels, rival_tunnels, tunnel_ofports
 from plait.wire.ovsdb.replica import Row, RowChange
 from plait.wire.ovsdb.values import Uuid
 

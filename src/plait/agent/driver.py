@@ -49,8 +49,7 @@ from plait.model.mesh import Encryption
 from plait.model.routers import ROUTES_MULTICAST
 from plait.model.tunnels import ANSWERS_PROBES, RETURNS_ECHOES
 from plait.model.view.records import Key
-from plait.net.vswitch import BridgeInfo, Underlay
-from plait.net.vswitch.types import USERSPACE
+from plait.net.vswitch.types import USERSPACE, BridgeInfo, Underlay
 from plait.reach.api import Interest
 from plait.reach.opening import Plane
 from plait.store.api import Store

@@ -18,7 +18,8 @@ from plait.model.entities import LiveHost, Port
 from plait.model.view.records import KeyKind
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
-from plait.net.vswitch import PlugRequest, Underlay, Vswitch
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import PlugRequest, Underlay
 
 P = TypeVar("P", bound="Part")
 

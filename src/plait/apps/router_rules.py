@@ -23,7 +23,6 @@ from plait.flows.matches import ECHO_REQUESTS, ICMP, LATER_FRAGMENT, WHOLE, in_s
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NEXT_HOP_V6, OVERSIZE, SCRATCH
-from plait.wire.icmp import QUOTED_V4_BYTES, QUOTED_V6_BYTES
 from plait.wire.internet import (
     ECHO_REPLY,
     ECHO_REPLY_V6,
@@ -32,6 +31,7 @@ from plait.wire.internet import (
     ETHERNET_HEADER_BYTES,
     PROTO_FRAGMENT,
 )
+from plait.wire.offender import QUOTED_V4_BYTES, QUOTED_V6_BYTES
 from plait.wire.openflow.actions import (
     IN_PORT,
     apply,

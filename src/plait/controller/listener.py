@@ -22,7 +22,8 @@ from plait.controller.authority import caller_of
 from plait.controller.docker.channel import PROTOCOL, Channel
 from plait.model.mesh import endpoint_text
 from plait.model.pool import AgentlessHost
-from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
+from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.ovsdb import OvsdbConnection
 from plait.net.stream import cut, hand_over, notice_silence
 

@@ -21,10 +21,12 @@ from plait.agent.switch.access import SwitchAccess
 from plait.agent.switch.database import SwitchTrouble
 from plait.controller.listener import HostConnections
 from plait.model.pool import AgentlessHost
-from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
+from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import Unreachable
-from plait.net.vswitch import Underlay, Vswitch
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import Underlay
 from plait.retry import Reconnect
 from plait.wire.ovsdb.operations import OvsdbError, mutate, select
 from plait.wire.ovsdb.values import as_map, optional

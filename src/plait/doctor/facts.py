@@ -24,9 +24,8 @@ from plait.model.mesh import Encryption
 from plait.net.appctl import AppctlError, appctl
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import Unreachable
-from plait.net.vswitch import BridgeInfo
 from plait.net.vswitch.index import MONITORED, SwitchIndex
-from plait.net.vswitch.types import USERSPACE
+from plait.net.vswitch.types import USERSPACE, BridgeInfo
 from plait.store.api import Store, StoreError
 from plait.store.open import open_store, refuse_missing
 from plait.store.seal import Unsealed

@@ -4,8 +4,7 @@ import msgspec
 
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.net.vswitch import PortIo
-from plait.net.vswitch.types import USERSPACE
+from plait.net.vswitch.types import USERSPACE, PortIo
 
 STORES = ("sqlite", "etcd", "redis", "valkey", "postgresql", "ovsdb", "zookeeper", "nats")
 MAX_HOSTS = 250

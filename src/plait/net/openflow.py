@@ -9,8 +9,6 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from plait.net.openflow_link import (
-    EVENTS_MAX,
-    PACKETS_MAX,
     EventsLost,
     Link,
     SwitchRefused,
@@ -36,15 +34,6 @@ from plait.wire.openflow.multipart import (
 from plait.wire.openflow.packets import PacketIn, PacketOut, Resume
 from plait.wire.openflow.ports import ALL_TABLES, CONTROLLER
 from plait.wire.openflow.session import PROBE_S, SwitchEvent
-
-__all__ = [
-    "EVENTS_MAX",
-    "PACKETS_MAX",
-    "EventsLost",
-    "OpenFlowConnection",
-    "SwitchRefused",
-    "SwitchUnavailable",
-]
 
 FLOWS_AT_ONCE: Final = 2000
 """The flows in one request, about: they take 2 ms of the switch's main thread."""

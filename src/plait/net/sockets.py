@@ -1,7 +1,7 @@
 """The TCP and UDP ports of this host: whether one is free, and which process has it. Source: proc(5).
 
-The kernel's datapath has a socket for each tunnel port. The userspace one has none, and takes packets before the
-kernel looks for a socket: another program could open the port, and would miss all packets.
+The kernel's datapath has a socket for each tunnel port. The userspace one has none, and takes packets
+before the kernel looks for a socket: another program could open the port, and would miss all packets.
 """
 
 import errno

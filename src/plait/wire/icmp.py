@@ -18,19 +18,7 @@ from plait.wire.internet import (
     TOO_BIG_V6,
     checksum,
 )
-from plait.wire.offender import QUOTED_V4_BYTES, QUOTED_V6_BYTES, Offender, offender
-
-__all__ = [
-    "QUOTED_V4_BYTES",
-    "QUOTED_V6_BYTES",
-    "IcmpError",
-    "Offender",
-    "icmp_error",
-    "offender",
-    "reported_mtu_bytes",
-    "too_big",
-    "with_mtu",
-]
+from plait.wire.offender import Offender, offender
 
 _IPV4 = Struct("!BBHHHBBH4s4s")
 _ICMP = Struct("!BBHHH")

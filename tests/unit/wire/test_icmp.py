@@ -8,17 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from plait.wire.errors import MalformedMessage
-from plait.wire.icmp import (
-    QUOTED_V4_BYTES,
-    QUOTED_V6_BYTES,
-    IcmpError,
-    icmp_error,
-    offender,
-    reported_mtu_bytes,
-    too_big,
-    with_mtu,
-)
+from plait.wire.icmp import IcmpError, icmp_error, reported_mtu_bytes, too_big, with_mtu
 from plait.wire.internet import checksum
+from plait.wire.offender import QUOTED_V4_BYTES, QUOTED_V6_BYTES, offender
 
 SENDER, RECEIVER = bytes.fromhex("020000000001"), bytes.fromhex("020000000002")
 ROUTER = bytes.fromhex("020000000099")

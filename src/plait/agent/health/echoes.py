@@ -17,7 +17,8 @@ from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
-from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
+from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.wire.tunnel_probe import ECHO_NUMBER, TunnelProbe, decode_probe, encode_echo, encode_probe
 
 ROUND_S = 0.05

@@ -23,7 +23,7 @@ from plait.model.entities import LiveHost, Network, Port, Problem, Transport
 from plait.model.tunnels import RETURNS_ECHOES
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
-from plait.net.openflow import SwitchRefused, SwitchUnavailable
+from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.host_probes import next_on_ring
 from plait.protocols.unanswered_probes import UnansweredProbes
 from plait.reach.opening import Inspect

@@ -33,7 +33,7 @@ from plait.net import nftables
 from plait.net.host_services import digest_of
 from plait.net.host_uplink import firewalls, link
 from plait.net.threads import to_its_end
-from plait.net.vswitch import Vswitch
+from plait.net.vswitch.connection import Vswitch
 from plait.tasks import notices, wait_at_most
 
 log = structlog.get_logger("plait.uplink")

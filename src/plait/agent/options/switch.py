@@ -9,7 +9,7 @@ from plait.agent.options.option import ConfigError, Option
 from plait.model import checks
 from plait.model.host_uplink import PHYSICAL
 from plait.net.stream import TlsFiles
-from plait.net.vswitch import PortIo
+from plait.net.vswitch.types import PortIo
 
 
 class Datapath(StrEnum):

@@ -26,8 +26,9 @@ from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import Tunnels, Uplinks
 from plait.model.view.view import SERVICE, View
-from plait.wire.icmp import IcmpError, Offender, icmp_error, offender, too_big
+from plait.wire.icmp import IcmpError, icmp_error, too_big
 from plait.wire.internet import ETH_IPV6, ETHERNET_HEADER_BYTES, PROTO_TCP, PROTO_UDP
+from plait.wire.offender import Offender, offender
 from plait.wire.openflow.actions import resubmit
 
 _PROTOCOL_AT = ETHERNET_HEADER_BYTES + 6

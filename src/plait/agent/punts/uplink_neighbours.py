@@ -33,12 +33,13 @@ from plait.model.addresses import mac_of
 from plait.model.entities import Network, Subnet
 from plait.model.external import Exit
 from plait.model.view.records import Change, Key, Neighbour, Uplinks, Withheld
-from plait.net.openflow import SwitchRefused, SwitchUnavailable
+from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.neighbours import Ask, Forgotten, Learned, Neighbours, Pass, Unreachable, Where
 from plait.tasks import wait_until
 from plait.wire.errors import MalformedMessage
-from plait.wire.icmp import IcmpError, icmp_error, offender
+from plait.wire.icmp import IcmpError, icmp_error
 from plait.wire.internet import ETH_IPV4, ETH_IPV6, ETHERNET_HEADER_BYTES
+from plait.wire.offender import offender
 from plait.wire.openflow.actions import output, resubmit, set_field
 from plait.wire.resolution import Sender, decode_answer, encode_question
 

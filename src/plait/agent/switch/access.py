@@ -6,10 +6,12 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppres
 from dataclasses import dataclass
 from typing import ClassVar, Protocol
 
-from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
+from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.ovsdb import OvsdbConnection
 from plait.net.stream import TlsFiles
-from plait.net.vswitch import Underlay, Vswitch
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import Underlay
 from plait.wire.openflow.multipart import FlowStats
 
 OLDEST = (3, 1)

@@ -14,7 +14,7 @@ from plait.model.entities import LiveHost, Network, Transport
 from plait.model.view.needs import collectors
 from plait.model.view.records import Change, CollectorPorts, Key
 from plait.model.view.view import View
-from plait.net.vswitch import Vswitch
+from plait.net.vswitch.connection import Vswitch
 
 _ENCRYPTS = "this host encrypts its tunnels, and copies would be sent unencrypted: mirror to a port"
 _NEEDS_GRE = "the userspace datapath can't use ERSPAN together with GRE networks: use gre:// or vxlan://"

@@ -32,7 +32,10 @@ from plait.net.isolation import seal
 from plait.net.links import LinkUnusable
 from plait.net.ovsdb import ConnectionLost
 from plait.net.stream import Unreachable
-from plait.net.vswitch import (
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.subports import subport_device
+from plait.net.vswitch.types import (
+    USERSPACE,
     BridgeInfo,
     InterfaceProblem,
     PlugFailure,
@@ -44,10 +47,7 @@ from plait.net.vswitch import (
     SwitchNotResponding,
     Underlay,
     UplinkPort,
-    Vswitch,
 )
-from plait.net.vswitch.subports import subport_device
-from plait.net.vswitch.types import USERSPACE
 from plait.retry import Reconnect
 from plait.tasks import until_one_ends
 from plait.wire.ovsdb.operations import OvsdbError

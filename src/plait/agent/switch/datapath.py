@@ -14,7 +14,7 @@ from plait.net.appctl import AppctlError, appctl, control_socket
 from plait.net.netlink import takes_missed_packets
 from plait.net.packet_sockets import Filters, tune
 from plait.net.stream import Unreachable
-from plait.net.vswitch import Underlay
+from plait.net.vswitch.types import Underlay
 from plait.retry import Reconnect
 
 log = structlog.get_logger("plait.flows")

@@ -22,7 +22,8 @@ from plait.compile import COOKIE_MARK, Touched
 from plait.flows.flow import Flow, Group, Meter, flow_key
 from plait.flows.pipeline import table_name
 from plait.intent.errors import counted
-from plait.net.openflow import EventsLost, OpenFlowConnection, SwitchRefused, SwitchUnavailable
+from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow_link import EventsLost, SwitchRefused, SwitchUnavailable
 from plait.reconcile.refill import SCAFFOLD, SCAFFOLD_METER, can_wait
 from plait.reconcile.switch import (
     ActualFlow,

@@ -20,7 +20,7 @@ from plait.apps.mappings import Mapping, Translations, mapping_of, owners, text_
 from plait.flows.zones import FIRST_SHARED, LAST_PORT, nat_zone
 from plait.model.view.records import Attachment, Change, Key, Number
 from plait.model.view.view import MAPPING
-from plait.net.openflow import SwitchUnavailable
+from plait.net.openflow_link import SwitchUnavailable
 from plait.retry import Reconnect
 from plait.wire.openflow.mods import FlushConnections
 

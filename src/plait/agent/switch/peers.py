@@ -18,7 +18,8 @@ from plait.model.entities import LiveHost
 from plait.model.routers import Router
 from plait.model.view.records import Change, PeerPorts, PeerStates
 from plait.model.view.router_peers import gateway_hosts, peers
-from plait.net.vswitch import PeerPort, Vswitch
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import PeerPort
 
 log = structlog.get_logger("plait.peers")
 

@@ -18,7 +18,7 @@ from plait.apps.removed_backends import Served, connections, ended, served
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
-from plait.net.openflow import SwitchUnavailable
+from plait.net.openflow_link import SwitchUnavailable
 from plait.retry import Reconnect
 from plait.wire.openflow.mods import FlushConnections
 

@@ -22,7 +22,8 @@ from plait.model.entities import LiveHost, Transport
 from plait.model.tunnels import Tunnel, needed, own_ports
 from plait.model.view.records import Change, Key, Tunnels
 from plait.net.sockets import UdpPorts, in_use
-from plait.net.vswitch import TunnelPort, Vswitch
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import TunnelPort
 from plait.retry import Retry
 from plait.tasks import wait_at_most
 

@@ -25,7 +25,7 @@ from plait.net import source_address
 from plait.net.netlink import device_with_address
 from plait.net.source_address import ANY_HOST, source_towards
 from plait.net.threads import to_its_end
-from plait.net.vswitch import Underlay
+from plait.net.vswitch.types import Underlay
 from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.underlay")

@@ -12,7 +12,8 @@ from plait.agent.part import Part
 from plait.model.entities import Network
 from plait.model.segments import place_of
 from plait.model.view.records import KeyKind
-from plait.net.vswitch import UplinkPort, Vswitch
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import UplinkPort
 
 _USES: tuple[KeyKind, ...] = ("ports of network", "gateways to", "publications")
 

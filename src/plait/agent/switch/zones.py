@@ -22,7 +22,7 @@ from plait.agent.switch.access import SwitchAccess, SwitchLink
 from plait.flows.zones import nat_zone
 from plait.model.view.records import Attachment, Change, Number
 from plait.model.view.view import ZONE
-from plait.net.openflow import SwitchUnavailable
+from plait.net.openflow_link import SwitchUnavailable
 from plait.wire.openflow.batch import ModError
 from plait.wire.openflow.mods import FlushZone
 

@@ -15,7 +15,8 @@ from plait.model.ipv6_mtu import too_small_for_ipv6
 from plait.model.mesh import Encryption
 from plait.model.tunnels import ANSWERS_PROBES, Tunnel
 from plait.net.netlink import device_with_address
-from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
+from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.vswitch.tunnels import tunnel_ofports
 from plait.wire.openflow.oxm import match
 from plait.wire.tunnel_probe import MAC

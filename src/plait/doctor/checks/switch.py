@@ -14,10 +14,9 @@ from plait.doctor.facts import Facts
 from plait.doctor.finding import Finding, Results, Skipped, error, error_of, warning
 from plait.net.appctl import appctl
 from plait.net.netlink import has_kernel_datapath, takes_missed_packets
-from plait.net.vswitch import SwitchConfig, SwitchMisconfigured
 from plait.net.vswitch.index import SwitchIndex
 from plait.net.vswitch.plan import refuse_foreign_bridge
-from plait.net.vswitch.types import USERSPACE
+from plait.net.vswitch.types import USERSPACE, SwitchConfig, SwitchMisconfigured
 from plait.wire.ovsdb.values import as_map, optional
 
 _RESTART = "systemctl restart openvswitch-switch"

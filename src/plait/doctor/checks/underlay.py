@@ -17,9 +17,8 @@ from plait.net import namespaces
 from plait.net.host_services import digest_of
 from plait.net.netlink import device_with_address
 from plait.net.sockets import in_use
-from plait.net.vswitch import Underlay
 from plait.net.vswitch.tunnels import tunnel_ofports
-from plait.net.vswitch.types import UnderlayUnusable
+from plait.net.vswitch.types import Underlay, UnderlayUnusable
 from plait.net.vswitch.underlay import find_underlay
 from plait.reach.opening import Plane
 from plait.wire.errors import MalformedMessage

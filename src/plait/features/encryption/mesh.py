@@ -55,7 +55,8 @@ from plait.net.appctl import AppctlError
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.stream import Unreachable
 from plait.net.threads import to_its_end
-from plait.net.vswitch import SwitchMisconfigured, Underlay, Vswitch
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import SwitchMisconfigured, Underlay
 from plait.retry import LAST_RETRY_S, Retry
 from plait.store import keys
 from plait.store.api import StoreError

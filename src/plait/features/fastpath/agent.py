@@ -42,7 +42,7 @@ from plait.model.view.records import Uplinks
 from plait.net.appctl import AppctlError, appctl
 from plait.net.openflow import OpenFlowConnection
 from plait.net.stream import Unreachable
-from plait.net.vswitch import PortIo, Underlay
+from plait.net.vswitch.types import PortIo, Underlay
 from plait.wire.internet import PROTO_TCP
 
 log = structlog.get_logger("plait.fastpath")

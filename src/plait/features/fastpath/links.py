@@ -35,7 +35,7 @@ from plait.model.view.view import View
 from plait.net import links
 from plait.net.links import LinkState, LinkUnusable
 from plait.net.threads import to_its_end
-from plait.net.vswitch import PlugRequest, PortIo
+from plait.net.vswitch.types import PlugRequest, PortIo
 from plait.retry import Retry
 
 log = structlog.get_logger("plait.fastpath")

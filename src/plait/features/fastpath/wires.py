@@ -19,7 +19,7 @@ from plait.features.fastpath.bpf.veth import ensure_cutter
 from plait.model.entities import LiveHost, Network
 from plait.model.view.records import DirectHere, Key
 from plait.net.links import LinkUnusable
-from plait.net.vswitch import Underlay
+from plait.net.vswitch.types import Underlay
 
 log = structlog.get_logger("plait.fastpath")
 

@@ -28,7 +28,8 @@ from plait.model.codec import decode, encode
 from plait.model.entities import Port
 from plait.model.observation import LEASE_S, MIN_INTERVAL_S, OBSERVES, Observation, Stage
 from plait.model.view.records import Attachment, Change, Key, Observed
-from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
+from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError

@@ -24,7 +24,8 @@ from plait.model.asking import About, Asking, Question
 from plait.model.entities import Endpoint, Network
 from plait.model.services import Service
 from plait.model.view.records import Change, Key
-from plait.net.openflow import OpenFlowConnection, SwitchRefused, SwitchUnavailable
+from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.reach.api import Place
 from plait.store import keys
 from plait.store.api import Store, StoreError

@@ -34,7 +34,8 @@ from plait.model.asking import About, Question
 from plait.model.entities import MIN_MTU_BYTES, Endpoint, LiveHost, Network
 from plait.model.services import Service
 from plait.model.view.view import View
-from plait.net.openflow import OpenFlowConnection, SwitchUnavailable
+from plait.net.openflow import OpenFlowConnection
+from plait.net.openflow_link import SwitchUnavailable
 from plait.net.vswitch.types import USERSPACE
 from plait.protocols.unanswered import HELD_S
 from plait.reach.api import Place

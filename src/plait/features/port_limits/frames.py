@@ -33,7 +33,7 @@ from plait.model.entities import LiveHost, Port
 from plait.model.view.records import Key, ResolvedEndpoint
 from plait.net import links
 from plait.net.threads import to_its_end
-from plait.net.vswitch import Underlay
+from plait.net.vswitch.types import Underlay
 from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.shares")
