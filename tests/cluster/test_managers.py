@@ -6,16 +6,7 @@ import time
 
 import pytest
 
-from plait.cluster import (
-    addresses,
-    certificates,
-    join_protocol,
-    joining,
-    managing,
-    options,
-    renewal,
-    services,
-)
+from plait.cluster import certificates, join_protocol, joining, managing, options, renewal, services, starting
 from plait.cluster.files import Files
 from plait.cluster.join_protocol import Admitted, AskForAuthority, AskToRenew, Authority, NotAdmitted
 from plait.intent.cluster.encryption import switch_on
@@ -157,7 +148,7 @@ async def test_a_new_manager_is_compared_with_the_oldest_etcd(cluster, monkeypat
 
 @pytest.mark.slow
 async def test_a_renewal_adds_the_source_of_a_new_route_to_the_certificate(cluster, restarted, monkeypatch):
-    monkeypatch.setattr(addresses, "source_towards", {"127.0.0.1": "192.0.2.7"}.get)
+    monkeypatch.setattr(starting, "source_towards", {"127.0.0.1": "192.0.2.7"}.get)
     await renewal.renew(cluster.files, time.time())
     assert certificates.addresses(cluster.files.server.read().certificate) == ["127.0.0.1", "192.0.2.7"]
     assert services.ETCD not in restarted

@@ -7,7 +7,7 @@ import socket
 
 from tests.cluster.conftest import until
 
-from plait.cluster import removed_hosts
+from plait.cluster import users
 from plait.diagnose.problems import reported_problems
 from plait.store.memory import MemoryStore
 
@@ -17,8 +17,8 @@ async def test_a_connection_that_can_not_be_ended_is_a_problem_until_it_ends(tmp
     (tmp_path / "ss").write_text(f'#!/bin/sh\n[ "$1" = --kill ] || exec {shutil.which("ss")} "$@"\n')
     (tmp_path / "ss").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    monkeypatch.setattr(removed_hosts, "CHECK_S", 0.02)
-    monkeypatch.setattr(removed_hosts, "REPORT_TTL_S", 1.0)
+    monkeypatch.setattr(users, "CHECK_S", 0.02)
+    monkeypatch.setattr(users, "REPORT_TTL_S", 1.0)
     store, texts = MemoryStore(), []
 
     async def is_reported() -> bool:
@@ -29,7 +29,7 @@ async def test_a_connection_that_can_not_be_ended_is_a_problem_until_it_ends(tmp
         return not await is_reported()
 
     with socket.create_server(("127.0.0.1", 0)) as etcd:
-        removed = removed_hosts.RemovedHosts(store, etcd_port=etcd.getsockname()[1])
+        removed = users.RemovedHosts(store, etcd_port=etcd.getsockname()[1])
         running = asyncio.create_task(removed.run())
         with socket.create_connection(etcd.getsockname()), etcd.accept()[0]:
             await removed.disconnect("h2", "127.0.0.1")

@@ -1,19 +1,27 @@
-"""The steps that `init`, `join` and `promote` have in common."""
+"""The steps that `init`, `join` and `promote` have in common.
+
+A manager's certificate names several addresses: etcd refuses a peer whose connection comes from one that it
+does not name (`checkCertSAN` in listener_tls.go), and the kernel chooses that source, not etcd.
+"""
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from ipaddress import ip_address, ip_interface
 from typing import Any
 
-from plait.cluster import addresses, certificates, docker, etcd, local_faults, options, services
+from plait.cluster import certificates, docker, etcd, local_faults, options, services
 from plait.cluster.files import Files
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
+from plait.net import links
 from plait.net.netlink import device_with_address
+from plait.net.source_address import ANY_HOST, source_towards
 
 OFF, MIGRATE, WIREGUARD = "off", "migrate", "wireguard"
 """The values of the agent's option `encryption`."""
 REACH = ("watch", "gossip")
 """The members' reach planes. With gossip, endpoints can start and stop while all managers are down."""
+LOOPBACK = "127.0.0.1"
 
 
 def before_etcd(files: Files, address: str) -> list[Step]:
@@ -64,7 +72,7 @@ def has_keys(files: Files, address: str) -> bool:
 def names_sources(files: Files) -> bool:
     """Whether this manager's certificate names the sources of its connections to the other managers."""
     named = certificates.addresses(files.server.certificate.read_bytes())
-    return set(addresses.sources(options.managers(files))) <= set(named)
+    return set(_sources(options.managers(files))) <= set(named)
 
 
 def sign_certificates(files: Files, host: str, address: str) -> Step:
@@ -78,7 +86,7 @@ def issue_for_manager(files: Files, host: str, address: str, *, server_key: byte
     """Sign a manager's certificates with its copy of the CA's key. `server_key` None creates a new key."""
     authority, now = files.authority.read(), time.time()
     files.administrator.write(certificates.issue(authority, certificates.ADMINISTRATOR, now=now))
-    name, at = certificates.MANAGER + host, addresses.of_manager(address, options.managers(files))
+    name, at = certificates.MANAGER + host, manager_addresses(address, options.managers(files))
     files.server.write(certificates.issue(authority, name, now=now, addresses=at, key=server_key))
 
 
@@ -146,3 +154,22 @@ def as_manager() -> Step:
     return Step(
         "start the service that admits joining hosts", lambda: services.is_active(services.MANAGER), start
     )
+
+
+def manager_addresses(address: str, managers: Iterable[str]) -> list[str]:
+    """Return `address` first, then the likely sources of connections to present and to future managers."""
+    device = device_with_address(address)
+    beside = [str(ip_interface(each).ip) for each in sorted(links.addresses(device))] if device else []
+    likely = [each for each in (*_sources(ANY_HOST), *beside) if _reaches(each, address)]
+    return list(dict.fromkeys([address, LOOPBACK, *_sources(managers), *likely]))
+
+
+def _sources(managers: Iterable[str]) -> list[str]:
+    """Return this host's addresses in connections to these managers."""
+    return [source for each in managers if (source := source_towards(each)) is not None]
+
+
+def _reaches(source: str, address: str) -> bool:
+    """Whether `source` can be the source address of a connection to an address like `address`."""
+    own = ip_address(source.partition("%")[0])
+    return own.version == ip_address(address).version and not (own.is_loopback or own.is_link_local)

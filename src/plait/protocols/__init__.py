@@ -3,7 +3,7 @@
     identity        addresses and MACs that the host answers from
     lease           the options of a port for DHCP        dhcp      the answers to a client
     assignment      the options of a port for DHCPv6      dhcpv6    the answers to a client
-    advertising     router advertisements of a network, and when they are sent unasked
+    router_advertisements   those of a network, and when they are sent unasked
     querier         when endpoints are asked for their multicast groups, and when a group ends
     host_probes     which other hosts this one probes, and when it misses one
 

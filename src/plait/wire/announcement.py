@@ -1,14 +1,18 @@
-"""An endpoint's announcement that an address is its own: gratuitous ARP, unsolicited advertisement.
+"""What a frame says about its sender: its source addresses, and announcements of an address.
 
-Answers to probes go to all as well, because a probe comes from no address.
+An announcement is a gratuitous ARP or an unsolicited neighbour advertisement. Answers to probes go to all as
+well, because a probe comes from no address.
 
-Source: RFC 5227, sections 2.3 and 3; RFC 4861, sections 4.4 and 7.2.6.
+Source: RFC 5227, sections 2.3 and 3; RFC 4861, sections 4.4 and 7.2.6; RFC 826;
+RFC 791, section 3.1; RFC 8200, section 3.
 """
 
 import ipaddress
+from ipaddress import ip_address
 
 import msgspec
 
+from plait.wire import internet
 from plait.wire.errors import MalformedMessage
 from plait.wire.internet import (
     ARP_REPLY,
@@ -85,3 +89,29 @@ def _advertisement(frame: bytes) -> bytes:
     if checksum(pseudo_header + message):
         raise MalformedMessage("icmpv6 checksum", _ICMP_AT + 2, "it is wrong")
     return message[8:24]
+
+
+class Origin(msgspec.Struct, frozen=True, gc=False):
+    """Canonical texts. `address` None: the frame is neither IP nor ARP."""
+
+    mac: str
+    address: str | None
+
+
+_ADDRESS_AT = {internet.ETH_ARP: (14, 4), internet.ETH_IPV4: (12, 4), internet.ETH_IPV6: (8, 16)}
+"""By ethertype: where the sender's address begins after the Ethernet header, and its size in bytes."""
+
+
+def origin_of(frame: bytes) -> Origin:
+    """The origin of an Ethernet frame, of which the beginning is enough. Raises MalformedMessage."""
+    if len(frame) < ETHERNET_HEADER_BYTES:
+        raise MalformedMessage("frame", len(frame), "too short for Ethernet")
+    mac = frame[6:12].hex(":")
+    place = _ADDRESS_AT.get(int.from_bytes(frame[12:14], "big"))
+    if place is None:
+        return Origin(mac, None)
+    at, size = place
+    address = frame[ETHERNET_HEADER_BYTES + at : ETHERNET_HEADER_BYTES + at + size]
+    if len(address) < size:
+        raise MalformedMessage("frame", len(frame), "it ends before the sender's address")
+    return Origin(mac, str(ip_address(address)))

@@ -24,7 +24,7 @@ from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import ReachMode
 from plait.model.policy import Action, Direction
-from plait.wire.origin import origin_of
+from plait.wire.announcement import origin_of
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -35,9 +35,8 @@ from plait.model.view.autoconfiguration import is_link_local, is_made_at, is_of_
 from plait.model.view.records import Change, Key, LearnedAddresses
 from plait.protocols.identity import service_mac
 from plait.protocols.token_buckets import TokenBuckets
-from plait.wire.announcement import Announcement, encode_announcement
+from plait.wire.announcement import Announcement, encode_announcement, origin_of
 from plait.wire.membership import nodes_left
-from plait.wire.origin import origin_of
 from plait.wire.resolution import decode_question
 
 log = structlog.get_logger("plait.punts")

@@ -10,7 +10,7 @@ from plait.model.entities import Port
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import Key
 from plait.model.view.view import View
-from plait.wire.origin import Origin, origin_of
+from plait.wire.announcement import Origin, origin_of
 
 log = structlog.get_logger("plait.punts")
 

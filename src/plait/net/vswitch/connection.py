@@ -21,7 +21,6 @@ from plait.net.stream import DIAL_TIMEOUT_S, TlsFiles
 from plait.net.vswitch.collectors import collector_ports, plan_collectors
 from plait.net.vswitch.host_ports import host_uplink_ports, plan_host_uplink, plan_services, services_ofport
 from plait.net.vswitch.index import MONITORED, Difference, SwitchIndex, ovn_zones
-from plait.net.vswitch.mesh import plan_way_out
 from plait.net.vswitch.peers import peer_ofports, peers_up, plan_peers
 from plait.net.vswitch.plan import PlugPlan, plan_bridge, plan_plug, plan_records, plan_unplug
 from plait.net.vswitch.report import Report
@@ -46,7 +45,7 @@ from plait.net.vswitch.types import (
     Underlay,
     UplinkPort,
 )
-from plait.net.vswitch.underlay import find_underlay
+from plait.net.vswitch.underlay import find_underlay, plan_way_out
 from plait.net.vswitch.uplinks import UplinkPlan, plan_uplinks
 from plait.wire.ovsdb.operations import Operation, OvsdbError, mutate, select
 from plait.wire.ovsdb.replica import RowChange

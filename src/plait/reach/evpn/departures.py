@@ -1,7 +1,7 @@
 """Endpoints that leave this host while no BGP neighbour is connected. No clock: `now` is monotonic seconds.
 
 The host's record in the store lists them instead, because other hosts keep the routes of a disconnected
-neighbour (`stale_routes.py`).
+neighbour (`neighbours.py`).
 """
 
 from collections.abc import Callable, Iterable

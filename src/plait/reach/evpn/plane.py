@@ -28,12 +28,11 @@ from plait.reach.evpn.departures import Departures
 from plait.reach.evpn.endpoint_events import EndpointEvents, Listeners
 from plait.reach.evpn.gobgp import Gobgp, GobgpError
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
-from plait.reach.evpn.neighbours import LOCAL, RESTART_S, Neighbours, is_established
+from plait.reach.evpn.neighbours import LOCAL, RESTART_S, Neighbours, StaleRoutes, is_established
 from plait.reach.evpn.own_routes import OwnRoutes
 from plait.reach.evpn.routes import Learner, MacRoute, Route, Segment, Targets
 from plait.reach.evpn.routing import Routing
 from plait.reach.evpn.segments import Segments
-from plait.reach.evpn.stale_routes import StaleRoutes
 from plait.reach.evpn.table import Spot, Table, route_name
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.evpn.wrapping import Wrapping

@@ -6,10 +6,9 @@
     members.py     the cluster's members, by the cards that hosts write of themselves
     knowledge.py   all of the above together: a host's own logs, and those of others
     detector.py    failure detection: SWIM with Lifeguard
-    rumours.py     logs with recent changes, and how often each was sent
     exchange.py    comparing two hosts' logs, and sending the missing changes
     unreachable.py unreachable members that may return
-    outbox.py      messages, joined into packets
+    outbox.py      messages, joined into packets; logs with recent changes
     node.py        one host, all of the above joined: bytes and time in, packets and events out
     shell.py       the same with sockets (net/gossip.py) and a clock
     key_ring.py    the keys that encrypt packets, in the store and on disk

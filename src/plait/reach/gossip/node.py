@@ -26,8 +26,7 @@ from plait.reach.gossip.knowledge import (
 from plait.reach.gossip.log import LIVES, Change, nothing
 from plait.reach.gossip.members import AT, RESTS, TAKES_PART, topics_of
 from plait.reach.gossip.options import Timing
-from plait.reach.gossip.outbox import MOST_DATAGRAMS, Outbox, Outgoing
-from plait.reach.gossip.rumours import Rumours
+from plait.reach.gossip.outbox import MOST_DATAGRAMS, Outbox, Outgoing, Rumours
 from plait.reach.gossip.unreachable import Lost
 from plait.wire.errors import MalformedMessage
 from plait.wire.gossip.messages import (

@@ -3,9 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from plait.reach.evpn.neighbours import LOCAL, RESTART_S, SETTLE_S, Neighbours
+from plait.reach.evpn.neighbours import LOCAL, RESTART_S, SETTLE_S, Neighbours, StaleRoutes
 from plait.reach.evpn.routes import Route
-from plait.reach.evpn.stale_routes import StaleRoutes
 from plait.reach.evpn.table import Table
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.hosts import HostDown, HostUp
