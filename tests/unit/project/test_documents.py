@@ -77,6 +77,13 @@ def test_generated_pages_are_up_to_date(page: str, generate: Callable[[], str]) 
     assert (ROOT / "docs" / page).read_text() == generate(), "run 'make docs'"
 
 
+def test_the_reading_path_is_as_short_as_it_says() -> None:
+    section = (ROOT / "CONTRIBUTING.md").read_text().split("\n## ")[1]
+    sources = [ROOT / link for link in _LINK.findall(section) if link.endswith(".py")]
+    assert "in under 5,000" in section
+    assert 3_000 < sum(len(source.read_text().splitlines()) for source in sources) < 5_000
+
+
 def test_the_manual_stays_within_its_word_budget() -> None:
     texts = [page.read_text() for page in (*PAGES, ROOT / "CONTRIBUTING.md")]
     written = " ".join(text for text in texts if "\nGenerated from " not in text)
