@@ -24,7 +24,7 @@ from tests.lab.host_uplink.servers import Seen, serving
 from tests.lab.outside.ways import exit_of, lead_out
 from tests.lab.policy.conftest import obeyed
 
-from plait.diagnose.why import Answer, Question, why, why_from_outside
+from plait.diagnose.why import Question, WhyVerdict, why, why_from_outside
 from plait.intent import Intent, IntentError
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec, parse_port
@@ -354,7 +354,7 @@ def judge(stage: Stage, seed: int, *, has_routes_back: bool = True) -> None:
         lab.frontend.run(world.remove)
 
 
-async def _why(probe: Probe, intent: Intent) -> Answer:
+async def _why(probe: Probe, intent: Intent) -> WhyVerdict:
     asked = {"protocol": probe.protocol, "number": probe.number}
     if not probe.sender.is_port:
         return await why_from_outside(intent.store, probe.source, probe.target, Question(**asked))
@@ -364,7 +364,7 @@ async def _why(probe: Probe, intent: Intent) -> Answer:
     return await why(intent.store, "default", probe.sender.name, probe.receiver or probe.target, question)
 
 
-def _expected(stage: Stage, probe: Probe, answer: Answer, has_routes_back: bool) -> Seen | None:
+def _expected(stage: Stage, probe: Probe, answer: WhyVerdict, has_routes_back: bool) -> Seen | None:
     """Return the server and the client's address there, as far as `why` names them; None: no answer."""
     needs_route = any(prefix in each for prefix in ROUTED_V6 for each in answer.conditions)
     if not answer.passes or (needs_route and not has_routes_back):

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from tests.support.stored import stored_with
 
 from plait.compile import Compiler, compile_all
-from plait.diagnose.path import Path, Site, trace_path
+from plait.diagnose.path import Conditions, Path, SimulatedHost, trace_path
 from plait.features.chains.members import SIDE_MACS
 from plait.features.chains.model import (
     Chain,
@@ -126,13 +126,13 @@ def tcp(source: Port, target: Port, number: int = 443, *, version: int = 4, to_m
 
 def send(world: Stored, sender: Port, packet: Packet, link: int = 0) -> Path:
     @cache
-    def site(host: str) -> Site:
-        made = Site(world.view(host))
+    def site(host: str) -> SimulatedHost:
+        made = SimulatedHost(world.view(host))
         assert not made.compiler.failures
         assert not made.compiler.conflicts()
         return made
 
-    return trace_path(site, sender.host or "", sender.id, packet, link=link)
+    return trace_path(site, sender.host or "", sender.id, packet, Conditions(link=link))
 
 
 def way(path: Path) -> list[str]:

@@ -20,7 +20,7 @@ from tests.trace.scenes.direct_scene import (
     with_host,
 )
 
-from plait.diagnose.path import Arrival, Path, Site, address_of
+from plait.diagnose.path import Delivery, Path, SimulatedHost, address_of
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.declared import check
@@ -58,14 +58,14 @@ def changed(packet: Packet, **fields: int) -> Packet:
 
 @both_families
 def test_every_packet_arrives_as_it_would_by_tunnel(family: int) -> None:
-    sites = {host: Site(IN_TUNNELS.view(host)) for host in HOSTS}
+    sites = {host: SimulatedHost(IN_TUNNELS.view(host)) for host in HOSTS}
     for source, target in permutations(PORTS.values(), 2):
         if source.host == target.host or (source.network == "blue") != (target.network == "blue"):
             continue
         packet = datagram(source.id, target.id, family)
         path = way(source.id, packet)
         (tunnelled,) = sites[source.host or ""].from_port(source.id, packet).arrivals
-        assert path.arrivals == (Arrival(target.host or "", target.id),)
+        assert path.arrivals == (Delivery(target.host or "", target.id),)
         assert path.received == (tunnelled.packet,)  # type: ignore[union-attr]
         has_no_address = "h4" in (source.host, target.host) or "grey" in (source.network, target.network)
         assert transport(path) == ("vxlan" if has_no_address else "direct"), (source.id, target.id)
@@ -208,10 +208,10 @@ NUMBERED = with_host("h3", direct=SINGLE)
 PUBLIC = "198.51.100.7", "fd00:17::3:1"
 
 
-def with_connection(host: str, connection: DirectConnection) -> Site:
+def with_connection(host: str, connection: DirectConnection) -> SimulatedHost:
     view = NUMBERED.view(host)
     view.apply([Change(DirectConnection, connection.id, connection)])
-    return Site(view)
+    return SimulatedHost(view)
 
 
 @both_families
@@ -256,7 +256,7 @@ def test_a_numbered_connection_arrives_as_it_would_by_tunnel(family: int, client
     arriving = changed(sent.packet, eth_dst=mac_number(link_of(1).mac), **translated)
     (delivered,) = far.from_uplink(PHYSICAL, arriving).ends
     assert isinstance(delivered, Delivered)
-    assert (far.port_at(delivered.ofport), (delivered.packet,)) == (
+    assert (far.ports.get(delivered.ofport), (delivered.packet,)) == (
         server,
         way(client, packet, IN_TUNNELS).received,
     )
@@ -295,4 +295,4 @@ def test_flows_do_what_their_tables_declare() -> None:
 
 
 def test_a_host_without_ranges_has_the_flows_of_vxlan() -> None:
-    assert site("h4").compiler.flows == Site(IN_TUNNELS.view("h4")).compiler.flows
+    assert site("h4").compiler.flows == SimulatedHost(IN_TUNNELS.view("h4")).compiler.flows

@@ -8,7 +8,7 @@ from tests.trace.random_worlds.oracle import Oracle
 from tests.trace.random_worlds.tries import Flows, random_tries
 from tests.trace.random_worlds.worlds import random_world
 
-from plait.diagnose.path import Site
+from plait.diagnose.path import SimulatedHost
 from plait.features.observe.packets import Endpoints
 from plait.features.observe.watch import Watch
 from plait.flows.connection import FIRST
@@ -27,12 +27,12 @@ class ObservedFlows(Flows):
     def named(self) -> tuple[str, ...]:
         return tuple(sorted(self.world.ports))[::2]
 
-    def _site(self, host: str) -> Site:
+    def _site(self, host: str) -> SimulatedHost:
         view = self.stored.view(host)
         for number, filter in enumerate((Filter(), Filter(source=Selector(ports=self.named)))):
             asked = Observation(id=f"o{number}", number=number, project="default", filter=filter)
             view.apply([Change(Observed, asked.id, Watch(asked, view, Endpoints(view)).record())])
-        return Site(view)
+        return SimulatedHost(view)
 
 
 def test_each_lost_packet_meets_one_counter_of_its_cause_and_no_fate_changes() -> None:

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from tests.support.stored import stored_with
 
-from plait.diagnose.path import Arrival, Path, Site, trace_path
+from plait.diagnose.path import Delivery, Path, SimulatedHost, trace_path
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number, multicast_mac
 from plait.intent.lookup.stored_view import Stored
@@ -63,7 +63,9 @@ CLUSTER = stored_with(*HOSTS.values(), *THINGS)
 
 
 def way(stored: Stored, source: Port, packet: packets.Packet) -> Path:
-    return trace_path(cache(lambda host: Site(stored.view(host))), source.host or "", source.id, packet)
+    return trace_path(
+        cache(lambda host: SimulatedHost(stored.view(host))), source.host or "", source.id, packet
+    )
 
 
 def ping(source: Port, target: Port, version: int) -> packets.Packet:
@@ -73,7 +75,7 @@ def ping(source: Port, target: Port, version: int) -> packets.Packet:
 
 @pytest.mark.parametrize("version", [0, 1])
 def test_every_port_reaches_those_of_its_network_and_no_other(version: int) -> None:
-    sites = {host: Site(CLUSTER.view(host)) for host in HOSTS}
+    sites = {host: SimulatedHost(CLUSTER.view(host)) for host in HOSTS}
     for source, target in permutations(PORTS.values(), 2):
         path = trace_path(sites.__getitem__, source.host or "", source.id, ping(source, target, version))
         reached = {arrival.port for arrival in path.arrivals}
@@ -98,7 +100,7 @@ def test_a_port_that_moved_is_where_the_newest_word_says() -> None:
     moved = port("red", 3, "h3", sequence=1)
     stored = stored_with(*HOSTS.values(), *THINGS, moved, claim(moved))
     for source, version in product((PORTS["red1"], PORTS["red4"]), (0, 1)):
-        assert way(stored, source, ping(source, moved, version)).arrivals == (Arrival("h3", "red3"),)
+        assert way(stored, source, ping(source, moved, version)).arrivals == (Delivery("h3", "red3"),)
 
 
 def test_the_ports_of_a_dead_host_are_not_reached() -> None:

@@ -8,7 +8,7 @@ from tests.trace.random_worlds.oracle import Oracle
 from tests.trace.random_worlds.tries import Flows, random_tries
 from tests.trace.random_worlds.worlds import random_world
 
-from plait.diagnose.path import Site
+from plait.diagnose.path import SimulatedHost
 from plait.flows import packet as packets
 from plait.flows.declared import check
 from plait.flows.flow import Flow
@@ -19,7 +19,7 @@ from plait.model.view.records import Attachment, Tunnels
 from plait.reconcile.refill import SCAFFOLD, can_wait
 
 
-def half_filled(site: Site, chance: random.Random) -> Switch:
+def half_filled(site: SimulatedHost, chance: random.Random) -> Switch:
     """Return the site's switch with the scaffold, and without some of the postponed flows."""
     is_postponed = can_wait(site.view)
     flows = [

@@ -15,7 +15,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from plait.diagnose.live.model import AnySummary, Event, Model, visible_events
+from plait.diagnose.live.model import AnySummary, Event, LiveCluster, visible_events
 from plait.diagnose.live.summaries import visible
 from plait.diagnose.problems import ProblemRow, row_of
 from plait.diagnose.status import Overview, settled_overview
@@ -268,7 +268,7 @@ class LiveTopology:
         self._wanted.set()
 
     def _unload(self) -> None:
-        self._model = Model(0, {})
+        self._model = LiveCluster(0, {})
         self._history = EventHistory(0, self._max_events)
         self._is_loaded = False
         self._outage = None
@@ -276,7 +276,7 @@ class LiveTopology:
     def _take(self, update: Followed) -> None:
         match update:
             case Full(revision, items):
-                self._model = Model(revision, items)
+                self._model = LiveCluster(revision, items)
                 self._history = EventHistory(revision, self._max_events)
                 self._is_loaded = True
             case Changes(revision, changes):

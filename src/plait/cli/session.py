@@ -20,7 +20,7 @@ from plait.operations.operation import DEFAULT_PROJECT, Context, Decorated, Oper
 from plait.operations.results import Remark, Result
 
 if TYPE_CHECKING:
-    from plait.diagnose.bundle.recording import Recording
+    from plait.diagnose.bundle.archive import Recording
     from plait.intent import Intent
     from plait.model.numbers import Space
     from plait.operations.files import Files
@@ -65,7 +65,7 @@ class Session(Context):
     def bundle(self) -> "Recording | None":
         if not self.store_url.startswith(BUNDLE_SCHEME):
             return None
-        from plait.diagnose.bundle.recording import Recording
+        from plait.diagnose.bundle.archive import Recording
 
         return Recording(Path(self.store_url.removeprefix(BUNDLE_SCHEME)))
 

@@ -18,9 +18,16 @@ from plait.diagnose.to_outside import Leaving, comes_back_in, is_of_own_host, le
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
 from plait.model.policy import Direction, Protocol
+from plait.model.routers import Router
 from plait.model.topology import Topology
-from plait.model.verdict import Attempt, Judgement, Sets, judge
+from plait.model.verdict import ECHO_REQUEST, Attempt, Judgement, Sets, judge
 from plait.model.view.way import FirstHop, Way, first_hop, way
+
+
+def first_packet(source: str, target: str, protocol: Protocol, number: int) -> Attempt:
+    """Return the packet that opens a connection; in ICMP that is a ping."""
+    icmp_type = ECHO_REQUEST[6 if ":" in target else 4] if protocol is Protocol.ICMP else 0
+    return Attempt(source=source, target=target, protocol=protocol, number=number, icmp_type=icmp_type)
 
 
 class Arrival(msgspec.Struct, frozen=True):
@@ -80,8 +87,9 @@ class ConnectionCheck:
         for entry in stored.entries:
             prefixes.setdefault(entry.group, []).append(entry.prefix)
         self._prefixes = {group: frozenset(entries) for group, entries in prefixes.items()}
+        remote = (rule.remote_group for rule in stored.rules.values() if rule.remote_group is not None)
         self._names = {
-            **{id: stored.name_of("group", id) for id in _groups_named(stored)},
+            **{id: stored.name_of("group", id) for id in {*stored.groups, *remote}},
             **{id: group.name for id, group in stored.address_groups.items()},
         }
 
@@ -125,7 +133,7 @@ class ConnectionCheck:
 
     def places(self, sender: Port, source: str, target: str) -> tuple[FirstHop, Way]:
         """Return the path of a packet by routing alone, without policy."""
-        is_neighbour = bool(self._holders(sender.network, target))
+        is_neighbour = (sender.network, target) in self._holders
         hop = first_hop(
             sender,
             source,
@@ -167,15 +175,11 @@ class ConnectionCheck:
         """Return which router on the sender's network is disabled, and the remedy; "" if none is."""
         here = {each.router for each in self._stored.interfaces if each.network == sender.network}
         routers = (each for id, each in self._stored.routers.items() if id in here and not each.enabled)
-        disabled = next(routers, None)
-        if disabled is None:
-            return ""
-        name = disabled.name
-        return f"router {name!r} is disabled: 'plait router set {name} --enabled' enables it"
+        return next(map(disabled_router, routers), "")
 
     def holders(self, places: Iterable[tuple[str, str]]) -> list[Port]:
         """The ports that have one of these (network, address)."""
-        found = {port.id: port for place in places for port in self._holders(*place)}
+        found = {port.id: port for place in places for port in self._holders.get(place, ())}
         return list(found.values())
 
     def _passage(
@@ -244,12 +248,9 @@ class ConnectionCheck:
         ]
         return f"no port has the address {' or '.join(places)}"
 
-    def _holders(self, network: str, address: str) -> Sequence[Port]:
-        """Return the ports of a network that have an address, or announce it (address pairs)."""
-        return self._by_address.get((network, address), ())
-
     @cached_property
-    def _by_address(self) -> Mapping[tuple[str, str], Sequence[Port]]:
+    def _holders(self) -> Mapping[tuple[str, str], Sequence[Port]]:
+        """The ports that have an address, or announce it (address pairs), by (network, address)."""
         announced: dict[tuple[str, str], set[str]] = {}
         for claim in self._stored.claims:
             announced.setdefault((claim.network, claim.port), set()).update(claim.ips)
@@ -281,7 +282,7 @@ class ConnectionCheck:
         other = attempt.other(direction)
         members: set[str] = set()
         for network in () if is_outside else self._topology.joined(port.network):
-            for holder in self._holders(network, other):
+            for holder in self._holders.get((network, other), ()):
                 if holder.id not in self._unready:
                     members.update(holder.groups)
         return judge(
@@ -312,6 +313,6 @@ class ConnectionCheck:
         return f"rule {rule.name!r} (priority {rule.priority}) of group {group!r} denies it {where}"
 
 
-def _groups_named(stored: Stored) -> set[str]:
-    rules = stored.rules.values()
-    return {*stored.groups, *(rule.remote_group for rule in rules if rule.remote_group is not None)}
+def disabled_router(router: Router) -> str:
+    """Return the message that a router is disabled, with the remedy."""
+    return f"router {router.name!r} is disabled: 'plait router set {router.name} --enabled' enables it"

@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, IPv6Address
 
 import msgspec
 
-from plait.diagnose.path import Leg, Path, Site
+from plait.diagnose.path import Leg, Path, SimulatedHost
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.tracker import Ends
@@ -44,7 +44,9 @@ class Remark(msgspec.Struct, frozen=True, kw_only=True):
     is_denied: bool = False
 
 
-def explain(path: Path, site_of: Callable[[str], Site], stored: Stored, sender: str) -> tuple[Remark, ...]:
+def explain(
+    path: Path, site_of: Callable[[str], SimulatedHost], stored: Stored, sender: str
+) -> tuple[Remark, ...]:
     """Return the decisions on a packet that the endpoint at port `sender` sent."""
     found: list[Remark] = []
     for index, leg in enumerate(path.legs):
@@ -54,7 +56,7 @@ def explain(path: Path, site_of: Callable[[str], Site], stored: Stored, sender: 
     return tuple(found)
 
 
-def _of_leg(leg: Leg, site: Site, stored: Stored, sender: str, receiver: str) -> Iterator[Remark]:
+def _of_leg(leg: Leg, site: SimulatedHost, stored: Stored, sender: str, receiver: str) -> Iterator[Remark]:
     for step in leg.steps:
         if step.flow is None:
             continue

@@ -4,8 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from plait.diagnose.live.records import Lens
-    from plait.diagnose.live.summaries import Summary
+    from plait.diagnose.live.summaries import RecordLens, Summary
     from plait.features import Placed
     from plait.flows.packet import Packet
     from plait.intent.lookup.stored_view import Stored
@@ -38,7 +37,7 @@ class Diagnosis:
     summaries: Sequence["Placed[type[Summary]]"] = ()
     """Its kinds of rows in the topology and in events."""
 
-    def describe(self, lens: "Lens", record: "Entity") -> "Summary | None":
+    def describe(self, lens: "RecordLens", record: "Entity") -> "Summary | None":
         """Return the summary of a record, if that is one of the feature's objects."""
         return None
 

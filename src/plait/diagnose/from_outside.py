@@ -9,33 +9,48 @@ An external client is in no security group.
 """
 
 from collections.abc import Collection
-from ipaddress import ip_address
+from copy import copy
+from typing import NamedTuple
 
 import msgspec
 
-from plait.diagnose import host_uplink
-from plait.diagnose.connection import Arrival, ConnectionCheck
-from plait.diagnose.host_uplink import OnLink
+from plait.diagnose.connection import Arrival, ConnectionCheck, disabled_router, first_packet
 from plait.diagnose.question import QuestionRecords
 from plait.diagnose.service import Served, ServiceCheck
-from plait.diagnose.to_outside import external_subnet, no_uplink, no_way_back, not_on_wire, route_back
+from plait.diagnose.to_outside import (
+    external_subnet,
+    missing_link,
+    no_uplink,
+    no_way_back,
+    not_on_wire,
+    route_back,
+    same_family,
+)
 from plait.intent.lookup import names
 from plait.intent.lookup.outside import external_networks
 from plait.intent.lookup.stored_view import Stored
-from plait.model.entities import LiveHost, Network, Port
+from plait.model import spelling
+from plait.model.checks import Invalid
+from plait.model.entities import Network, Port
 from plait.model.external import AT_FLOATING, FloatingAddress, Publication, V6Way
-from plait.model.host_uplink import Listener
+from plait.model.host_uplink import PROXY, Listener, is_host_uplink, version_of
 from plait.model.policy import Protocol
 from plait.model.routers import Router
 from plait.model.topology import span
-from plait.model.verdict import ECHO_REQUEST, Attempt
+from plait.model.verdict import Attempt
 from plait.store import keys
-from plait.store.api import Store
-from plait.store.reads import read_all, readable
 from plait.store.view_loader import ExitsSource, NetworkSource, RouterSource
 
 
-class Entering(msgspec.Struct, frozen=True, kw_only=True):
+class OnLink(NamedTuple):
+    """A client's connection as it appears on the private link of its host."""
+
+    client: str
+    address: str
+    number: int
+
+
+class Entering(msgspec.Struct):
     """A connection from outside, that comes in by `host`. `leads_to`: the owner of the address, as text.
 
     `attempt` is what the endpoint sees of it; `served` how a service deals it out, `port` and `arrival` are
@@ -61,66 +76,230 @@ class Entering(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
 
 
-class Asked(msgspec.Struct, frozen=True, kw_only=True):
-    """The outside client, and the address and port that it connects to."""
+def outside_ends(client: str, address: str) -> tuple[str, str]:
+    """Return the canonical addresses of a client outside and of its target. Raises Invalid."""
+    one, other = spelling.address(client), spelling.address(address)
+    if one.version != other.version:
+        raise Invalid(
+            f"{client} and {address} have different IP versions: choose two addresses of one version"
+        )
+    return str(one), str(other)
 
-    client: str
-    address: str
-    protocol: Protocol
-    number: int = 0
+
+async def enter(records: QuestionRecords, asked: Entering) -> Entering:
+    """Read the records of the target, and return `asked` with its path. Raises Invalid, StoreError."""
+    entering = copy(asked)
+    entering.reason = await _IngressCheck(records, entering).follow()
+    return entering
 
 
-async def enter(store: Store, records: QuestionRecords, asked: Asked) -> Entering:
-    """Read the records of the target and decide whether the connection gets in. Raises Invalid,
-    StoreError."""
-    externals = await external_networks(store)
-    await records.reading.hosts()
-    await records.reading.objects(NetworkSource, externals)
-    stored = records.stored
-    entering = Entering(
-        client=asked.client, address=asked.address, protocol=asked.protocol, number=asked.number
-    )
-    for id in externals:
-        subnet = external_subnet(stored, id, asked.address)
-        network = stored.networks.get(id)
-        if subnet is None or network is None:
-            continue
-        last_hop = None if external_subnet(stored, id, asked.client) else subnet.gateway
-        entering = msgspec.structs.replace(entering, network=network.name, last_hop=last_hop or "")
-        claims = await read_all(records.store, [keys.address(subnet.id, asked.address)])
-        owner = next((item.value.decode() for item in claims.values()), "")
+class _IngressCheck:
+    """Fills in `entering` step by step. Each step returns why the connection does not get in, or ""."""
+
+    def __init__(self, records: QuestionRecords, entering: Entering) -> None:
+        self._records = records
+        self._stored = records.stored
+        self._entering = entering
+
+    async def follow(self) -> str:
+        records, stored, entering = self._records, self._stored, self._entering
+        externals = await external_networks(records.store)
+        await records.reading.hosts()
+        await records.reading.objects(NetworkSource, externals)
+        for id in externals:
+            subnet = external_subnet(stored, id, entering.address)
+            if subnet is not None and (network := stored.networks.get(id)) is not None:
+                entering.network = network.name
+                if external_subnet(stored, id, entering.client) is None:
+                    entering.last_hop = subnet.gateway or ""
+                return await self._to_owner(network, await records.owner_of(subnet.id, entering.address))
+        uplink = next(filter(is_host_uplink, stored.networks.values()), None)
+        host = next((each for each in stored.hosts.values() if entering.address in each.addresses), None)
+        if uplink is not None and host is not None:
+            return await self._by_host_uplink(uplink, host.name)
+        for id in externals if ":" in entering.address else ():
+            if (reason := await self._routed(id)) is not None:
+                return reason
+        return f"no external network has a subnet with {entering.address}, and none is routed to it"
+
+    async def _to_owner(self, network: Network, owner: str) -> str:
+        """An address of an external subnet, which the object with the id `owner` has claimed, if any."""
+        records, entering = self._records, self._entering
         if "/" in owner:
-            return await _published(records, entering, network, owner.partition("/")[2])
-        floats = await read_all(records.store, [keys.floating(owner)]) if owner else {}
-        for floating in readable(FloatingAddress, floats):
-            return await _floating(records, entering, network, floating)
-        for port in await records.holders(id, asked.address):
-            entering = msgspec.structs.replace(entering, leads_to="an endpoint's own address")
-            return await _to_port(records, entering, network, port, asked.address, asked.number)
-        for router in readable(Router, await read_all(records.store, [keys.router(owner)]) if owner else {}):
-            if asked.protocol is Protocol.ICMP and _has_outside(router, network, asked.address):
-                entering = msgspec.structs.replace(
-                    entering, leads_to=f"the address of router {router.name!r}"
-                )
-                return _at_gateway_host(stored, entering, router)
-        return _unassigned(entering, await names.describe_port(store, owner.encode()) if owner else "")
-    if (owner_of_address := host_uplink.host_at(stored, asked.address)) is not None:
-        return await _by_host_uplink(records, entering, *owner_of_address)
-    for id in externals if ":" in asked.address else ():
-        routed = await _routed(store, records, entering, id)
-        if routed is not None:
-            return routed
-    return msgspec.structs.replace(
-        entering, reason=f"no external network has a subnet with {asked.address}, and none is routed to it"
-    )
+            return await self._at_snat_address(network, owner.partition("/")[2])
+        for floating in await records.read(FloatingAddress, [keys.floating(owner)] if owner else []):
+            return await self._floating(network, floating)
+        for port in await records.holders(network.id, entering.address):
+            entering.leads_to = "an endpoint's own address"
+            return await self._to_port(network, port, entering.address, entering.number)
+        for router in await records.read(Router, [keys.router(owner)] if owner else []):
+            if entering.protocol is Protocol.ICMP and _has_outside(router, network, entering.address):
+                entering.leads_to = f"the address of router {router.name!r}"
+                return self._at_gateway_host(router)
+        if owner and (holder := await names.describe_port(records.store, owner.encode())):
+            return f"{entering.address} belongs to {holder}: only answers are accepted there"
+        return _unassigned(entering)
+
+    def _at_gateway_host(self, router: Router) -> str:
+        """Let a connection enter at the router's first gateway host that is alive."""
+        if not router.enabled:
+            return disabled_router(router)
+        hosts = () if router.gateway is None else router.gateway.hosts
+        self._entering.host = next((each for each in hosts if each in self._stored.hosts), "")
+        return "" if self._entering.host else f"no gateway host of router {router.name!r} is alive"
+
+    async def _floating(self, network: Network, floating: FloatingAddress) -> str:
+        records = self._records
+        called = self._entering.leads_to = f"floating IP {floating.name!r}"
+        if floating.router is not None:
+            return await self._shared(network, floating, floating.router)
+        if floating.port is None or floating.inside is None or floating.port_network is None:
+            way_out = f"'plait floating assign {floating.name} PORT' assigns it"
+            return f"{called} is not assigned to a port: {way_out}"
+        if not (ports := await records.read(Port, [keys.port(floating.port_network, floating.port)])):
+            return f"{called} is assigned to a port that is deleted"
+        if floating.inside in ports[0].shared_ips:
+            await records.at(ports)
+            if not (ports := await records.holders(floating.port_network, floating.inside)):
+                return f"{called} is assigned to {floating.inside}, which no port announces"
+        return await self._to_port(network, ports[0], floating.inside, self._entering.number)
+
+    async def _shared(self, network: Network, floating: FloatingAddress, router_id: str) -> str:
+        """An address that the gateway hosts of a router have."""
+        entering = self._entering
+        await self._records.reading.objects(RouterSource, [router_id])
+        if (router := self._stored.routers.get(router_id)) is None:
+            return f"router {router_id} is not known"
+        if (reason := self._at_gateway_host(router)) or entering.protocol is Protocol.ICMP:
+            return reason
+        at, holder = f"floating IP {floating.address}", f"{AT_FLOATING}{floating.id}"
+        way_out = f"'plait publish PORT {entering.number}/{entering.protocol} --address {floating.address}'"
+        return await self._by_number(network, (holder,), at=at, way_out=way_out)
+
+    async def _at_snat_address(self, network: Network, host: str) -> str:
+        """An address that a host has claimed on an external network."""
+        entering = self._entering
+        entering.host, entering.leads_to = host, f"the address of host {host!r}"
+        await self._records.reading.objects(ExitsSource, [host])
+        if host not in self._stored.hosts:
+            return f"host {host!r} is not alive: start its agent"
+        if entering.protocol is Protocol.ICMP:
+            return ""
+        way_out = f"'plait publish {entering.number}/{entering.protocol} --network {network.name}'"
+        return await self._by_number(network, (None, host), at=f"host {host!r}", way_out=way_out)
+
+    async def _by_host_uplink(self, uplink: Network, host: str) -> str:
+        """An address of the host itself."""
+        stored, entering = self._stored, self._entering
+        entering.network, entering.host = uplink.name, host
+        entering.leads_to = f"the address of host {host!r}"
+        if entering.protocol is Protocol.ICMP:
+            return ""
+        asked = Listener(entering.protocol, entering.address, entering.number)
+        here = (each for each in stored.publications.values() if each.host in (None, host))
+        listening = (each for each in here if any(map(asked.overlaps, each.listeners)))
+        if (publication := next((each for each in listening if each.network == uplink.id), None)) is None:
+            return f"nothing is published at {asked} of host {host!r}: the host itself gets it"
+        await self._records.reading.objects(ExitsSource, [host])
+        if publication.service is not None:
+            await self._records.service(publication.service)
+        service = stored.services.get(publication.service or "")
+        inside = publication.inside if service is None else tuple(service.ips)
+        if (link := _on_link(stored, publication, host, entering.client, inside)) is None:
+            return missing_link(stored, host)
+        # The rest of the path sees the client as it is behind the host's NAT or relay.
+        client, entering.client, entering.on_link = entering.client, link.client, link
+        reason = await self._published(uplink, publication)
+        entering.client = client
+        return reason
+
+    async def _by_number(
+        self, network: Network, holders: Collection[str | None], *, at: str, way_out: str
+    ) -> str:
+        """The published port of that number, of one of the `holders`; `way_out` publishes one."""
+        wanted = network.id, self._entering.protocol, self._entering.number
+        for each in self._stored.publications.values():
+            if (each.network, each.protocol, each.number) == wanted and each.holder in holders:
+                return await self._published(network, each)
+        asked = f"{self._entering.number}/{self._entering.protocol}"
+        return f"nothing is published at {asked} of {at}: {way_out} publishes it"
+
+    async def _published(self, network: Network, publication: Publication) -> str:
+        records, entering = self._records, self._entering
+        entering.leads_to = f"published port {publication.name!r} at {entering.leads_to}"
+        if publication.service is not None:
+            return await self._to_service(network, publication.service, publication.target_port)
+        ports = await records.read(Port, [keys.port(publication.port_network or "", publication.port or "")])
+        inside = same_family(publication.inside, entering.client)
+        if not ports or inside is None:
+            return "its port has no address of that IP version" if ports else "its port is deleted"
+        if publication.is_shared:
+            await records.at(ports)
+            if not (ports := await records.holders(ports[0].network, inside)):
+                return f"it is forwarded to {inside}, which no port announces"
+        return await self._to_port(network, ports[0], inside, publication.target_port)
+
+    async def _to_service(self, network: Network, id: str, number: int) -> str:
+        entering = self._entering
+        await self._records.service(id)
+        if (service := self._stored.services.get(id)) is None:
+            return "it is forwarded to a service that is deleted"
+        if (address := same_family(service.ips, entering.client)) is None:
+            return f"service {service.name!r} has no IPv{version_of(entering.client)} address"
+        entering.attempt = first_packet(entering.client, address, entering.protocol, number)
+        check = ServiceCheck(self._stored, await self._records.unready())
+        entering.served = check.from_outside(service, network, entering.attempt)
+        return entering.served.reason
+
+    async def _routed(self, network: str) -> str | None:
+        """An endpoint's own IPv6 address; None unless a router connects it to the network without NAT."""
+        records, stored, entering = self._records, self._stored, self._entering
+        prefix = keys.gateway_prefix(network)
+        routers = [key.removeprefix(prefix) for key in (await records.store.snapshot(prefix)).items]
+        await records.reading.objects(RouterSource, routers)
+        for interface in stored.interfaces:
+            router = stored.routers.get(interface.router)
+            if router is None or router.gateway is None or router.gateway.network != network:
+                continue
+            is_routed = router.gateway.v6_way(interface.prefix) is V6Way.ROUTED
+            if not is_routed or not span(interface.prefix).covers(span(entering.address)):
+                continue
+            external = stored.networks[network]
+            entering.network = external.name
+            entering.leads_to = "an endpoint's own address, which is routed outside"
+            owner = await records.owner_of(interface.subnet, entering.address)
+            for port in await records.read(Port, [keys.port(interface.network, owner)] if owner else []):
+                reason = await self._to_port(external, port, entering.address, entering.number)
+                entering.condition = route_back(stored, router, port, entering.address)
+                return reason
+            return _unassigned(entering)
+        return None
+
+    async def _to_port(self, network: Network, port: Port, inside: str, number: int) -> str:
+        """An endpoint, at its own host."""
+        stored, entering = self._stored, self._entering
+        await self._records.at([port])
+        await self._records.outside()
+        entering.port, entering.host = port, entering.host or port.host or ""
+        if (":" in entering.client) != (":" in inside):
+            return f"{entering.client} has another IP version"
+        attempt = entering.attempt = first_packet(entering.client, inside, entering.protocol, number)
+        unready = await self._records.unready()
+        check = ConnectionCheck(stored, unready)
+        entering.arrival = check.arrive(port, attempt)
+        if port.network == network.id:
+            no_way = not_on_wire(stored, network, entering.host)
+            lost = check.places(port, entering.address, entering.client)[0].reason
+            misrouted = lost and f"its answer does not come back: {lost}"
+        else:
+            no_way = no_uplink(stored, network, entering.host) or no_way_back(stored, network, port, inside)
+            # A question without a client has the target in its place.
+            misrouted = "" if entering.client == inside else check.misrouted(port, attempt, network)
+        return unready.get(port.id) or no_way or entering.arrival.reason or misrouted
 
 
-def _unassigned(entering: Entering, holder: str) -> Entering:
-    if holder:
-        reason = f"{entering.address} belongs to {holder}: only answers are accepted there"
-    else:
-        reason = f"no endpoint has the address {entering.address} of network {entering.network!r}"
-    return msgspec.structs.replace(entering, reason=reason)
+def _unassigned(entering: Entering) -> str:
+    return f"no endpoint has the address {entering.address} of network {entering.network!r}"
 
 
 def _has_outside(router: Router, network: Network, address: str) -> bool:
@@ -132,244 +311,16 @@ def _has_outside(router: Router, network: Network, address: str) -> bool:
     return translates and any(each.address == address for each in gateway.addresses)
 
 
-def _at_gateway_host(stored: Stored, entering: Entering, router: Router) -> Entering:
-    """Let a connection enter at the router's first gateway host that is alive."""
-    if not router.enabled:
-        remedy = f"'plait router set {router.name} --enabled' enables it"
-        return msgspec.structs.replace(entering, reason=f"router {router.name!r} is disabled: {remedy}")
-    hosts = () if router.gateway is None else router.gateway.hosts
-    host = next((each for each in hosts if each in stored.hosts), None)
-    if host is None:
-        return msgspec.structs.replace(entering, reason=f"no gateway host of router {router.name!r} is alive")
-    return msgspec.structs.replace(entering, host=host)
+def _on_link(
+    stored: Stored, publication: Publication, host: str, client: str, inside: tuple[str, ...]
+) -> OnLink | None:
+    """Return a client's connection behind the host's NAT or relay; None if the host has no link yet.
 
-
-async def _floating(
-    records: QuestionRecords, entering: Entering, network: Network, floating: FloatingAddress
-) -> Entering:
-    called = f"floating IP {floating.name!r}"
-    entering = msgspec.structs.replace(entering, leads_to=called)
-    if floating.router is not None:
-        return await _shared(records, entering, network, floating)
-    if floating.port is None or floating.inside is None or floating.port_network is None:
-        way_out = f"'plait floating assign {floating.name} PORT' assigns it"
-        return msgspec.structs.replace(entering, reason=f"{called} is not assigned to a port: {way_out}")
-    ports = list(
-        readable(Port, await read_all(records.store, [keys.port(floating.port_network, floating.port)]))
-    )
-    if not ports:
-        return msgspec.structs.replace(entering, reason=f"{called} is assigned to a port that is deleted")
-    if floating.inside in ports[0].shared_ips:
-        await records.at(ports)
-        ports = await records.holders(floating.port_network, floating.inside)
-        if not ports:
-            reason = f"{called} is assigned to {floating.inside}, which no port announces"
-            return msgspec.structs.replace(entering, reason=reason)
-    return await _to_port(records, entering, network, ports[0], floating.inside, entering.number)
-
-
-async def _shared(
-    records: QuestionRecords, entering: Entering, network: Network, floating: FloatingAddress
-) -> Entering:
-    """An address that the gateway hosts of a router have."""
-    assert floating.router is not None
-    await records.reading.objects(RouterSource, [floating.router])
-    stored = records.stored
-    router = stored.routers.get(floating.router)
-    if router is None:
-        return msgspec.structs.replace(entering, reason=f"router {floating.router} is not known")
-    entering = _at_gateway_host(stored, entering, router)
-    if entering.reason or entering.protocol is Protocol.ICMP:
-        return entering
-    return await _by_number(
-        records,
-        entering,
-        network,
-        (f"{AT_FLOATING}{floating.id}",),
-        at=f"floating IP {floating.address}",
-        way_out=f"'plait publish PORT {entering.number}/{entering.protocol} --address {floating.address}'",
-    )
-
-
-async def _published(records: QuestionRecords, entering: Entering, network: Network, host: str) -> Entering:
-    entering = msgspec.structs.replace(entering, host=host, leads_to=f"the address of host {host!r}")
-    stored = records.stored
-    await records.reading.objects(ExitsSource, [host])
-    if host not in stored.hosts:
-        return msgspec.structs.replace(entering, reason=f"host {host!r} is not alive: start its agent")
-    if entering.protocol is Protocol.ICMP:
-        return entering
-    return await _by_number(
-        records,
-        entering,
-        network,
-        (None, host),
-        at=f"host {host!r}",
-        way_out=f"'plait publish {entering.number}/{entering.protocol} --network {network.name}'",
-    )
-
-
-async def _by_host_uplink(
-    records: QuestionRecords, entering: Entering, uplink: Network, host: LiveHost
-) -> Entering:
-    """An address of the host itself."""
-    called = f"the address of host {host.name!r}"
-    entering = msgspec.structs.replace(entering, network=uplink.name, host=host.name, leads_to=called)
-    if entering.protocol is Protocol.ICMP:
-        return entering
-    asked = Listener(entering.protocol, entering.address, entering.number)
-    publication = host_uplink.published_at(records.stored, uplink, host.name, asked)
-    if publication is None:
-        reason = f"nothing is published at {asked} of host {host.name!r}: the host itself gets it"
-        return msgspec.structs.replace(entering, reason=reason)
-    await records.reading.objects(ExitsSource, [host.name])
-    if publication.service is not None:
-        await records.service(publication.service)
-    stored = records.stored
-    service = stored.services.get(publication.service or "")
-    inside = publication.inside if service is None else tuple(service.ips)
-    link = host_uplink.on_link(stored, publication, host.name, entering.client, inside)
-    if link is None:
-        return msgspec.structs.replace(entering, reason=host_uplink.missing_link(stored, host.name))
-    behind = msgspec.structs.replace(
-        entering,
-        client=link.client,
-        leads_to=f"published port {publication.name!r} at {called}",
-        on_link=link,
-    )
-    follow = _to_published_port if publication.service is None else _to_service
-    return msgspec.structs.replace(await follow(records, behind, uplink, publication), client=entering.client)
-
-
-async def _by_number(
-    records: QuestionRecords,
-    entering: Entering,
-    network: Network,
-    holders: Collection[str | None],
-    *,
-    at: str,
-    way_out: str,
-) -> Entering:
-    """The published port of that number, of one of the `holders`; `way_out`: the command that makes one."""
-    publication = next(
-        (
-            each
-            for each in records.stored.publications.values()
-            if (each.network, each.protocol, each.number) == (network.id, entering.protocol, entering.number)
-            and each.holder in holders
-        ),
-        None,
-    )
-    if publication is None:
-        reason = (
-            f"nothing is published at {entering.number}/{entering.protocol} of {at}: {way_out} publishes it"
-        )
-        return msgspec.structs.replace(entering, reason=reason)
-    called = f"published port {publication.name!r} at {entering.leads_to}"
-    entering = msgspec.structs.replace(entering, leads_to=called)
-    if publication.service is not None:
-        return await _to_service(records, entering, network, publication)
-    return await _to_published_port(records, entering, network, publication)
-
-
-async def _to_service(
-    records: QuestionRecords, entering: Entering, network: Network, publication: Publication
-) -> Entering:
-    assert publication.service is not None
-    await records.service(publication.service)
-    service = records.stored.services.get(publication.service)
-    if service is None:
-        return msgspec.structs.replace(entering, reason="it is forwarded to a service that is deleted")
-    version = 6 if ":" in entering.client else 4
-    address = next((each for each in service.ips if (":" in each) == (version == 6)), None)
-    if address is None:
-        reason = f"service {service.name!r} has no IPv{version} address"
-        return msgspec.structs.replace(entering, reason=reason)
-    attempt = Attempt(
-        source=entering.client, target=address, protocol=entering.protocol, number=publication.target_port
-    )
-    check = ServiceCheck(records.stored, await records.unready())
-    served = check.from_outside(service, network, attempt)
-    return msgspec.structs.replace(entering, served=served, attempt=attempt, reason=served.reason)
-
-
-async def _to_published_port(
-    records: QuestionRecords, entering: Entering, network: Network, publication: Publication
-) -> Entering:
-    key = keys.port(publication.port_network or "", publication.port or "")
-    ports = list(readable(Port, await read_all(records.store, [key])))
-    inside = next((each for each in publication.inside if (":" in each) == (":" in entering.client)), None)
-    if not ports or inside is None:
-        reason = "its port has no address of that IP version" if ports else "its port is deleted"
-        return msgspec.structs.replace(entering, reason=reason)
-    if publication.is_shared:
-        await records.at(ports)
-        if not (ports := await records.holders(ports[0].network, inside)):
-            return msgspec.structs.replace(
-                entering, reason=f"it is forwarded to {inside}, which no port announces"
-            )
-    return await _to_port(records, entering, network, ports[0], inside, publication.target_port)
-
-
-async def _routed(
-    store: Store, records: QuestionRecords, entering: Entering, network: str
-) -> Entering | None:
-    """An endpoint's own IPv6 address, if a router connects it to the external network without NAT."""
-    prefix = keys.gateway_prefix(network)
-    routers = [key.removeprefix(prefix) for key in (await store.snapshot(prefix)).items]
-    await records.reading.objects(RouterSource, routers)
-    stored = records.stored
-    for interface in stored.interfaces:
-        router = stored.routers.get(interface.router)
-        gateway = None if router is None else router.gateway
-        if router is None or gateway is None or gateway.network != network:
-            continue
-        is_routed = gateway.v6_way(interface.prefix) is V6Way.ROUTED
-        if not is_routed or not span(interface.prefix).covers(span(entering.address)):
-            continue
-        claims = await read_all(records.store, [keys.address(interface.subnet, entering.address)])
-        owners = [item.value.decode() for item in claims.values()]
-        ports = list(
-            readable(Port, await read_all(records.store, [keys.port(interface.network, id) for id in owners]))
-        )
-        external = stored.networks[network]
-        entering = msgspec.structs.replace(
-            entering, network=external.name, leads_to="an endpoint's own address, which is routed outside"
-        )
-        if not ports:
-            return _unassigned(entering, "")
-        entering = await _to_port(records, entering, external, ports[0], entering.address, entering.number)
-        condition = route_back(records.stored, router, ports[0], entering.address)
-        return msgspec.structs.replace(entering, condition=condition)
-    return None
-
-
-async def _to_port(
-    records: QuestionRecords, entering: Entering, network: Network, port: Port, inside: str, number: int
-) -> Entering:
-    """An endpoint, at its own host."""
-    await records.at([port])
-    await records.outside()
-    entering = msgspec.structs.replace(entering, port=port, host=entering.host or port.host or "")
-    if (":" in entering.client) != (":" in inside):
-        return msgspec.structs.replace(entering, reason=f"{entering.client} has another IP version")
-    attempt = Attempt(
-        source=entering.client,
-        target=inside,
-        protocol=entering.protocol,
-        number=number,
-        icmp_type=ECHO_REQUEST[ip_address(inside).version] if entering.protocol is Protocol.ICMP else 0,
-    )
-    stored, unready = records.stored, await records.unready()
-    check = ConnectionCheck(stored, unready)
-    arrival = check.arrive(port, attempt)
-    if port.network == network.id:
-        no_way = not_on_wire(stored, network, entering.host)
-        lost = check.places(port, entering.address, entering.client)[0].reason
-        misrouted = lost and f"its answer does not come back: {lost}"
-    else:
-        no_way = no_uplink(stored, network, entering.host) or no_way_back(stored, network, port, inside)
-        # A question without a client has the target in its place.
-        misrouted = "" if entering.client == inside else check.misrouted(port, attempt, network)
-    reason = unready.get(port.id) or no_way or arrival.reason or misrouted
-    return msgspec.structs.replace(entering, attempt=attempt, arrival=arrival, reason=reason)
+    `inside`: the addresses to which the port is forwarded.
+    """
+    exits = (each for each in stored.exits if (each.host, each.network) == (host, publication.network))
+    versions = sorted({version_of(each) for each in inside})
+    version = version_of(client) if version_of(client) in versions or not versions else versions[0]
+    address = next((each.address(version) for each in exits), None)
+    seen_as = client if version == version_of(client) else PROXY[version]
+    return None if address is None else OnLink(seen_as, address, publication.number)

@@ -7,24 +7,27 @@ through the same sites, tracked.
 import re
 from collections.abc import Callable
 from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from plait import features
 from plait.compile import Compiler, compile_all
-from plait.diagnose.direct import Restored, restored
 from plait.flows import reasons
 from plait.flows.address_numbers import mac_number
 from plait.flows.alias import SERVICES_OFPORT
 from plait.flows.connection import FIRST, State
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
-from plait.flows.pipeline import UNFOLLOWED, table_name
+from plait.flows.pipeline import UNFOLLOWED, Table, table_name
 from plait.flows.registers import OUT_PORT, TUNNEL_PORT
 from plait.flows.trace import Answered, Delivered, Dropped, Punted, Sent, Step, Switch, Trace
 from plait.flows.tracker import Ends, Tracker, ends_of
 from plait.model.entities import Endpoint, LiveHost, Network, Transport, TransportChoice
 from plait.model.routers import Router
+from plait.model.segments import DirectLink
+from plait.model.view.direct import direct_address
 from plait.model.view.records import Attachment, Tunnels, Uplinks
 from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import View
@@ -39,7 +42,22 @@ _PORT_NUMBER = re.compile(
 _FOR_ITS_HOST = "it is for the host's own services: these answer DNS queries and run health checks"
 
 
-class Site:
+class Conditions(NamedTuple):
+    """The parts of a packet's path that flows don't decide; see `Switch.trace`.
+
+    `state`: the packet's state in its connection. `link`: the link that it takes where a hash chooses.
+    `is_tracked`: conntrack remembers and translates its connection, and `state` is ignored.
+    """
+
+    state: State = FIRST
+    link: int = 0
+    is_tracked: bool = False
+
+
+UNTRACKED, TRACKED = Conditions(), Conditions(is_tracked=True)
+
+
+class SimulatedHost:
     """One host, simulated from its view: its flows are compiled, and a simulated switch runs them."""
 
     def __init__(self, view: View) -> None:
@@ -47,56 +65,39 @@ class Site:
         self.compiler: Compiler = compile_all(view)
         tunnels = view.get(Tunnels, "") or Tunnels()
         self._tunnels = dict(tunnels.ofports)
-        self._transports = {ofport: each for each in Transport for ofport in tunnels.all_of(each)}
-        self._ports = {each.ofport: each.port for each in view.all(Attachment)}
+        self.transports = {ofport: each for each in Transport for ofport in tunnels.all_of(each)}
+        self.ports = {each.ofport: each.port for each in view.all(Attachment)}
         uplinks = view.get(Uplinks, "")
         self._uplinks = dict(uplinks.ofports) if uplinks is not None else {}
         self._tracker = Tracker()
         self._switch = Switch(
             (Flow(key, entry.instructions) for key, entry in self.compiler.flows.items()),
             (entry.group for entry in self.compiler.groups.values()),
-            self._transports,
+            self.transports,
             unfollowed=UNFOLLOWED,
         )
 
-    def from_port(
-        self, port: str, packet: Packet, *, state: State = FIRST, link: int = 0, is_tracked: bool = False
-    ) -> Trace:
-        """Trace a packet that the endpoint at `port` sends; see `Switch.trace`.
-
-        `is_tracked`: conntrack remembers and translates its connection, and `state` is ignored.
-        """
+    def from_port(self, port: str, packet: Packet, conditions: Conditions = UNTRACKED) -> Trace:
+        """Trace a packet that the endpoint at `port` sends."""
         attachment = self.view.get(Attachment, port)
-        ofport = 0 if attachment is None else attachment.ofport
-        tracker = self._tracker if is_tracked else None
-        return self._switch.trace(packet, ofport, state=state, link=link, tracker=tracker)
+        return self._trace(0 if attachment is None else attachment.ofport, packet, conditions)
 
     def from_tunnel(
-        self,
-        transport: Transport,
-        vni: int,
-        packet: Packet,
-        *,
-        state: State = FIRST,
-        link: int = 0,
-        is_tracked: bool = False,
-        vtep: str = "",
+        self, tunnel: "Crossing", packet: Packet, conditions: Conditions, vtep: str = ""
     ) -> Trace:
         """Trace a packet that arrives from another host, whose underlay address is `vtep`."""
-        ofport = self._tunnels.get(transport, 0)
-        tracker = self._tracker if is_tracked else None
+        ofport = self._tunnels.get(tunnel.transport.tunnel, 0)
         tun_src = int(IPv4Address(vtep)) if "." in vtep else 0
-        return self._switch.trace(
-            packet, ofport, tun_id=vni, tun_src=tun_src, state=state, link=link, tracker=tracker
-        )
+        return self._trace(ofport, packet, conditions, tun_id=tunnel.vni, tun_src=tun_src)
 
-    def from_uplink(
-        self, segment: str, packet: Packet, *, state: State = FIRST, link: int = 0, is_tracked: bool = True
-    ) -> Trace:
+    def from_uplink(self, segment: str, packet: Packet, conditions: Conditions = TRACKED) -> Trace:
         """Trace a packet that arrives from a physical network."""
-        ofport = self._uplinks.get(segment, 0)
+        return self._trace(self._uplinks.get(segment, 0), packet, conditions)
+
+    def _trace(self, ofport: int, packet: Packet, conditions: Conditions, **tunnel: int) -> Trace:
+        state, link, is_tracked = conditions
         tracker = self._tracker if is_tracked else None
-        return self._switch.trace(packet, ofport, state=state, link=link, tracker=tracker)
+        return self._switch.trace(packet, ofport, state=state, link=link, tracker=tracker, **tunnel)
 
     def segment_of(self, network: Network) -> str:
         """Return the segment by which this host is on a network; "" if it has no uplink to one."""
@@ -125,15 +126,12 @@ class Site:
 
         def named(found: re.Match[str]) -> str:
             ofport = int(found[0], 0)
-            port = self.port_at(ofport)
-            return str(self._transports.get(ofport, found[0])) if port is None else name_of(port)
+            port = self.ports.get(ofport)
+            return str(self.transports.get(ofport, found[0])) if port is None else name_of(port)
 
         texts = match_text(flow.match), instructions_text(flow.instructions)
         match, actions = (_PORT_NUMBER.sub(named, text) for text in texts)
         return match, actions
-
-    def port_at(self, ofport: int) -> str | None:
-        return self._ports.get(ofport)
 
     def return_port(self, port: str, packet: Packet) -> str | None:
         """Return the port by which a packet leaves a function that it enters at `port`, if any."""
@@ -150,9 +148,6 @@ class Site:
         """This host's underlay address; "" if it is not alive."""
         host = self.view.get(LiveHost, self.view.host)
         return "" if host is None else host.vtep
-
-    def transport_at(self, ofport: int) -> Transport:
-        return self._transports[ofport]
 
     def host_at(self, vtep: IPv4Address | IPv6Address) -> str | None:
         """Return the living host that has an underlay address."""
@@ -194,7 +189,7 @@ class Leg(msgspec.Struct, frozen=True):
         return tuple((before, after) for before, after in pairs if before.protocol and before != after)
 
 
-class Arrival(msgspec.Struct, frozen=True):
+class Delivery(msgspec.Struct, frozen=True):
     """A port that the packet was delivered to."""
 
     host: str
@@ -223,17 +218,17 @@ class Loss(msgspec.Struct, frozen=True):
         return f"dropped in {self.table.upper()} on {self.host}: {self.reason}"
 
 
-class Path(msgspec.Struct, frozen=True):
+class Path(msgspec.Struct):
     """The whole path.
 
     `answer`: the packet that a switch sent back to the sender instead. `received`: the packet as it reached
     each of the `arrivals`. `handed_over`: the tunnels to routers elsewhere, learned by BGP.
     """
 
-    legs: tuple[Leg, ...]
-    arrivals: tuple[Arrival, ...]
-    losses: tuple[Loss, ...]
-    answer: Packet | None
+    legs: tuple[Leg, ...] = ()
+    arrivals: tuple[Delivery, ...] = ()
+    losses: tuple[Loss, ...] = ()
+    answer: Packet | None = None
     received: tuple[Packet, ...] = ()
     departures: tuple[Departure, ...] = ()
     handed_over: tuple[Crossing, ...] = ()
@@ -247,70 +242,38 @@ def address_of(packet: Packet, end: str) -> str:
 
 
 def trace_path(
-    site_of: Callable[[str], Site],
+    site_of: Callable[[str], SimulatedHost],
     host: str,
     port: str,
     packet: Packet,
-    *,
-    state: State = FIRST,
-    link: int = 0,
-    is_tracked: bool = False,
+    conditions: Conditions = UNTRACKED,
 ) -> Path:
-    """Trace a packet that the endpoint at `port` of `host` sends; `site_of` returns the site of a host.
-
-    `state`: the packet's state in its connection, unless that is tracked. `link`: the link that it takes
-    where a hash chooses from several.
-    """
-    walk = _Walk(site_of, state, link, is_tracked=is_tracked)
-    near = site_of(host)
-    trace = near.from_port(port, packet, state=state, link=link, is_tracked=is_tracked)
-    walk.take(near, packet, trace, None)
-    return walk.path()
+    """Trace a packet that the endpoint at `port` of `host` sends; `site_of` returns the site of a host."""
+    walk, near = _PathWalk(site_of, conditions), site_of(host)
+    walk.take(near, packet, near.from_port(port, packet, conditions), None)
+    return walk.path
 
 
 def trace_from_outside(
-    site_of: Callable[[str], Site], host: str, physical: str, packet: Packet, *, link: int = 0
+    site_of: Callable[[str], SimulatedHost], host: str, physical: str, packet: Packet
 ) -> Path:
     """Trace a packet that arrives at `host` from a physical network; its connection is tracked."""
-    walk = _Walk(site_of, FIRST, link, is_tracked=True)
-    site = site_of(host)
-    walk.take(site, packet, site.from_uplink(physical, packet, link=link), None)
-    return walk.path()
+    walk, near = _PathWalk(site_of, TRACKED), site_of(host)
+    walk.take(near, packet, near.from_uplink(physical, packet), None)
+    return walk.path
 
 
-def _crossing(direct: Restored) -> Crossing:
-    return Crossing(TransportChoice.DIRECT, direct.vni, direct.address, direct.host)
+class _PathWalk:
+    """Follows a packet from host to host, and fills in its `path`."""
 
-
-class _Walk:
-    def __init__(self, site_of: Callable[[str], Site], state: State, link: int, *, is_tracked: bool) -> None:
+    def __init__(self, site_of: Callable[[str], SimulatedHost], conditions: Conditions) -> None:
         self._site_of = site_of
-        self._state = state
-        self._link = link
-        self._is_tracked = is_tracked
-        self._received: list[Packet] = []
-        self._departures: list[Departure] = []
-        self._handed_over: list[Crossing] = []
-        self.legs: list[Leg] = []
-        self.arrivals: list[Arrival] = []
-        self.losses: list[Loss] = []
-        self.answer: Packet | None = None
-
-    def path(self) -> Path:
-        """Return the whole path."""
-        return Path(
-            tuple(self.legs),
-            tuple(self.arrivals),
-            tuple(self.losses),
-            self.answer,
-            tuple(self._received),
-            tuple(self._departures),
-            tuple(self._handed_over),
-        )
+        self._conditions = conditions
+        self.path = Path()
 
     def take(
         self,
-        site: Site,
+        site: SimulatedHost,
         packet: Packet,
         trace: Trace,
         crossing: Crossing | None,
@@ -323,8 +286,8 @@ class _Walk:
         direct = restored(site.view, site.compiler, trace)
         sent_on = tuple(end.packet for end in trace.ends if isinstance(end, Delivered | Sent))
         onward = sent_on if direct is None else (direct.packet,)
-        self.legs.append(
-            Leg(host, trace.steps, crossing, trace.links, (packet, *onward), segment, member_port)
+        self.path.legs += (
+            Leg(host, trace.steps, crossing, trace.links, (packet, *onward), segment, member_port),
         )
         last = table_name(trace.steps[-1].table)
         for end in trace.ends:
@@ -334,90 +297,102 @@ class _Walk:
                 case Punted() if direct is not None:
                     self._cross_numbered(direct)
                 case Delivered(ofport, sent):
-                    port, physical = site.port_at(ofport), site.uplink_at(ofport)
+                    port, physical = site.ports.get(ofport), site.uplink_at(ofport)
                     if physical is not None:
                         self._put_on_wire(site, physical, sent)
                     elif ofport == SERVICES_OFPORT:
-                        self.losses.append(Loss(host, last, _FOR_ITS_HOST))
+                        self.path.losses += (Loss(host, last, _FOR_ITS_HOST),)
                     elif port is None:
-                        self.losses.append(Loss(host, last, f"no port is plugged in at {ofport}"))
+                        self.path.losses += (Loss(host, last, f"no port is plugged in at {ofport}"),)
                     elif (exit := site.return_port(port, sent)) is not None:
-                        self._pass_function(site, exit, sent)
+                        # Trace on as if the function returned the packet as it is.
+                        self.take(
+                            site, sent, site.from_port(exit, sent, self._conditions), None, member_port=exit
+                        )
                     else:
-                        self.arrivals.append(Arrival(host, port))
-                        self._received.append(sent)
+                        self.path.arrivals += (Delivery(host, port),)
+                        self.path.received += (sent,)
                 case Answered(packet):
-                    self.answer = packet
+                    self.path.answer = packet
                 case Punted(userdata):
-                    self.losses.append(Loss(host, last, reasons.of_punt(userdata)))
+                    self.path.losses += (Loss(host, last, reasons.of_punt(userdata)),)
                 case Dropped(table, reason):
-                    self.losses.append(Loss(host, table_name(table), reason))
+                    self.path.losses += (Loss(host, table_name(table), reason),)
                 case Sent():
                     self._cross(site, end)
 
-    def _pass_function(self, site: Site, exit: str, sent: Packet) -> None:
-        """Trace on as if the function returned the packet as it is."""
-        trace = site.from_port(exit, sent, state=self._state, link=self._link, is_tracked=self._is_tracked)
-        self.take(site, sent, trace, None, member_port=exit)
-
-    def _put_on_wire(self, site: Site, segment: str, sent: Packet) -> None:
+    def _put_on_wire(self, site: SimulatedHost, segment: str, sent: Packet) -> None:
         """Trace on at the hosts whose endpoints it is for; for all others it has left."""
         hosts = site.hosts_on_wire(segment, sent)
         if not hosts:
-            self._departures.append(Departure(site.view.host, segment, sent))
+            self.path.departures += (Departure(site.view.host, segment, sent),)
         for host, network in hosts:
             far = self._site_of(host)
             # Something outside joins the segments of a network.
             there = far.segment_of(network)
-            trace = far.from_uplink(
-                there, sent, state=self._state, link=self._link, is_tracked=self._is_tracked
-            )
+            trace = far.from_uplink(there, sent, self._conditions)
             self.take(far, sent, trace, None, there)
 
-    def _cross_directly(self, direct: Restored, sent: Packet) -> None:
+    def _cross_directly(self, direct: "Restored", sent: Packet) -> None:
         far = self._site_of(direct.host)
         arriving = Packet({**sent.fields, "eth_dst": mac_number(direct.link.mac)}, sent.size_bytes)
-        trace = far.from_uplink(
-            direct.link.physical, arriving, state=self._state, link=self._link, is_tracked=self._is_tracked
-        )
-        self.take(far, direct.packet, trace, _crossing(direct))
+        trace = far.from_uplink(direct.link.physical, arriving, self._conditions)
+        self.take(far, direct.packet, trace, direct.crossing)
 
-    def _cross_numbered(self, direct: Restored) -> None:
+    def _cross_numbered(self, direct: "Restored") -> None:
         """Only agents know numbers. From L2 on, the packet meets the flows that one from a tunnel meets."""
         far = self._site_of(direct.host)
-        trace = far.from_tunnel(
-            TransportChoice.DIRECT.tunnel,
-            direct.vni,
-            direct.packet,
-            state=self._state,
-            link=self._link,
-            is_tracked=self._is_tracked,
-        )
-        self.take(
-            far, direct.packet, msgspec.structs.replace(trace, steps=trace.steps[1:]), _crossing(direct)
-        )
+        trace = far.from_tunnel(direct.crossing, direct.packet, self._conditions)
+        self.take(far, direct.packet, replace(trace, steps=trace.steps[1:]), direct.crossing)
 
-    def _cross(self, site: Site, sent: Sent) -> None:
+    def _cross(self, site: SimulatedHost, sent: Sent) -> None:
         vtep = (IPv6Address if sent.is_v6 else IPv4Address)(sent.vtep)
         crossing = Crossing(
-            TransportChoice(site.transport_at(sent.ofport)), sent.tun_id, str(vtep), site.host_at(vtep)
+            TransportChoice(site.transports[sent.ofport]), sent.tun_id, str(vtep), site.host_at(vtep)
         )
         of_vni = (router for router in site.view.all(Router) if router.vni == crossing.vni)
         # The same VNI reaches the router's gateway hosts, for packets that leave by them.
         if any(crossing.host not in gateway_hosts(router) for router in of_vni):
-            self._handed_over.append(crossing)
+            self.path.handed_over += (crossing,)
             return
         if crossing.host is None:
-            self.losses.append(Loss(site.view.host, "encapsulate", f"no living host has the address {vtep}"))
+            reason = f"no living host has the address {vtep}"
+            self.path.losses += (Loss(site.view.host, "encapsulate", reason),)
             return
         far = self._site_of(crossing.host)
-        trace = far.from_tunnel(
-            crossing.transport.tunnel,
-            crossing.vni,
-            sent.packet,
-            state=self._state,
-            link=self._link,
-            is_tracked=self._is_tracked,
-            vtep=site.vtep,
-        )
+        trace = far.from_tunnel(crossing, sent.packet, self._conditions, site.vtep)
         self.take(far, sent.packet, trace, crossing)
+
+
+class Restored(NamedTuple):
+    """A packet that leaves without a tunnel, as the receiver's `host`, which has this `link`, restores it."""
+
+    host: str
+    link: DirectLink
+    crossing: Crossing
+    packet: Packet
+
+
+def restored(view: View, compiler: Compiler, trace: Trace) -> Restored | None:
+    """Return the packet that a host sends without a tunnel; None if it takes another path.
+
+    The first packet of a connection that gets a number ends at the agent, which sends it on.
+    """
+    end = trace.ends[-1]
+    if trace.steps[-1].table != Table.DIRECT or not isinstance(end, Delivered | Punted):
+        return None
+    # The last flows are those of L2, DIRECT_SENDER and DIRECT; the endpoints own the first two.
+    owners = (compiler.flows[each.flow.key].owner.id for each in trace.steps[-3:-1] if each.flow)
+    receiver, sender = (endpoint for id in owners if (endpoint := view.endpoint(id)))
+    fields, host = dict(end.packet.fields), receiver.host or ""
+    version = 4 if "ipv4_dst" in fields else 6
+    for side, endpoint in (("src", sender), ("dst", receiver)):
+        fields[f"ipv{version}_{side}"] = int(ip_address(direct_address(endpoint, version) or 0))
+        fields[f"eth_{side}"] = mac_number(endpoint.mac)
+    link, network = view.direct_links[host], view.get(Network, receiver.network)
+    theirs = link.range(version)
+    if theirs is None or network is None:
+        return None
+    address = theirs.public if isinstance(end, Punted) else theirs.address(receiver.direct_number)
+    crossing = Crossing(TransportChoice.DIRECT, network.vni, address, host)
+    return Restored(host, link, crossing, Packet(fields, end.packet.size_bytes))

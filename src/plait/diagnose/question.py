@@ -4,31 +4,52 @@ These are the two ports, the holders of their addresses and of next hops between
 ports, and the routers around them.
 """
 
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Mapping
+from typing import TypeVar
 
 import msgspec
 
 from plait import features
-from plait.diagnose.agent_knowledge import NOTHING, AgentKnowledge, ForeignEndpoint
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.targets import Target, resolve
 from plait.intent.lookup import names
 from plait.intent.lookup.outside import external_networks
 from plait.intent.lookup.reading import Reading
 from plait.intent.ports.port_status import not_ready, read_statuses
-from plait.model.entities import AddressPair, Endpoint, Health, Port, Subnet
+from plait.model.entities import AddressPair, Endpoint, Entity, Health, LiveHost, Port, Subnet
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_autonomous
+from plait.model.view.records import PeerStates, RemotePrefix
 from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys
 from plait.store.api import Store
-from plait.store.reads import read_all, readable
+from plait.store.reads import read_all, read_item, readable
 from plait.store.view_loader import ExitsSource, flow_sources
 
+E = TypeVar("E", bound=Entity)
 
-def same_family(port: Port, address: str) -> str | None:
-    """The first of the port's addresses that is of the same IP version."""
-    return next((each for each in port.ips if (":" in each) == (":" in address)), None)
+
+class ForeignEndpoint(msgspec.Struct, frozen=True):
+    """An endpoint in a rack or another cluster, which the store does not have, and the host behind its
+    VTEP."""
+
+    endpoint: Endpoint
+    host: LiveHost
+
+
+class AgentKnowledge(msgspec.Struct, frozen=True):
+    """`foreign_endpoints` and the prefixes that routers `learned` by BGP may be targets of a question.
+
+    `peers`: for each host, the gateway hosts that it sees alive.
+    """
+
+    foreign_endpoints: tuple[ForeignEndpoint, ...] = ()
+    peers: Mapping[str, PeerStates] = {}
+    learned: tuple[RemotePrefix, ...] = ()
+
+
+NOTHING = AgentKnowledge()
+"""No agent was asked."""
 
 
 class QuestionRecords:
@@ -46,6 +67,15 @@ class QuestionRecords:
         self.stored.learned = knowledge.learned
         self._ports: dict[str, Port] = {}
         self.taken_for_up: frozenset[str] = frozenset()
+
+    async def read(self, kind: type[E], record_keys: Iterable[str]) -> list[E]:
+        """Return the records at these keys, without absent and unreadable ones."""
+        return list(readable(kind, await read_all(self.store, record_keys)))
+
+    async def owner_of(self, subnet: str, address: str) -> str:
+        """Return the id of the object that has claimed an address; "" if the address is free."""
+        claim = await read_item(self.store, keys.address(subnet, address))
+        return "" if claim is None else claim.value.decode()
 
     async def resolved(self, project: str, sender: Port, target: str) -> Target:
         """Resolve `target` as the endpoint at `sender` would; `sender` was read before. Raises NotFound."""
@@ -66,7 +96,7 @@ class QuestionRecords:
         known = self._ports_passed()
         await self.reading.surroundings(new, flow_sources())
         if members := sorted(self._ports_passed() - known):
-            await self.at(readable(Port, await read_all(self.store, members)))
+            await self.at(await self.read(Port, members))
 
     def _ports_passed(self) -> set[str]:
         return {key for each in features.DIAGNOSIS for key in each.ports_passed(self.stored)}
@@ -100,7 +130,7 @@ class QuestionRecords:
             return
         backends = [each for each in self.stored.backends if each.service == service]
         records = [keys.port(each.network, each.port) for each in backends]
-        await self.at(readable(Port, await read_all(self.store, records)))
+        await self.at(await self.read(Port, records))
 
     async def outside(self) -> None:
         """The addresses outside that the hosts of the ports have that are asked about, and gateway hosts."""
@@ -122,19 +152,14 @@ class QuestionRecords:
 
     async def healths(self, hosts: Iterable[str]) -> dict[str, Health]:
         """Return the health that the agents of hosts report, by host."""
-        found = await read_all(self.store, [keys.health(host) for host in sorted(set(hosts))])
-        return {each.host: each for each in readable(Health, found)}
+        return {each.host: each for each in await self.read(Health, map(keys.health, sorted(set(hosts))))}
 
     async def _service_at(self, address: str) -> str | None:
         """The id of the service that has an address in one of the networks that were read."""
-        return await self._claimed_by(address, keys.service)
-
-    async def _claimed_by(self, address: str, record: Callable[[str], str]) -> str | None:
-        """The id of the thing with such a record that an address is claimed for."""
         claims = await read_all(self.store, list(self._claims(None, [address])))
         ids = {item.value.decode() for item in claims.values()}
-        found = await read_all(self.store, [record(id) for id in sorted(ids) if "/" not in id])
-        return next((id for id in sorted(ids) if record(id) in found), None)
+        found = await read_all(self.store, [keys.service(id) for id in sorted(ids) if "/" not in id])
+        return next((id for id in sorted(ids) if keys.service(id) in found), None)
 
     async def unready(self) -> dict[str, str]:
         """Return by id why ports can't be reached; reachable ones are missing."""
@@ -154,7 +179,7 @@ class QuestionRecords:
             unclaimed = [each for each in addresses if not any(key.endswith(f"/{each}") for key in found)]
             ids |= await self._that_made(network, unclaimed)
         records = [key for id in ids if (key := names.record_key(Port, id)) is not None]
-        await self.at(readable(Port, await read_all(self.store, records)))
+        await self.at(await self.read(Port, records))
         for each in self._foreign_endpoints_at(wanted, addresses):
             self.reading.stranger(each.endpoint, each.host)
 

@@ -20,7 +20,7 @@ from plait.model.verdict import Attempt
 from plait.model.view.way import FirstHop
 
 
-class Choice(msgspec.Struct, frozen=True, kw_only=True):
+class BackendChoice(msgspec.Struct, frozen=True, kw_only=True):
     """A backend. With an attempt the connection may be sent there: `there` and `back` are the results, or
     `arrival` for a sender outside.
 
@@ -44,7 +44,7 @@ class Served(msgspec.Struct, frozen=True, kw_only=True):
 
     state: ServiceState
     port: ServicePort | None = None
-    choices: tuple[Choice, ...] = ()
+    choices: tuple[BackendChoice, ...] = ()
     reason: str = ""
 
 
@@ -80,10 +80,10 @@ class ServiceCheck:
         healths = {each.port: each for each in stored.healths if each.service == service.id}
         return state_of(service, backends, healths, stored.ports, self._unready)
 
-    def _from(self, sender: Port, hop: FirstHop, state: BackendState, onward: Attempt) -> Choice:
+    def _from(self, sender: Port, hop: FirstHop, state: BackendState, onward: Attempt) -> BackendChoice:
         """Judge a connection to one backend: the rules at both ends, the path, and the answer."""
         if state.backend.port == sender.id:
-            return Choice(state=state, attempt=onward, is_sender=True)
+            return BackendChoice(state=state, attempt=onward, is_sender=True)
         way = self._check.onward(sender, hop, state.backend.network, onward.target)
         there = self._check.request(sender, onward, places=(hop, way))
         reached = [each.port for each in there.arrivals if each.port.id == state.backend.port]
@@ -91,17 +91,19 @@ class ServiceCheck:
         back = self._check.answer(reached[0], onward) if reached and not reason else None
         if back is not None and not back.passes:
             reason = f"its answer does not come back: {back.why_not}"
-        return Choice(state=state, attempt=onward, there=there, back=back, reason=reason)
+        return BackendChoice(state=state, attempt=onward, there=there, back=back, reason=reason)
 
-    def _arrive(self, network: Network, state: BackendState, onward: Attempt) -> Choice:
+    def _arrive(self, network: Network, state: BackendState, onward: Attempt) -> BackendChoice:
         assert state.port is not None
         arrival = self._check.arrive(state.port, onward)
         reason = no_way_back(self._stored, network, state.port, onward.target) or arrival.reason
         reason = reason or self._check.misrouted(state.port, onward, network)
-        return Choice(state=state, attempt=onward, arrival=arrival, reason=reason)
+        return BackendChoice(state=state, attempt=onward, arrival=arrival, reason=reason)
 
 
-def _led(state: ServiceState, attempt: Attempt, check: Callable[[BackendState, Attempt], Choice]) -> Served:
+def _led(
+    state: ServiceState, attempt: Attempt, check: Callable[[BackendState, Attempt], BackendChoice]
+) -> Served:
     """Return each backend, judged if it gets new connections."""
     service = state.service
     port = next(
@@ -116,17 +118,17 @@ def _led(state: ServiceState, attempt: Attempt, check: Callable[[BackendState, A
         has = ", ".join(f"{each.number}/{each.protocol}" for each in service.ports)
         asked = f"{attempt.number}/{attempt.protocol}"
         return Served(state=state, reason=f"service {service.name!r} has no port {asked}: it has {has}")
-    choices: list[Choice] = []
+    choices: list[BackendChoice] = []
     for each in state.backends:
         target = each.address(attempt.family)
         if not each.is_chosen or each.port is None or target is None:
-            choices.append(Choice(state=each))
+            choices.append(BackendChoice(state=each))
             continue
         choices.append(check(each, msgspec.structs.replace(attempt, target=target, number=port.target)))
     return Served(state=state, port=port, choices=tuple(choices), reason=_reason(service, choices, attempt))
 
 
-def _reason(service: Service, choices: list[Choice], attempt: Attempt) -> str:
+def _reason(service: Service, choices: list[BackendChoice], attempt: Attempt) -> str:
     chosen = [each for each in choices if each.attempt is not None]
     if not choices:
         return f"service {service.name!r} has no backends: 'plait backend add {service.name} PORT' adds one"

@@ -16,14 +16,15 @@ from msgspec.structs import replace
 
 from plait import features
 from plait.diagnose.extension import ObjectOverview
-from plait.diagnose.mesh import PairOfHosts, pairs_of
 from plait.diagnose.problems import (
     PUBLISHED,
     SILENT,
     BoundPorts,
     FaultyPort,
+    PairOfHosts,
     admission_problems,
     bound_ports,
+    pairs_of,
     publication_problems,
     reported_problems,
     service_problems,

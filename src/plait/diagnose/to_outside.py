@@ -8,13 +8,24 @@ the host uplink      as its host's own address
 a physical network   its endpoints' packets leave as they are, without a router of Plait's
 """
 
-import msgspec
+from collections.abc import Iterable
 
-from plait.diagnose import host_uplink
+import msgspec
+from msgspec.structs import replace
+
+from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
-from plait.model.entities import FixedAddress, Network, Port, Subnet
+from plait.model.entities import Network, Port, Subnet
 from plait.model.external import FloatingAddress, RouterGateway, V6Way, is_unique_local, ours
-from plait.model.host_uplink import is_host_uplink, version_of
+from plait.model.host_uplink import (
+    ABILITY,
+    GATEWAY,
+    is_host_uplink,
+    is_private,
+    tunnel_ports,
+    version_of,
+)
+from plait.model.policy import Protocol
 from plait.model.routers import Router
 from plait.model.segments import physical_of
 from plait.model.topology import span
@@ -67,20 +78,20 @@ def leave(
     elif ":" in source and gateway.v6_way(source) is V6Way.ROUTED:
         whose = "its own address, which is routed outside"
         way = (sender.host or "", source, whose, _unannounced(stored, sender, source))
-        leaving = msgspec.structs.replace(leaving, condition=route_back(stored, router, sender, source))
+        leaving = replace(leaving, condition=route_back(stored, router, sender, source))
         if is_unique_local(source):
-            leaving = msgspec.structs.replace(leaving, note=_no_route_back(source, router, external))
+            leaving = replace(leaving, note=_no_route_back(source, router, external))
     elif ":" not in source and not gateway.snat:
         reason = f"router {router.name!r} has no SNAT: only ports with a floating IP have egress"
         way = (sender.host or "", "", "", reason)
     elif gateway.hosts:
         way = _by_gateway_host(stored, gateway, router, sender, source)
-        leaving = msgspec.structs.replace(leaving, note=_uncertainty(stored, gateway, router, sender))
+        leaving = replace(leaving, note=_uncertainty(stored, gateway, router, sender))
     else:
         way = _by_own_host(stored, sender, external, source)
     host, seen_as, whose, reason = way
     next_hop, missing = _next_hop(stored, router, external, target)
-    return msgspec.structs.replace(
+    return replace(
         leaving,
         host=host,
         source=seen_as,
@@ -124,7 +135,7 @@ def route_back(stored: Stored, router: Router, port: Port, address: str) -> str:
     prefix = next((each for each in own if span(each).covers(span(address))), address)
     network = stored.name_of("network", gateway.network)
     condition = f"the routers of network {network!r} have {prefix} as an on-link route, without a next hop"
-    if (of_router := _of_family(gateway.addresses, address)) is None:
+    if (of_router := same_family((each.address for each in gateway.addresses), address)) is None:
         return condition
     return f"{condition}: packets that they route to {of_router} of router {router.name!r} are dropped"
 
@@ -169,7 +180,7 @@ def no_uplink(stored: Stored, external: Network, host: str) -> str:
     if not host or any((each.host, each.network) == (host, external.id) for each in stored.exits):
         return ""
     if is_host_uplink(external):
-        return host_uplink.missing_link(stored, host)
+        return missing_link(stored, host)
     segments = " or ".join(map(repr, external.segments))
     return (
         f"host {host!r} has no address on network {external.name!r}: it needs an uplink to "
@@ -210,7 +221,7 @@ def _is_ours(stored: Stored, external: Network, address: str) -> bool:
     return any(span(prefix).covers(span(address)) for prefix in ours(subnet))
 
 
-_Way = tuple[str, str, str, str]
+_Translation = tuple[str, str, str, str]
 """Host, source, whose that is, reason."""
 
 
@@ -224,14 +235,16 @@ def _by_host_uplink(
     stored: Stored, leaving: Leaving, host: str, external: Network, target: str, opens: Attempt | None
 ) -> Leaving:
     version = version_of(target)
-    source = host_uplink.public_address(stored, host, version)
-    guarded = "" if opens is None else host_uplink.guard(stored, target, opens.protocol, opens.number)
+    addresses = stored.hosts[host].addresses if host in stored.hosts else ()
+    # The host's endpoints leave with this address by its default route.
+    source = next((each for each in addresses if version_of(each) == version), None)
+    guarded = "" if opens is None else _guard(stored, target, opens.protocol, opens.number)
     if not host:
-        return msgspec.structs.replace(leaving, reason=guarded)
+        return replace(leaving, reason=guarded)
     note = f"the routes and the firewall of host {host!r} decide from there on"
     if source is None:
         note = f"host {host!r} has no default route for IPv{version}: only its other routes apply"
-    return msgspec.structs.replace(
+    return replace(
         leaving,
         host=host,
         source=source or "",
@@ -243,7 +256,7 @@ def _by_host_uplink(
 
 def _by_gateway_host(
     stored: Stored, gateway: RouterGateway, router: Router, sender: Port, source: str
-) -> _Way:
+) -> _Translation:
     here, called = sender.host or "", ", ".join(gateway.hosts)
     known = [host for host in gateway.hosts if host in stored.hosts]
     if not known:
@@ -261,7 +274,7 @@ def _by_gateway_host(
     ):
         reason = f"the gateway hosts of router {router.name!r} translate only its own subnets"
         return living, "", "", f"{reason}, and {source} is in none"
-    address = _of_family(gateway.addresses, source)
+    address = same_family((each.address for each in gateway.addresses), source)
     if address is None:
         return living, "", "", f"router {router.name!r} has no external address of that IP version"
     return living, address, f"the address of router {router.name!r}", ""
@@ -286,12 +299,12 @@ def _no_route_back(source: str, router: Router, external: Network) -> str:
     )
 
 
-def _by_own_host(stored: Stored, sender: Port, external: Network, source: str) -> _Way:
+def _by_own_host(stored: Stored, sender: Port, external: Network, source: str) -> _Translation:
     host = sender.host or ""
     exit = next((each for each in stored.exits if (each.host, each.network) == (host, external.id)), None)
     if exit is None:
         return host, "", "", no_uplink(stored, external, host)
-    address = _of_family(exit.addresses, source)
+    address = same_family((each.address for each in exit.addresses), source)
     if address is None:
         reason = f"host {host!r} has no address of that IP version on network {external.name!r}"
         return (
@@ -303,8 +316,9 @@ def _by_own_host(stored: Stored, sender: Port, external: Network, source: str) -
     return host, address, f"the address of host {host!r}", ""
 
 
-def _of_family(addresses: tuple[FixedAddress, ...], source: str) -> str | None:
-    return next((each.address for each in addresses if (":" in each.address) == (":" in source)), None)
+def same_family(addresses: Iterable[str], other: str) -> str | None:
+    """Return the first of the addresses that has the IP version of the other one."""
+    return next((each for each in addresses if (":" in each) == (":" in other)), None)
 
 
 def _next_hop(stored: Stored, router: Router, external: Network, target: str) -> tuple[str, str]:
@@ -320,3 +334,19 @@ def _next_hop(stored: Stored, router: Router, external: Network, target: str) ->
     if not gateways:
         return "", f"network {external.name!r} has no IPv{version} subnet with a gateway: give it one"
     return gateways[0], ""
+
+
+def missing_link(stored: Stored, host: str) -> str:
+    """Return why a host has no address on the host uplink's private link."""
+    if (live := stored.hosts.get(host)) is not None and ABILITY not in live.abilities:
+        return f"host {host!r} can't have the host uplink: run the newest agent there"
+    return f"the host uplink of host {host!r} is not ready: 'plait status' shows why"
+
+
+def _guard(stored: Stored, target: str, protocol: Protocol, number: int) -> str:
+    """Return why no endpoint may open this connection; "" if it may."""
+    hosts = stored.hosts.values()
+    is_tunnel = protocol is Protocol.UDP and number in tunnel_ports(hosts)
+    is_in_mesh = any(each.encryption and each.vtep == target for each in hosts)
+    is_on_link = is_private(target) and target != GATEWAY[version_of(target)]
+    return GUARDED if is_tunnel or is_in_mesh or is_on_link else ""

@@ -5,64 +5,42 @@ answers likewise. Obstacles outside of the flows (not bound, not up, host not al
 
 On the path to a service or to the outside, addresses are translated: hosts remember the connection, and the
 backend or the outside host answers the packet as it received it.
+
+A client outside does the same: it asks for the target's MAC, sends the packet, and gets the answer.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from ipaddress import ip_address
 
-import msgspec
+from msgspec.structs import replace
 
 from plait import features
 from plait.diagnose import remedy
-from plait.diagnose.agent_knowledge import NOTHING, AgentKnowledge
-from plait.diagnose.connection import ConnectionCheck
-from plait.diagnose.from_outside import Asked, enter
-from plait.diagnose.passages import MAC_OUTSIDE, Passage, Passages
-from plait.diagnose.path import Departure, Path, Site, address_of
-from plait.diagnose.probe import Kind, Probe
-from plait.diagnose.question import QuestionRecords, same_family
-from plait.diagnose.targets import Target
-from plait.diagnose.to_outside import leave
+from plait.diagnose.connection import first_packet
+from plait.diagnose.from_outside import Entering, enter, outside_ends
+from plait.diagnose.path import Departure, Path, address_of
+from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
+from plait.diagnose.targets import Target, no_common_version
+from plait.diagnose.to_outside import external_subnet, leave, same_family
+from plait.diagnose.tracing import (
+    MAC_OUTSIDE,
+    Probe,
+    ProbeKind,
+    TraceVerdict,
+    Tracing,
+    answered_mac,
+    question_text,
+)
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number, multicast_mac
 from plait.flows.connection import ANSWER
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored
-from plait.model.entities import Port
-from plait.model.services import Service
+from plait.model.entities import Network, Port
 from plait.model.view.records import Neighbour
 from plait.model.view.way import FirstHop, Way
 from plait.store.api import Store
 from plait.wire.internet import ETHERNET_HEADER_BYTES
-
-
-class Verdict(msgspec.Struct, frozen=True, kw_only=True):
-    """The answer. `reason`: why the packet is not delivered; `way_out`: the remedy, if one is known; `notes`:
-    remarkable facts in any case; `sites`: the hosts passed.
-
-    `source` None: it comes from outside, from the address `client`.
-    `is_answered`: whether an answer would come back; None: none is to be expected, or it is not known from
-    whom.
-    """
-
-    source: Port | None
-    client: str = ""
-    target: Port | None
-    address: str
-    service: Service | None
-    is_delivered: bool
-    is_answered: bool | None
-    reason: str
-    way_out: str = ""
-    notes: tuple[str, ...]
-    passages: tuple[Passage, ...]
-    sites: Mapping[str, Site]
-    stored: Stored
-
-    @property
-    def is_well(self) -> bool:
-        """Whether everything gets to where it should."""
-        return self.is_delivered and self.is_answered is not False
 
 
 async def trace(
@@ -73,7 +51,7 @@ async def trace(
     probe: Probe,
     *,
     knowledge: AgentKnowledge = NOTHING,
-) -> Verdict:
+) -> TraceVerdict:
     """Send `probe` from port `source` to `target`: a port, a service, another name, an address.
 
     Raises NotFound, Invalid, StoreError.
@@ -87,32 +65,33 @@ async def trace(
     has = resolved.service.ips if resolved.service is not None else ()
     if resolved.port is not None:
         has = records.stored.ips_of(resolved.port)
-    address = resolved.address or next((each for each in has if same_family(sender, each) is not None), "")
-    resolved = msgspec.structs.replace(resolved, address=address)
-    own = same_family(sender, address) if address else None
+    address = resolved.address or next(
+        (each for each in has if same_family(sender.ips, each) is not None), ""
+    )
+    resolved = replace(resolved, address=address)
+    own = same_family(sender.ips, address) if address else None
     if resolved.service is not None:
         await records.service(resolved.service.id)
     elif own is not None and ip_address(address).is_multicast:
         await records.subscribers(sender)
     elif own is not None:
         holders = await records.between(sender, own, address)
-        resolved = msgspec.structs.replace(resolved, port=resolved.port or next(iter(holders), None))
+        resolved = replace(resolved, port=resolved.port or next(iter(holders), None))
     await records.outside()
     is_ours = await records.is_ours_outside(address) if address else False
     if is_ours and own is not None:
         # At an address of the sender's own host a packet comes in without having left.
-        asked = Asked(client=own, address=address, protocol=probe.protocol, number=probe.number)
-        await enter(store, records, asked)
+        await enter(records, Entering(own, address, probe.protocol, probe.number))
     unready = await records.unready()
-    notes = [
-        note for each in features.DIAGNOSIS for note in await each.trace_notes(store, sender, resolved.port)
-    ]
-    stored = records.stored
-    return _Tracing(stored, unready, sender, resolved, probe, is_ours_outside=is_ours).verdict(notes)
+    tracing = _FromInside(records.stored, unready, sender, resolved, probe, is_ours_outside=is_ours)
+    verdict = tracing.run()
+    for feature in features.DIAGNOSIS:
+        tracing.note(*await feature.trace_notes(store, sender, resolved.port))
+    return verdict
 
 
-class _Tracing:
-    """One question, with all that was read for it. Pure."""
+class _FromInside(Tracing):
+    """A packet of an endpoint, and its answer."""
 
     def __init__(
         self,
@@ -124,56 +103,30 @@ class _Tracing:
         *,
         is_ours_outside: bool,
     ) -> None:
-        self._stored = stored
         self._unready = unready
-        self._check = ConnectionCheck(stored, {})
         self._source = source
-        self._target = resolved.port
-        self._service = resolved.service
-        self._address = resolved.address
-        self._probe = probe
+        self._target, self._service, self._address = resolved.port, resolved.service, resolved.address
         self._is_ours_outside = is_ours_outside
-        self._passages = Passages(stored, is_tracked=resolved.service is not None)
-        self._notes = [resolved.note] if resolved.note else []
-        self._is_delivered = False
-        self._is_answered: bool | None = None
-        self._way_out = ""
-
-    def verdict(self, more_notes: Sequence[str]) -> Verdict:
-        """Check all obstacles outside of the flows, then send the packet, then its answer."""
-        reason = self._not_ready(self._source) or self._no_address() or self._send()
-        return Verdict(
-            source=self._source,
-            target=self._target,
-            address=self._address,
-            service=self._service,
-            is_delivered=self._is_delivered,
-            is_answered=self._is_answered,
-            reason=reason,
-            way_out=self._way_out,
-            notes=tuple(dict.fromkeys((*self._notes, *more_notes))),
-            passages=tuple(self._passages.made),
-            sites=self._passages.sites,
-            stored=self._stored,
+        verdict = TraceVerdict(
+            stored=stored, source=source, target=self._target, address=self._address, service=self._service
         )
+        super().__init__(verdict, probe, is_tracked=self._service is not None)
+        self.note(resolved.note)
+
+    def run(self) -> TraceVerdict:
+        """Check all obstacles outside of the flows, then send the packet, then its answer."""
+        self._verdict.reason = self._not_ready(self._source) or self._send()
+        return self._verdict
 
     def _not_ready(self, port: Port) -> str:
         return self._unready.get(port.id, "")
 
     # -- there
 
-    def _no_address(self) -> str:
-        """Why there is no address to send to; "" where there is one."""
-        if self._address:
-            return ""
-        if self._target is None:
-            name = "" if self._service is None else self._service.name
-            return f"port {self._source.name!r} and service {name!r} have no addresses of the same IP version"
-        pair = f"{self._source.name!r} and {self._target.name!r}"
-        return f"ports {pair} have no addresses of the same IP version"
-
     def _send(self) -> str:
-        own = same_family(self._source, self._address)
+        if not self._address:
+            return no_common_version(self._source, self._target or self._service)
+        own = same_family(self._source.ips, self._address)
         if own is None:
             version = ip_address(self._address).version
             return f"port {self._source.name!r} has no IPv{version} address: give it one"
@@ -187,24 +140,24 @@ class _Tracing:
             if self._target is not None:
                 self._send_to(mac_number(self._target.mac), own)
             return self._no_first_hop(hop)
-        self._add_notes(hop, way)
-        mac = self._passages.ask(self._source, own, hop, self._address)
+        self._note_route(hop, way)
+        mac = self._ask(self._source, own, hop, self._address)
         if mac is None:
             return self._unanswered(hop)
-        if self._probe.kind is Kind.ARP:
-            self._is_delivered = True
+        if self._probe.kind is ProbeKind.ARP:
+            self._verdict.is_delivered = True
             return ""
         return self._send_to(mac, own) or self._send_back(own)
 
     def _add_outside_neighbour(self, own: str, way: Way) -> None:
         """Give hosts a MAC for the next hop outside, because no record has it."""
         assert way.router is not None
-        self._passages.is_tracked = True
+        self._is_tracked = True
         leaving = leave(self._stored, self._source, own, self._address, way.router)
         gateway = way.router.gateway
         if gateway is not None and leaving.next_hop:
             self._stored.neighbours = (Neighbour(gateway.network, leaving.next_hop, MAC_OUTSIDE),)
-        self._notes += [each for each in (leaving.reason, leaving.note) if each]
+        self.note(leaving.reason, leaving.note)
 
     def _is_elsewhere(self) -> bool:
         return self._target is not None and self._target.network != self._source.network
@@ -215,7 +168,7 @@ class _Tracing:
             return hop.reason or f"{self._address} means another endpoint in network {self._network(here)!r}"
         if self._target is None:
             return self._no_holder()
-        self._way_out = remedy.join(self._stored, self._source, self._target)
+        self._verdict.way_out = remedy.join(self._stored, self._source, self._target)
         places = ", ".join(
             f"{port.name!r} is in {self._network(port.network)!r}" for port in (self._source, self._target)
         )
@@ -224,69 +177,62 @@ class _Tracing:
     def _network(self, id: str) -> str:
         return self._stored.name_of("network", id)
 
-    def _add_notes(self, hop: FirstHop, way: Way) -> None:
-        if hop.note:
-            self._notes.append(hop.note)
+    def _note_route(self, hop: FirstHop, way: Way) -> None:
+        self.note(hop.note)
         if len(way.hops) > 1:
             hops = ", ".join(address for _, address in way.hops)
-            self._notes.append(
-                f"one of several next hops ({hops}), chosen by a hash: the path of one is shown"
-            )
+            self.note(f"one of several next hops ({hops}), chosen by a hash: the path of one is shown")
 
     def _unanswered(self, hop: FirstHop) -> str:
         if self._target is not None and self._target.id == self._source.id:
             return f"{self._address} is the sender's own address: it never leaves the endpoint"
         if hop.gateway is not None:
-            return (
-                f"no host answers for the gateway {hop.gateway.address}: {self._passages.last.path.losses[0]}"
-            )
+            return f"no host answers for the gateway {hop.gateway.address}: {self._last.path.losses[0]}"
         if self._target is not None:
-            return self._not_ready(self._target) or str(self._passages.last.path.losses[0])
+            return self._not_ready(self._target) or str(self._last.path.losses[0])
         return self._no_holder()
 
     def _no_holder(self) -> str:
         network = self._network(self._source.network)
-        self._way_out = f"'plait port list --network {network}' shows the addresses that are there"
+        self._verdict.way_out = f"'plait port list --network {network}' shows the addresses that are there"
         return f"no port in network {network!r} has the address {self._address}"
 
     def _send_to(self, mac: int, own: str) -> str:
         """Send the packet itself; a reason if it does not arrive where it should."""
-        path = self._passages.send(
+        path = self._send_from(
             self._source,
             f"{self._probe.name} {own} to {self._address}",
             self._probe.packet(mac_number(self._source.mac), mac, own, self._address),
         )
         if any(leg.member_port for leg in path.legs):
-            self._notes.append(
-                "functions are assumed to forward it; a hash decides which of their members does"
-            )
+            self.note("functions are assumed to forward it; a hash decides which of their members does")
         if path.departures or path.handed_over:
-            self._is_delivered = True
+            self._verdict.is_delivered = True
             return ""
         wanted = None if self._target is None else self._target.id
         if path.answer is not None or any(wanted in (None, arrival.port) for arrival in path.arrivals):
-            self._is_delivered = True
+            self._verdict.is_delivered = True
             return ""
         if path.arrivals:
             others = ", ".join(repr(self._stored.name_of("station", each.port)) for each in path.arrivals)
             return f"it reaches {others} instead"
         if self._target is not None and (why := self._not_ready(self._target)):
             return why
-        self._way_out = self._remedy(own)
-        return self._passages.loss()
+        self._verdict.way_out = self._remedy(own)
+        return self._loss()
 
     def _remedy(self, own: str) -> str:
         """Return the remedy for the packet that was dropped."""
-        last = self._passages.last
-        if self._passages.is_denied and self._service is not None:
+        last = self._last
+        if self._is_denied and self._service is not None:
             asked = f"{self._source.name} {self._service.name} --port {self._probe.number}"
             return f"'plait why {asked}' shows the rules that each backend has"
-        attempt = self._probe.attempt(own, self._address)
-        if self._passages.is_denied:
+        attempt = first_packet(own, self._address, self._probe.protocol, self._probe.number)
+        if self._is_denied:
             judgements = self._check.request(self._source, attempt).judgements
             return remedy.allow_first(self._stored, judgements, attempt)
         network = self._stored.networks[(self._target or self._source).network]
-        view = self._passages.sites[self._source.host or ""].view
+        view = self._verdict.sites[self._source.host or ""].view
         mtu_bytes = view.mtu_bytes(network)
         if mtu_bytes is not None and (last.packet.size_bytes or 0) - ETHERNET_HEADER_BYTES > mtu_bytes:
             return f"network {network.name!r} carries up to {mtu_bytes} bytes: give the endpoint this MTU"
@@ -297,67 +243,38 @@ class _Tracing:
 
     def _send_back(self, own: str) -> str:
         """Send the target's answer; return the reason if it is dropped."""
-        sent = self._passages.last
+        sent = self._last
         if sent.path.answer is not None:
-            self._is_answered = True
+            self._verdict.is_answered = True
             return ""
         if sent.path.departures:
             return self._answer_from_outside(sent.path.departures[0])
-        if self._passages.is_tracked:
-            return self._answer_to_translated(sent.path)
+        if self._is_tracked:
+            path = self._answer_received(sent.path)
+            return path if isinstance(path, str) else self._came_back(path)
         answerer = self._target
         if answerer is None or self._address not in self._stored.ips_of(answerer):
-            self._notes.append("it is forwarded from there; its answer is not known")
+            self.note("it is forwarded from there; its answer is not known")
             return ""
-        self._is_answered = False
-        hop, way = self._check.places(answerer, self._address, own)
-        if hop.reason:
-            return f"its answer does not come back: {hop.reason}"
-        self._add_notes(hop, way)
-        mac = self._passages.ask(answerer, self._address, hop, own)
-        if mac is None:
-            return f"its answer does not come back: {self._passages.last.path.losses[0]}"
-        answer = packets.answer(sent.packet, mac_number(answerer.mac), mac)
-        path = self._passages.send(answerer, f"answer {self._address} to {own}", answer, ANSWER)
-        if any(arrival.port == self._source.id for arrival in path.arrivals):
-            self._is_answered = True
-            return ""
-        why = self._passages.loss() if path.losses else "it reaches another port"
-        return f"its answer does not come back: {why}"
-
-    def _answer_to_translated(self, sent: Path) -> str:
-        """Send what a backend answers to what it received."""
-        received = sent.received[0]
-        answerer = self._stored.ports[sent.arrivals[0].port]
-        own, asker = address_of(received, "dst"), address_of(received, "src")
-        if self._service is not None:
-            self._notes.append(f"sent to backend {answerer.name!r} ({own}): a hash decides which one it is")
-        self._is_answered = False
-        hop, way = self._check.places(answerer, own, asker)
-        if hop.reason:
-            return f"its answer does not come back: {hop.reason}"
-        self._add_notes(hop, way)
-        mac = self._passages.ask(answerer, own, hop, asker)
-        if mac is None:
-            return f"its answer does not come back: {self._passages.last.path.losses[0]}"
-        answer = packets.answer(received, mac_number(answerer.mac), mac)
-        return self._came_back(self._passages.send(answerer, f"answer {own} to {asker}", answer, ANSWER))
+        path = self._send_answer(answerer, sent.packet, self._address, own)
+        if isinstance(path, str):
+            return path
+        self._verdict.is_answered = any(arrival.port == self._source.id for arrival in path.arrivals)
+        return "" if self._verdict.is_answered else self._went_astray(path)
 
     def _answer_from_outside(self, departure: Departure) -> str:
         """Send the answer of an outside host to the packet that left."""
         sent = departure.packet
         seen_as = address_of(sent, "src")
-        self._notes.append(str(departure))
+        self.note(str(departure))
         if self._is_ours_outside:
             again = f"plait trace --from-outside {seen_as} {self._address}"
-            self._notes.append(
-                f"that address belongs to this cluster, so the packet enters again: see '{again}'"
-            )
+            self.note(f"that address belongs to this cluster, so the packet enters again: see '{again}'")
             return ""
-        self._is_answered = False
+        self._verdict.is_answered = False
         answer = packets.answer(sent, sent.fields["eth_dst"], sent.fields["eth_src"])
         what = f"answer {self._address} to {seen_as}, from outside"
-        path = self._passages.send_in(departure.host, departure.physical, what, answer, ANSWER)
+        path = self._send_in(departure.host, departure.physical, what, answer, ANSWER)
         return self._came_back(path)
 
     def _came_back(self, path: Path) -> str:
@@ -366,8 +283,107 @@ class _Tracing:
             if arrival.port == self._source.id:
                 seen_as = address_of(packet, "src")
                 if seen_as == self._address:
-                    self._is_answered = True
+                    self._verdict.is_answered = True
                     return ""
                 return f"its answer comes back as one of {seen_as}, which it did not ask"
-        why = self._passages.loss() if path.losses else "it reaches another port"
+        return self._went_astray(path)
+
+    def _went_astray(self, answer: Path) -> str:
+        why = self._loss() if answer.losses else "it reaches another port"
         return f"its answer does not come back: {why}"
+
+
+async def trace_in(store: Store, client: str, address: str, probe: Probe) -> TraceVerdict:
+    """Send `probe` from `client` outside to an address there. Raises Invalid, StoreError."""
+    records = QuestionRecords(store)
+    entering = await enter(records, Entering(*outside_ends(client, address), probe.protocol, probe.number))
+    await records.outside()
+    return _FromOutside(records.stored, entering, probe).run()
+
+
+class _FromOutside(Tracing):
+    """A packet from outside: in by the host that answers for its target, to the endpoint; and its answer."""
+
+    def __init__(self, stored: Stored, entering: Entering, probe: Probe) -> None:
+        verdict = TraceVerdict(
+            stored=stored,
+            client=entering.client,
+            target=entering.port,
+            address=entering.address,
+            service=None if entering.served is None else entering.served.state.service,
+        )
+        super().__init__(verdict, probe, is_tracked=True)
+        if (link := entering.on_link) is not None:
+            translation = f"translates {entering.address} to {link.address}, its switch's address"
+            self.note(f"host {entering.host!r} {translation}")
+            entering = replace(entering, client=link.client, address=link.address)
+            self._probe = replace(probe, number=link.number)
+        self._entering = entering
+        networks = (each for each in stored.networks.values() if each.physical is not None)
+        self._external = next((each for each in networks if each.name == entering.network), None)
+        self._gateway = "" if self._external is None else _gateway(stored, self._external, entering.client)
+        if self._external is not None and self._gateway:
+            stored.neighbours = (Neighbour(self._external.id, self._gateway, MAC_OUTSIDE),)
+
+    def run(self) -> TraceVerdict:
+        """Send the packet, then its answer."""
+        verdict, arrival, attempt = self._verdict, self._entering.arrival, self._entering.attempt
+        verdict.reason = self._send()
+        is_denied = not verdict.is_delivered and verdict.passages and self._is_denied
+        if is_denied and arrival is not None and attempt is not None:
+            verdict.way_out = remedy.allow_first(self._stored, [arrival.judgement], attempt)
+        return verdict
+
+    def _send(self) -> str:
+        """A reason if it does not arrive, or its answer not come back."""
+        entering, external = self._entering, self._external
+        host = entering.host
+        here = self._stored.hosts.get(host)
+        segment = None if external is None or here is None else external.segment_at(here.uplinks)
+        if segment is None:
+            return entering.reason or f"host {host!r} is not alive: start its agent"
+        if here is not None and entering.address in here.addresses:  # The switch never sees it.
+            self._verdict.is_delivered = not entering.reason
+            return entering.reason
+        asking = packets.request(MAC_OUTSIDE, self._gateway or entering.client, entering.address)
+        question = question_text(entering.address)
+        mac = answered_mac(self._send_in(host, segment, question, asking))
+        if mac is None:
+            return entering.reason or f"no host answers for {entering.address}: {self._loss()}"
+        if self._probe.kind is ProbeKind.ARP:
+            self._verdict.is_delivered = True
+            return ""
+        packet = self._probe.packet(mac_number(MAC_OUTSIDE), mac, entering.client, entering.address)
+        what = f"{self._probe.name} {entering.client} to {entering.address}, from outside"
+        path = self._send_in(host, segment, what, packet)
+        if path.answer is not None:
+            self._verdict.is_delivered = self._verdict.is_answered = True
+            return ""
+        if not path.arrivals:
+            return entering.reason or self._loss()
+        self._verdict.is_delivered = True
+        return self._answer(path)
+
+    def _answer(self, sent: Path) -> str:
+        """Send what the endpoint answers to what it received."""
+        path = self._answer_received(sent)
+        if isinstance(path, str):
+            return path
+        if not path.departures:
+            return f"its answer does not come back: {self._loss()}"
+        departure = path.departures[0]
+        seen_as = address_of(departure.packet, "src")
+        if seen_as != self._entering.address:
+            return f"its answer comes back as one of {seen_as}, which was not asked"
+        self.note(f"its answer leaves by host {departure.host!r}")
+        self._verdict.is_answered = True
+        return ""
+
+
+def _gateway(stored: Stored, external: Network, client: str) -> str:
+    """Return the last hop before the host: the client itself, if it is on the external network."""
+    if external_subnet(stored, external.id, client) is not None:
+        return client
+    version = ip_address(client).version
+    of_network = (each for each in stored.subnets.values() if each.network == external.id)
+    return next((each.gateway or "" for each in of_network if each.version == version), "")

@@ -4,21 +4,19 @@ Little is read (`question.py`), so it takes as long in a network of ten thousand
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from ipaddress import ip_address
 
 import msgspec
+from msgspec.structs import replace
 
 from plait import features
 from plait.diagnose import remedy
-from plait.diagnose.agent_knowledge import NOTHING, AgentKnowledge
-from plait.diagnose.connection import ConnectionCheck, Passage
-from plait.diagnose.entrances import Entrance, entrance_of
-from plait.diagnose.from_outside import Asked, Entering, enter
+from plait.diagnose.connection import ConnectionCheck, Passage, first_packet
+from plait.diagnose.from_outside import Entering, enter, outside_ends
 from plait.diagnose.missing_address import missing_address
-from plait.diagnose.question import QuestionRecords
-from plait.diagnose.reported import Reports
+from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
+from plait.diagnose.remedy import Reports
 from plait.diagnose.service import Served, ServiceCheck
-from plait.diagnose.targets import Target
+from plait.diagnose.targets import Entrance, Target, entrance_of, no_common_version
 from plait.diagnose.to_outside import Leaving
 from plait.intent.errors import IntentError
 from plait.intent.lookup import names
@@ -28,7 +26,7 @@ from plait.model.docker import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.policy import Protocol
 from plait.model.services import Service
-from plait.model.verdict import ECHO_REQUEST, Attempt
+from plait.model.verdict import Attempt
 from plait.model.view.way import Way, no_router_on
 from plait.store.api import Store
 
@@ -46,7 +44,7 @@ class NoAddress(IntentError):
     """An end does not have the address that is asked about."""
 
 
-class Answer(msgspec.Struct, frozen=True, kw_only=True):
+class WhyVerdict(msgspec.Struct):
     """The result. `source` None: the connection comes from outside, and `entering` is its ingress path.
 
     `there` and `back` are for a port or an address, `served` is for a service: one passage for each backend.
@@ -54,18 +52,18 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
     `down`: the names of ports that were judged as if they were up; `is_only_down`: it passes once they are.
     """
 
-    source: Port | None
-    target: Port | None
-    attempt: Attempt | None
+    stored: Stored
+    source: Port | None = None
+    target: Port | None = None
+    attempt: Attempt | None = None
     there: Passage | None = None
     back: Passage | None = None
     served: Served | None = None
     entering: Entering | None = None
-    reason: str
+    reason: str = ""
     notes: tuple[str, ...] = ()
     down: tuple[str, ...] = ()
     is_only_down: bool = False
-    stored: Stored
 
     @property
     def passes(self) -> bool:
@@ -111,7 +109,7 @@ async def why(
     question: Question,
     *,
     knowledge: AgentKnowledge = NOTHING,
-) -> Answer:
+) -> WhyVerdict:
     """Ask about `question` between port `source` and `target`: a port, a service, another name, an address.
 
     Raises NotFound, Invalid, NoAddress, StoreError.
@@ -121,7 +119,7 @@ async def why(
     await records.at([sender])
     resolved = await records.resolved(project, sender, target)
 
-    async def ask() -> Answer:
+    async def ask() -> WhyVerdict:
         if resolved.service is not None:
             return await _to_service(records, sender, resolved, resolved.service, question)
         if resolved.port is not None:
@@ -132,7 +130,7 @@ async def why(
         await records.outside()
         unready = await records.unready()
         answer = _answer(records.stored, unready, sender, resolved, attempt)
-        return await _entering_again(store, records, answer)
+        return await _entering_again(records, answer)
 
     found = resolved.port or resolved.service
     is_by_name = found is not None and target != found.id and not (resolved.address or question.to_address)
@@ -141,7 +139,7 @@ async def why(
 
 async def why_from_outside(
     store: Store, client: str, address: str, question: Question, *, project: str = DEFAULT_PROJECT
-) -> Answer:
+) -> WhyVerdict:
     """Ask about `question` from a `client` outside to an address there, or to a port or service of `project`.
 
     Raises Invalid, IntentError, StoreError.
@@ -149,40 +147,32 @@ async def why_from_outside(
     if ":" not in address and not address.replace(".", "").isdecimal():
         wanted, version = Entrance("", question.protocol, question.number), spelling.address(client).version
         address, protocol, number = await entrance_of(store, project, address, version=version, asked=wanted)
-        question = msgspec.structs.replace(question, protocol=protocol, number=number)
-    ends = spelling.address(client), spelling.address(address)
-    if ends[0].version != ends[1].version:
-        raise checks.Invalid(
-            f"{client} and {address} have different IP versions: choose two addresses of one version"
-        )
+        question = replace(question, protocol=protocol, number=number)
+    asked = Entering(*outside_ends(client, address), question.protocol, question.number)
     records = QuestionRecords(store)
-    asked = Asked(
-        client=str(ends[0]), address=str(ends[1]), protocol=question.protocol, number=question.number
-    )
 
-    async def ask() -> Answer:
-        entering = await enter(store, records, asked)
-        return Answer(
-            source=None,
+    async def ask() -> WhyVerdict:
+        entering = await enter(records, asked)
+        return WhyVerdict(
+            records.stored,
             target=entering.port,
             attempt=entering.attempt,
             served=entering.served,
             entering=entering,
             reason=entering.reason,
-            stored=records.stored,
         )
 
     return await _completed(records, ask)
 
 
 async def _completed(
-    records: QuestionRecords, ask: Callable[[], Awaitable[Answer]], *, is_by_name: bool = False
-) -> Answer:
+    records: QuestionRecords, ask: Callable[[], Awaitable[WhyVerdict]], *, is_by_name: bool = False
+) -> WhyVerdict:
     """Ask, and add the faults that agents report. If a port is down, ask again as if it were up."""
     answer = await ask()
     if not answer.reason:
-        reason = await _reported_fault(records, answer, is_by_name=is_by_name)
-        return _with_replaced(msgspec.structs.replace(answer, reason=reason))
+        answer.reason = await _reported_fault(records, answer, is_by_name=is_by_name)
+        return _with_replaced(answer)
     # A service passes over a backend whose host has failed: that backend is no end of the connection.
     ports = answer.stored.ports
     failed = {each.port for each in answer.stored.backends if each.port in ports and ports[each.port].host}
@@ -193,28 +183,23 @@ async def _completed(
     return _with_replaced(_while_down(await ask(), answer, down))
 
 
-def _while_down(judged: Answer, actual: Answer, down: Mapping[str, str]) -> Answer:
+def _while_down(judged: WhyVerdict, actual: WhyVerdict, down: Mapping[str, str]) -> WhyVerdict:
     """Return the answer that was `judged` as if ports were up, with the reason why they are not."""
     there = judged.there
     if there is not None:
         is_up = there.sender.id not in down
         reason = there.reason or ("" if actual.there is None else actual.there.reason)
-        there = msgspec.structs.replace(there, is_sender_up=is_up, reason=reason)
+        there = replace(there, is_sender_up=is_up, reason=reason)
     reasons = dict.fromkeys(filter(None, (judged.reason, actual.reason)))
     called = tuple(sorted(judged.stored.name_of("station", id) for id in down))
     shown = ", ".join(map(repr, called[:3])) + (", ..." if len(called) > 3 else "")
     verdict = "judged as if these ports were up" if judged.reason else "it passes once these ports are up"
-    return msgspec.structs.replace(
-        judged,
-        there=there,
-        reason="; besides, ".join(reasons),
-        down=called,
-        is_only_down=not judged.reason,
-        notes=(f"{verdict}: {shown}", *judged.notes),
-    )
+    judged.there, judged.down, judged.is_only_down = there, called, not judged.reason
+    judged.reason, judged.notes = "; besides, ".join(reasons), (f"{verdict}: {shown}", *judged.notes)
+    return judged
 
 
-async def _reported_fault(records: QuestionRecords, answer: Answer, *, is_by_name: bool) -> str:
+async def _reported_fault(records: QuestionRecords, answer: WhyVerdict, *, is_by_name: bool) -> str:
     """Return a fault on the path that only a host's agent sees; "" if there is none."""
     sender, entering = answer.source, answer.entering
     leaving = None if answer.there is None else answer.there.leaving
@@ -236,40 +221,28 @@ async def _reported_fault(records: QuestionRecords, answer: Answer, *, is_by_nam
 
 async def _to_service(
     records: QuestionRecords, sender: Port, resolved: Target, service: Service, question: Question
-) -> Answer:
+) -> WhyVerdict:
     wanted = question.to_address if not resolved.address else resolved.address
-    question = msgspec.structs.replace(question, to_address=wanted)
+    question = replace(question, to_address=wanted)
     attempt = _attempt(records.stored, sender, resolved, question)
     await records.service(service.id)
     await records.outside()
-    notes = tuple(note for note in (resolved.note,) if note)
-    if attempt is None:
-        reason = f"port {sender.name!r} and service {service.name!r} have no addresses of the same IP version"
-        return Answer(
-            source=sender,
-            target=None,
-            attempt=None,
-            reason=reason,
-            notes=notes,
-            stored=records.stored,
-        )
-    unready = await records.unready()
-    stored = records.stored
-    served = ServiceCheck(stored, unready).from_inside(sender, service, attempt)
-    if not attempt.protocol.has_ports and not served.reason:
-        notes += ("the sender's host answers pings of a service; --port asks about its backends",)
-    return Answer(
-        source=sender,
-        target=None,
-        attempt=attempt,
-        served=served,
-        reason=served.reason,
-        notes=notes,
-        stored=stored,
+    answer = WhyVerdict(
+        records.stored, sender, attempt=attempt, notes=(resolved.note,) if resolved.note else ()
     )
+    if attempt is None:
+        answer.reason = no_common_version(sender, service)
+        return answer
+    answer.served = ServiceCheck(records.stored, await records.unready()).from_inside(
+        sender, service, attempt
+    )
+    answer.reason = answer.served.reason
+    if not attempt.protocol.has_ports and not answer.reason:
+        answer.notes += ("the sender's host answers pings of a service; --port asks about its backends",)
+    return answer
 
 
-async def _entering_again(store: Store, records: QuestionRecords, answer: Answer) -> Answer:
+async def _entering_again(records: QuestionRecords, answer: WhyVerdict) -> WhyVerdict:
     """Follow a connection that left for an outside address of ours as it comes in again."""
     there, attempt, receiver = answer.there, answer.attempt, answer.target
     leaving = None if there is None else there.leaving
@@ -279,20 +252,18 @@ async def _entering_again(store: Store, records: QuestionRecords, answer: Answer
     is_of_host = any(attempt.target in each.addresses for each in answer.stored.hosts.values())
     entering = None
     if leaving.source and (is_ours or is_of_host or receiver is not None):
-        asked = Asked(
-            client=leaving.source, address=attempt.target, protocol=attempt.protocol, number=attempt.number
-        )
-        entering = await enter(store, records, asked)
+        asked = Entering(leaving.source, attempt.target, attempt.protocol, attempt.number)
+        entering = await enter(records, asked)
     stored = records.stored
     if receiver is not None and (entering is None or entering.port != receiver):
         start = f"router {leaving.router!r}" if leaving.router else f"port {there.sender.name!r}"
         reason = f"{start} has no route to {receiver.name!r}: it leaves for network {leaving.network!r}"
-        return msgspec.structs.replace(answer, reason=reason)
+        return replace(answer, reason=reason)
     if entering is None or not (is_ours or receiver is not None or entering.on_link is not None):
         return answer
     if not entering.reason and entering.attempt is None and _stays_in_switch(leaving, entering):
         reason = f"host {entering.host!r} answers pings of {attempt.target} only if they come by its uplink"
-        entering = msgspec.structs.replace(entering, reason=f"{reason}, and this one leaves by that host")
+        entering = replace(entering, reason=f"{reason}, and this one leaves by that host")
     notes = answer.notes
     if (
         entering.arrival is not None
@@ -300,7 +271,7 @@ async def _entering_again(store: Store, records: QuestionRecords, answer: Answer
         and _shares_group(there.sender, entering, stored)
     ):
         notes += ("it comes in from outside, where its sender is a member of no security group",)
-    return msgspec.structs.replace(answer, entering=entering, reason=entering.reason, notes=notes)
+    return replace(answer, entering=entering, reason=entering.reason, notes=notes)
 
 
 def _stays_in_switch(leaving: Leaving, entering: Entering) -> bool:
@@ -314,7 +285,7 @@ def _shares_group(sender: Port, entering: Entering, stored: Stored) -> bool:
     return any(rule.group in groups and rule.remote_group in sender.groups for rule in stored.rules.values())
 
 
-def _with_replaced(answer: Answer) -> Answer:
+def _with_replaced(answer: WhyVerdict) -> WhyVerdict:
     """Add a note if the connection is forwarded to an address that the endpoint does not have."""
     stored = answer.stored
     subnets = {id: subnet.name for id, subnet in stored.subnets.items()}
@@ -323,10 +294,10 @@ def _with_replaced(answer: Answer) -> Answer:
         for port, address in _reached(answer)
         if address in stored.replaced_at(port)
     ]
-    return msgspec.structs.replace(answer, notes=tuple(dict.fromkeys((*answer.notes, *notes))))
+    return replace(answer, notes=tuple(dict.fromkeys((*answer.notes, *notes))))
 
 
-def _reached(answer: Answer) -> Iterator[tuple[Port, str]]:
+def _reached(answer: WhyVerdict) -> Iterator[tuple[Port, str]]:
     """Yield the ports where it may end, with the address that it arrives at."""
     if answer.there is not None and answer.attempt is not None:
         yield from ((each.port, answer.attempt.target) for each in answer.there.arrivals)
@@ -357,17 +328,7 @@ def _attempt(stored: Stored, sender: Port, resolved: Target, question: Question)
     elif resolved.service is not None:
         theirs = _of_service(resolved.service, question.to_address)
     pairs = [(one, other) for one in own for other in theirs if (":" in one) == (":" in other)]
-    if not pairs:
-        return None
-    is_icmp = question.protocol is Protocol.ICMP
-    one, other = pairs[0]
-    return Attempt(
-        source=one,
-        target=other,
-        protocol=question.protocol,
-        number=question.number,
-        icmp_type=ECHO_REQUEST[ip_address(other).version] if is_icmp else 0,
-    )
+    return first_packet(*pairs[0], question.protocol, question.number) if pairs else None
 
 
 def _of_service(service: Service, wanted: str | None) -> list[str]:
@@ -397,17 +358,17 @@ def _chosen(port: Port, addresses: Sequence[str], wanted: str | None) -> list[st
 
 def _answer(
     stored: Stored, unready: dict[str, str], sender: Port, resolved: Target, attempt: Attempt | None
-) -> Answer:
+) -> WhyVerdict:
     """Weigh both directions."""
     there, back, receiver = None, None, resolved.port
     notes = [resolved.note] if resolved.note else []
     if attempt is None:
-        reason = _no_common_address(sender, receiver)
+        reason = no_common_version(sender, receiver)
     else:
         check = ConnectionCheck(stored, unready)
         there = check.request(sender, attempt)
         if (closed := _closed(stored, sender, receiver)) and not there.way.hops:
-            there = msgspec.structs.replace(there, way=Way(reason=closed), reason=closed)
+            there = replace(there, way=Way(reason=closed), reason=closed)
         notes += [there.hop.note] if there.hop.note else []
         notes += [there.leaving.note] if there.leaving is not None and there.leaving.note else []
         if len(there.way.hops) > 1:
@@ -423,16 +384,7 @@ def _answer(
             reason = f"its answer does not come back: {back.why_not}" if not back.passes else ""
         elif not reason and not there.way.is_answered and there.leaving is None:
             notes.append("it is forwarded from there; its answer is not known")
-    return Answer(
-        source=sender,
-        target=receiver,
-        attempt=attempt,
-        there=there,
-        back=back,
-        reason=reason,
-        notes=tuple(notes),
-        stored=stored,
-    )
+    return WhyVerdict(stored, sender, receiver, attempt, there, back, reason=reason, notes=tuple(notes))
 
 
 def _closed(stored: Stored, sender: Port, receiver: Port | None) -> str:
@@ -442,12 +394,6 @@ def _closed(stored: Stored, sender: Port, receiver: Port | None) -> str:
     ends = (stored.networks.get(port.network) for port in (sender, receiver))
     internal = next((each for each in ends if each is not None and each.is_internal), None)
     return "" if internal is None else ": ".join(no_router_on(internal))
-
-
-def _no_common_address(sender: Port, receiver: Port | None) -> str:
-    if receiver is None:
-        return f"port {sender.name!r} has no address of that IP version: give it one"
-    return f"ports {sender.name!r} and {receiver.name!r} have no addresses of the same IP version"
 
 
 def _elsewhere(there: Passage, receiver: Port | None) -> str:

@@ -20,7 +20,7 @@ from click.core import ParameterSource
 from plait.operations.results import Remark, Result
 
 if TYPE_CHECKING:
-    from plait.diagnose.bundle.recording import Recording
+    from plait.diagnose.bundle.archive import Recording
     from plait.intent import Intent
     from plait.model.numbers import Space
     from plait.store.api import Store

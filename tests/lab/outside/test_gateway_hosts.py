@@ -29,8 +29,8 @@ from tests.support.outside import forget_neighbours, outside_machine
 from tests.support.tiers import flaky
 
 from plait.cli.session import Session
-from plait.diagnose.probe import Probe
 from plait.diagnose.trace import trace
+from plait.diagnose.tracing import Probe
 from plait.diagnose.why import Question, why
 from plait.intent import Intent
 from plait.intent.external.publishing import parse_number

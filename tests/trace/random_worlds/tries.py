@@ -4,7 +4,7 @@ import random
 from collections.abc import Iterator
 from functools import cache
 
-from plait.diagnose.path import Path, Site, trace_path
+from plait.diagnose.path import Conditions, Path, SimulatedHost, trace_path
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.connection import ANSWER, FIRST, LATER, State
@@ -72,8 +72,8 @@ class Flows:
         self.stored: Stored = world.stored()
         self.site = cache(self._site)
 
-    def _site(self, host: str) -> Site:
-        return Site(self.stored.view(host))
+    def _site(self, host: str) -> SimulatedHost:
+        return SimulatedHost(self.stored.view(host))
 
     def fates(self, attempt: Try) -> frozenset[str]:
         """Return the possible fates of a packet: each of the ways that a hash may choose counts."""
@@ -128,7 +128,7 @@ class Flows:
 
     def path(self, sender: Port, packet: Packet, state: State, link: int) -> Path:
         """One way of a packet."""
-        return trace_path(self.site, sender.host or "", sender.id, packet, state=state, link=link)
+        return trace_path(self.site, sender.host or "", sender.id, packet, Conditions(state, link))
 
 
 def fate_of(path: Path) -> str:

@@ -12,7 +12,7 @@ from functools import cache
 from msgspec.structs import replace
 from tests.support.stored import stored_with
 
-from plait.diagnose.path import Path, Site, trace_path
+from plait.diagnose.path import Path, SimulatedHost, trace_path
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.packet import Packet
@@ -108,9 +108,9 @@ def with_host(name: str, **fields: object) -> Stored:
 
 
 @cache
-def site(host: str) -> Site:
+def site(host: str) -> SimulatedHost:
     """A host of the cluster as it is."""
-    return Site(CLUSTER.view(host))
+    return SimulatedHost(CLUSTER.view(host))
 
 
 def datagram(source: str, target: str, family: int, *, size_bytes: int = 100) -> Packet:
@@ -122,5 +122,5 @@ def datagram(source: str, target: str, family: int, *, size_bytes: int = 100) ->
 
 
 def way(source: str, packet: Packet, stored: Stored = CLUSTER) -> Path:
-    site_of = site if stored is CLUSTER else cache(lambda host: Site(stored.view(host)))
+    site_of = site if stored is CLUSTER else cache(lambda host: SimulatedHost(stored.view(host)))
     return trace_path(site_of, PORTS[source].host or "", source, packet)

@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from tests.trace.random_worlds.worlds import PORTS_PER_HOST
 from tests.trace.scenes.scene import VTEPS
 
-from plait.diagnose.path import Site
+from plait.diagnose.path import SimulatedHost
 from plait.flows.connection import State
 from plait.flows.packet import Packet, exact_text
 from plait.flows.pipeline import Table
@@ -30,9 +30,9 @@ class RealHosts:
             host: RealSwitch(each, "w", host=host, ports=PORTS_PER_HOST, tunnels=TUNNEL_OFPORTS)
             for host, each in switches.items()
         }
-        self._sites: Mapping[str, Site] = {}
+        self._sites: Mapping[str, SimulatedHost] = {}
 
-    async def use(self, sites: Mapping[str, Site]) -> None:
+    async def use(self, sites: Mapping[str, SimulatedHost]) -> None:
         """Have the flows and groups of these hosts."""
         self._sites = sites
         await asyncio.gather(*(self._switches[host].load(site.compiler) for host, site in sites.items()))
@@ -52,7 +52,7 @@ class RealHosts:
             return lost_in(seen)
         (end,) = ends
         if end[0] == "port":
-            port = self._sites[host].port_at(int(str(end[1])))
+            port = self._sites[host].ports.get(int(str(end[1])))
             return f"to {port}"
         assert end[0] == "tunnel", end
         _, vtep, vni = end

@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from plait.diagnose.connectivity import conduct
-from plait.diagnose.connectivity.conduct import Conducted
+from plait.diagnose.connectivity.conduct import ConnectivityRun
 from plait.diagnose.connectivity.findings import findings
 from plait.intent import Intent, audit, connectivity
 from plait.model.checks import Invalid
@@ -102,7 +102,7 @@ async def test_a_command_writes_nothing_once_its_request_is_gone() -> None:
     store = MemoryStore()
     lease = LeaseKeeper(store, 60)
     await lease.grant()
-    held = await conduct._Held.claim(store, Request(id=ID, hosts=("h1",)), lease)
+    held = await conduct._FencedStore.claim(store, Request(id=ID, hosts=("h1",)), lease)
     await store.commit([], [Delete(keys.connectivity_test(ID))])
     with pytest.raises(LeaseLost):
         await Intent(held).routers.create("late")
@@ -148,7 +148,7 @@ def test_damaged_records_raise_only_invalid() -> None:
 )
 def test_failures_are_blamed_on_the_host_that_they_share(pairs: str, place: str, suspects) -> None:
     hosts = {f"h{each}": LiveHost(name=f"h{each}", vtep=f"192.0.2.{each}") for each in "123"}
-    done = Conducted(TransportChoice.GRE, hosts, {}, results=dict.fromkeys(hosts, ()))
+    done = ConnectivityRun(TransportChoice.GRE, hosts, {}, results=dict.fromkeys(hosts, ()))
     for source, to in pairs.split():
         failed = (
             Result(each, 4, f"h{to}", Outcome.FAILED, "no answer") for each in (Check.NETWORK, Check.ROUTER)

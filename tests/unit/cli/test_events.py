@@ -8,11 +8,12 @@ import sys
 
 import pytest
 
-from plait.diagnose.live.model import KINDS, Model, visible_events
+from plait.diagnose.live.model import KINDS, LiveCluster, visible_events
 from plait.model.codec import encode
 from plait.model.entities import Health, LiveHost, PortState, PortStatus
 from plait.store import keys
 from plait.store.api import Change, Delete, Put
+from plait.store.kinds import Trait, kind_at, kinds_with
 
 from .living import port_of, say_up
 from .made_once import made_once
@@ -70,8 +71,16 @@ def caused_by(plait, work, project=None):
     work()
     after = values(plait)
     changes = [Change(key, after.get(key)) for key in before | after if before.get(key) != after.get(key)]
-    events = visible_events(Model(1, before).apply(2, changes), project)
+    events = visible_events(LiveCluster(1, before).apply(2, changes), project)
     return [" ".join((event.action, event.kind, event.name, *event.changed)) for event in events]
+
+
+def test_each_kind_of_a_project_s_objects_has_a_summary(world):
+    """A new kind fails here until it is described, and is in `WORLD`."""
+    described = {kind_at(key).type for key in LiveCluster(1, values(world)).rows}
+    without = {kind.type.__name__ for kind in kinds_with(Trait.OF_PROJECT) if kind.type not in described}
+    # Agents write these by themselves: results of health checks, and the copies of Docker's networks.
+    assert without == {"BackendHealth", "MemberHealth", "DockerNetwork"}
 
 
 def test_a_listing_has_every_kind_and_nothing_of_another_project(world):
@@ -140,7 +149,7 @@ def test_states_of_ports_equal_those_of_port_list(world):
 
 def test_events_lead_to_the_full_model_when_records_come_go_and_break_in_any_order(world):
     stored, chance = values(world), random.Random(1)
-    model, current, followed = Model(0, {}), {}, {}
+    model, current, followed = LiveCluster(0, {}), {}, {}
     for revision in range(1, 300):
         written = chance.choices(sorted(stored), k=8)
         changes = [Change(key, chance.choice([*[stored[key]] * 4, None, b"{"])) for key in written]
@@ -150,14 +159,14 @@ def test_events_lead_to_the_full_model_when_records_come_go_and_break_in_any_ord
             assert (known is None) == (event.action == "created")
             if event.action != "deleted":
                 followed[event.kind, event.row.id] = event.row
-        full = Model(revision, {key: value for key, value in current.items() if value is not None})
+        full = LiveCluster(revision, {key: value for key, value in current.items() if value is not None})
         assert followed == {(row.kind, row.id): row for row in full.rows.values()}
     model.apply(300, [Change(key, None) for key in stored])
-    assert vars(model) == vars(Model(300, {}))
+    assert vars(model) == vars(LiveCluster(300, {}))
 
 
 def test_a_status_makes_no_other_summary_anew(world):
-    model, port = Model(1, values(world)), port_of(world, "web-2")
+    model, port = LiveCluster(1, values(world)), port_of(world, "web-2")
     before = dict(model.rows)
     status = PortStatus(port=port.id, host="h1", state=PortState.UP, sequence=port.sequence)
     model.apply(2, [Change(keys.status("h1", port.id), encode(status))])

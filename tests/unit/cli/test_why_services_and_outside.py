@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from plait.diagnose.agent_knowledge import AgentKnowledge
-from plait.diagnose.why import Answer, Question, why
+from plait.diagnose.question import AgentKnowledge
+from plait.diagnose.why import Question, WhyVerdict, why
 from plait.model.codec import encode
 from plait.model.entities import FixedAddress, LiveHost
 from plait.model.external import Exit
@@ -329,7 +329,7 @@ def test_which_gateway_host_is_used_says_the_senders_own_host(world) -> None:
     world.ok("router", "unset-gateway", "r")
     world.ok("router", "set-gateway", "r", "wan", "--via-host", "h2", "--via-host", "h3", "--v6", "nat66")
 
-    async def ask(client: str, peers: dict[str, PeerStates]) -> Answer:
+    async def ask(client: str, peers: dict[str, PeerStates]) -> WhyVerdict:
         store = open_store(world.url)
         try:
             return await why(store, "default", "a", client, Question(), knowledge=AgentKnowledge(peers=peers))

@@ -15,7 +15,7 @@ from tests.support.stores import FaultyStore
 from tests.unit.reach.test_hosts import live
 
 from plait.agent.health.echoes import ROUND_S
-from plait.diagnose.live.model import Model
+from plait.diagnose.live.model import LiveCluster
 from plait.intent import Intent
 from plait.intent.cluster.host_states import host_states, read_host
 from plait.intent.cluster.silent_hosts import note_silence
@@ -102,7 +102,7 @@ async def test_operators_see_a_lost_host_as_dead_with_the_reason() -> None:
     store = MemoryStore()
     await live(store, host("a", "x"), host("b"), host("x"))
     found = await store.snapshot(keys.HOSTS)
-    model = Model(found.revision, {key: item.value for key, item in found.items.items()})
+    model = LiveCluster(found.revision, {key: item.value for key, item in found.items.items()})
     await live(store, host("b", "x"))
     (event,) = model.apply(9, [Change(keys.host("b"), codec.encode(host("b", "x")))])
     assert (event.name, event.row.state) == ("x", "dead")

@@ -21,7 +21,7 @@ from plait.api.resource import Resource
 from plait.api.rights import check_call
 from plait.api.running.concealment import ConcealingStore
 from plait.api.running.stores import AuditedStore, Precondition, RestrictedStore, versioned
-from plait.diagnose.bundle.recording import Recording
+from plait.diagnose.bundle.archive import Recording
 from plait.intent.ports.ports import Ports
 from plait.model.numbers import Space
 from plait.operations.files import File

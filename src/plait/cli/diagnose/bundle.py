@@ -121,7 +121,7 @@ class _Parts:
         documents = {archive.HEADER: header, **redactor.document(self._documents)}
         if self._stored is not None:
             kept, left_out = redactor.records(records)
-            documents[archive.STORE] = archive.Stored(
+            documents[archive.STORE] = archive.StoreCopy(
                 revision=self._stored.revision,
                 records=kept,
                 problems=tuple(map(redactor.text, self._problems)),

@@ -4,6 +4,8 @@
 
 Rule 1: every write is fenced by the request, so a command that wakes up after its lease adds nothing.
 Rule 2: a host that gives no report is named, with the reason; it never counts as one that passed.
+Rule 3: hosts keep the addresses that they claim outside (`agent/report/snat_addresses.py`). So a test uses
+only an external network on which all its hosts have them already, unless the user names the network.
 """
 
 import asyncio
@@ -13,14 +15,16 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from time import monotonic
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from plait.diagnose.connectivity.way_out import WayOut, choose_way
 from plait.intent import Intent, connectivity
 from plait.intent.cluster.host_states import HostState, host_states, read_host
-from plait.intent.errors import IntentError, Taken
+from plait.intent.errors import IntentError, Taken, some
+from plait.intent.external.exits import exits_of
 from plait.intent.lookup import listing
+from plait.intent.lookup.outside import find_host_uplink, load_external, refuse_host_uplink
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.connectivity import (
@@ -34,6 +38,9 @@ from plait.model.connectivity import (
     project_of,
 )
 from plait.model.entities import LiveHost, TransportChoice
+from plait.model.external import RouterGateway
+from plait.model.routers import Router
+from plait.model.segments import physical_of
 from plait.store import keys
 from plait.store.api import (
     Committed,
@@ -57,6 +64,74 @@ _CLAIMS_S = 5.0
 _POLL_S = 0.1
 
 
+class ExternalAccess(NamedTuple):
+    """A `gateway` for the test's router on the network `name` (PROJECT/NAME). The hosts that are `uplinked`
+    to it need addresses of these IP `versions` there."""
+
+    name: str
+    gateway: RouterGateway
+    uplinked: frozenset[str]
+    versions: frozenset[int]
+
+    async def lacking_exits(self, store: Store, hosts: Sequence[str]) -> list[str]:
+        """Return those of `hosts` that will claim an address on this network."""
+        exits = await exits_of(store, self.gateway.network)
+        complete = {each.host for each, _ in exits if all(map(each.address, self.versions))}
+        return [host for host in hosts if host in self.uplinked and host not in complete]
+
+
+async def choose_external(
+    intent: Intent, named: str | None, hosts: Sequence[str]
+) -> tuple[ExternalAccess | None, list[str]]:
+    """Return the external network to test for `hosts`, if any, and notes for the user. Raises IntentError."""
+    gateways = await _gateways_in_use(intent.store)
+    networks = await listing.networks(intent.store, None)
+    refs = (
+        [f"{each.project}/{each.id}" for each in networks if each.id in gateways]
+        if named is None
+        else [named]
+    )
+    ways = [await _way(intent, each, gateways) for each in refs]
+    if not ways:
+        return None, ["egress and ingress are skipped: no router has an external gateway"]
+    chosen, notes = None, []
+    for way in sorted(ways, key=lambda each: each.name):
+        lacking, option = await way.lacking_exits(intent.store, hosts), f"--external {way.name}"
+        if lacking and named is None:
+            claim = f"{some('host', lacking)} would claim addresses there, and keep them"
+            notes.append(f"egress and ingress by {way.name} are skipped: {claim}; {option} allows that")
+        elif chosen is not None:
+            notes.append(f"routers also have a gateway on {way.name}: test it with {option}")
+        else:
+            chosen = way
+    return chosen, notes
+
+
+async def _gateways_in_use(store: Store) -> dict[str, RouterGateway]:
+    """Return a router's gateway for each external network (id); prefer one that translates on every host."""
+    routers = await listing.things(store, Router, keys.ROUTERS, None)
+    uplink = await find_host_uplink(store)  # It has no addresses from which a test could be a client outside.
+    every = (each.gateway for each in routers if each.gateway is not None)
+    gateways = [each for each in every if uplink is None or each.network != uplink.id]
+    return {each.network: each for each in sorted(gateways, key=lambda each: (each.snat, not each.hosts))}
+
+
+async def _way(intent: Intent, ref: str, gateways: dict[str, RouterGateway]) -> ExternalAccess:
+    external = await load_external(intent.store, intent.project, ref)
+    network = external.network
+    refuse_host_uplink(network, "a test's floating IPs", "name an uplink with a pool, or none")
+    gateway = gateways.get(network.id) or RouterGateway(network=network.id)
+    physicals = set(map(physical_of, network.segments))
+    living = (each.live for each in await host_states(intent.store) if each.live is not None)
+    translated = () if gateway.hosts else (4, 6) if gateway.snat else (6,)
+    return ExternalAccess(
+        f"{network.project}/{network.name}",
+        gateway,
+        frozenset(each.name for each in living if physicals.intersection(each.uplinks)),
+        frozenset(each.version for each in external.subnets if each.version in translated),
+    )
+
+
 @dataclass(frozen=True, slots=True)
 class Scope:
     """The user's choice. Without `hosts`, `transport` or `external`: all, the commonest, the first."""
@@ -68,7 +143,7 @@ class Scope:
 
 
 @dataclass(slots=True)
-class Conducted:
+class ConnectivityRun:
     """The course of a test: `hosts` began it, `absent` ones could not, `lost` ones did not finish.
 
     `results` are by the hosts that sent the packets. `notes` name the parts that were not tested.
@@ -82,7 +157,7 @@ class Conducted:
     notes: list[str] = field(default_factory=list)
 
 
-async def conduct(intent: Intent, scope: Scope, on_activity: Callable[[str], None]) -> Conducted:
+async def conduct(intent: Intent, scope: Scope, on_activity: Callable[[str], None]) -> ConnectivityRun:
     """Run a test, and remove it. Raises IntentError, StoreError."""
     store = intent.store
     done = await _survey(store, scope)
@@ -90,7 +165,7 @@ async def conduct(intent: Intent, scope: Scope, on_activity: Callable[[str], Non
     if scope.is_inside_only:
         done.notes.append("egress and ingress are skipped: --inside-only")
     else:
-        way, notes = await choose_way(intent, scope.external, list(done.hosts))
+        way, notes = await choose_external(intent, scope.external, list(done.hosts))
         done.notes += notes
     if not done.hosts:
         return done
@@ -99,7 +174,9 @@ async def conduct(intent: Intent, scope: Scope, on_activity: Callable[[str], Non
     lease = LeaseKeeper(store, LEASE_S)
     await lease.grant()
     try:
-        held = await _Held.claim(store, Request(id=secrets.token_hex(6), hosts=tuple(done.hosts)), lease)
+        held = await _FencedStore.claim(
+            store, Request(id=secrets.token_hex(6), hosts=tuple(done.hosts)), lease
+        )
         test = _Test(held, intent.on(held).within(project_of(held.request.id)), done)
         await test.run(way, on_activity)
     except LeaseLost:
@@ -115,7 +192,7 @@ async def conduct(intent: Intent, scope: Scope, on_activity: Callable[[str], Non
     return done
 
 
-async def _survey(store: Store, scope: Scope) -> Conducted:
+async def _survey(store: Store, scope: Scope) -> ConnectivityRun:
     states = [(await read_host(store, name))[0] for name in sorted(set(scope.hosts))] or await host_states(
         store
     )
@@ -124,7 +201,7 @@ async def _survey(store: Store, scope: Scope) -> Conducted:
     transport = scope.transport or max(TransportChoice, key=lambda each: in_use[each])
     absent = {each.host.name: excuse for each in states if (excuse := _excuse(each))}
     hosts = {each.host.name: each.live for each in states if each.live and each.host.name not in absent}
-    done = Conducted(transport, hosts, absent)
+    done = ConnectivityRun(transport, hosts, absent)
     if scope.transport is None:
         others = sorted(in_use.keys() - {transport})
         done.notes += (f"transport {each} is in use, too: test it with --transport {each}" for each in others)
@@ -140,7 +217,7 @@ def _excuse(host: HostState) -> str:
     return "" if TESTS_CONNECTIVITY in host.live.abilities else "its agent is too old: upgrade it"
 
 
-class _Held:
+class _FencedStore:
     """`store` for as long as it has a test's request: commits renew its lease, or raise LeaseLost."""
 
     def __init__(self, store: Store, request: Request, lease: LeaseKeeper, written: Revision) -> None:
@@ -153,7 +230,7 @@ class _Held:
         self.grant, self.keep_alive, self.revoke = store.grant, store.keep_alive, store.revoke
 
     @classmethod
-    async def claim(cls, store: Store, request: Request, lease: LeaseKeeper) -> "_Held":
+    async def claim(cls, store: Store, request: Request, lease: LeaseKeeper) -> "_FencedStore":
         """Write the request, if there is no other. Raises Taken."""
         found = await store.snapshot(keys.TESTS)
         writes = (
@@ -183,11 +260,11 @@ class _Held:
 class _Test:
     """The stages of a test; they fill in `done`."""
 
-    held: _Held
+    held: _FencedStore
     intent: Intent
-    done: Conducted
+    done: ConnectivityRun
 
-    async def run(self, way: WayOut | None, on_activity: Callable[[str], None]) -> None:
+    async def run(self, way: ExternalAccess | None, on_activity: Callable[[str], None]) -> None:
         on_activity("plugging endpoints in")
         await connectivity.build(self.intent, self.done.transport)
         if way is not None:
@@ -213,7 +290,7 @@ class _Test:
     def _remaining(self) -> list[str]:
         return [host for host in self.done.hosts if host not in self.done.lost]
 
-    async def _lead_in(self, way: WayOut) -> None:
+    async def _lead_in(self, way: ExternalAccess) -> None:
         """Publish a port at each host that has an uplink; one of them gets floating IPs."""
         number, network = self.held.request.number, way.name
         hosts = [host for host in self._remaining if host in way.uplinked]

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from plait.diagnose.connectivity.conduct import Conducted
+from plait.diagnose.connectivity.conduct import ConnectivityRun
 from plait.intent.errors import some
 from plait.model.connectivity import Check, Outcome, Result
 from plait.model.entities import TransportChoice
@@ -50,7 +50,7 @@ class _Failure(NamedTuple):
         return frozenset((self.source, self.result.to))
 
 
-def findings(done: Conducted) -> list[Finding]:
+def findings(done: ConnectivityRun) -> list[Finding]:
     """Return a finding for each host that did not finish, and for each kind of failure of a check."""
     found = [
         Finding((host,), f"{host} did not finish: {reason}", f"'plait status', and the log of {host}'s agent")
@@ -65,7 +65,7 @@ def findings(done: Conducted) -> list[Finding]:
     ]
 
 
-def _causes(done: Conducted) -> Iterator[_Failure]:
+def _causes(done: ConnectivityRun) -> Iterator[_Failure]:
     """Yield the failures, but not those between two hosts that do not reach each other at all."""
     failures = [
         _Failure(host, each)
@@ -81,7 +81,7 @@ def _causes(done: Conducted) -> Iterator[_Failure]:
             yield each
 
 
-def _finding(done: Conducted, failures: Sequence[_Failure]) -> Finding:
+def _finding(done: ConnectivityRun, failures: Sequence[_Failure]) -> Finding:
     check, detail = failures[0].result.check, failures[0].result.detail
     hosts, place = _place(done, failures)
     families = " and ".join(f"IPv{version}" for version in sorted({each.result.version for each in failures}))
@@ -91,7 +91,7 @@ def _finding(done: Conducted, failures: Sequence[_Failure]) -> Finding:
     return Finding(hosts, problem, _ADVICE.get(check) or _underlay_advice(done, check, hosts))
 
 
-def _place(done: Conducted, failures: Sequence[_Failure]) -> tuple[tuple[str, ...], str]:
+def _place(done: ConnectivityRun, failures: Sequence[_Failure]) -> tuple[tuple[str, ...], str]:
     """Return the hosts to suspect, and words for the place of the failures."""
     hosts = sorted({host for each in failures for host in each.hosts})
     if all(len(each.hosts) == 1 for each in failures):
@@ -114,7 +114,7 @@ def _place(done: Conducted, failures: Sequence[_Failure]) -> tuple[tuple[str, ..
     return tuple(hosts), ", ".join(named[:_PAIRS_SHOWN]) + more
 
 
-def _underlay_advice(done: Conducted, check: Check, hosts: Sequence[str]) -> str:
+def _underlay_advice(done: ConnectivityRun, check: Check, hosts: Sequence[str]) -> str:
     records, tunnel = [done.hosts[each] for each in hosts], done.transport.tunnel
     where = ", ".join(f"{each.name} ({each.vtep})" for each in records[:_PAIRS_SHOWN])
     if check is Check.LARGE:

@@ -2,7 +2,7 @@
 
 from plait import features
 from plait.diagnose.live import summaries
-from plait.diagnose.live.records import Lens, identity, port_key
+from plait.diagnose.live.summaries import RecordLens, identity, port_key
 from plait.diagnose.status import HostOverview
 from plait.intent.cluster.host_states import HostState
 from plait.intent.lookup import names
@@ -26,7 +26,7 @@ from plait.store import keys
 from plait.store.identity import HeldHost
 
 
-def describe(lens: Lens, key: str) -> summaries.Summary | None:
+def describe(lens: RecordLens, key: str) -> summaries.Summary | None:
     """Return the summary of the object at a key; None if there is none, or if its owner is gone."""
     if key.startswith(keys.INVENTORY):
         return _host(lens, key.removeprefix(keys.INVENTORY))
@@ -72,7 +72,7 @@ def _group_key(id: str) -> str:
     return names.own_group_port_key(id) if id.startswith(PERSONAL) else keys.group(id)
 
 
-def _host(lens: Lens, name: str) -> summaries.HostSummary | None:
+def _host(lens: RecordLens, name: str) -> summaries.HostSummary | None:
     host, live = lens.get(Host, keys.inventory(name)), lens.get(LiveHost, keys.host(name))
     health, held = lens.get(Health, keys.health(name)), lens.get(HeldHost, keys.held(name))
     if not (host or live or held):
@@ -96,7 +96,7 @@ def _network(network: Network) -> summaries.NetworkSummary:
     )
 
 
-def _port(lens: Lens, port: Port) -> summaries.PortSummary:
+def _port(lens: RecordLens, port: Port) -> summaries.PortSummary:
     groups = [lens.name(keys.group(id), port.project) for id in port.groups if not id.startswith(PERSONAL)]
     state, reason = _condition(lens, port)
     if CLOSED in groups and reason is None:
@@ -116,7 +116,7 @@ def _port(lens: Lens, port: Port) -> summaries.PortSummary:
     )
 
 
-def _condition(lens: Lens, port: Port) -> tuple[summaries.PortCondition, str | None]:
+def _condition(lens: RecordLens, port: Port) -> tuple[summaries.PortCondition, str | None]:
     """Return a port's state and the reason for it."""
     if port.host is None:
         return state_of(port, None, has_agent=False), "it is on no host"
@@ -130,7 +130,7 @@ def _condition(lens: Lens, port: Port) -> tuple[summaries.PortCondition, str | N
     return state, status.reason or None
 
 
-def _router(lens: Lens, router: Router) -> summaries.RouterSummary:
+def _router(lens: RecordLens, router: Router) -> summaries.RouterSummary:
     gateway = router.gateway
     return summaries.RouterSummary(
         **identity(router),
@@ -141,7 +141,7 @@ def _router(lens: Lens, router: Router) -> summaries.RouterSummary:
     )
 
 
-def _interface(lens: Lens, interface: RouterInterface) -> summaries.InterfaceSummary:
+def _interface(lens: RecordLens, interface: RouterInterface) -> summaries.InterfaceSummary:
     return summaries.InterfaceSummary(
         id=interface.id,
         name=interface.address,
@@ -152,7 +152,7 @@ def _interface(lens: Lens, interface: RouterInterface) -> summaries.InterfaceSum
     )
 
 
-def _peering(lens: Lens, peering: Peering) -> summaries.PeeringSummary:
+def _peering(lens: RecordLens, peering: Peering) -> summaries.PeeringSummary:
     peer = lens.name(keys.router(peering.peer), peering.project)
     return summaries.PeeringSummary(
         id=peering.id,
@@ -174,7 +174,7 @@ def _group(group: Group) -> summaries.GroupSummary:
     )
 
 
-def _rule(lens: Lens, rule: Rule, group: Group) -> summaries.RuleSummary:
+def _rule(lens: RecordLens, rule: Rule, group: Group) -> summaries.RuleSummary:
     key_of = keys.address_group if rule.address_group else _group_key
     remote = {id: lens.name(key_of(id), group.project) for id in (rule.remote_set,) if id}
     owner = lens.name(_group_key(group.id), group.project)
@@ -194,7 +194,7 @@ def _rule(lens: Lens, rule: Rule, group: Group) -> summaries.RuleSummary:
     )
 
 
-def _service(lens: Lens, service: Service) -> summaries.ServiceSummary:
+def _service(lens: RecordLens, service: Service) -> summaries.ServiceSummary:
     return summaries.ServiceSummary(
         **identity(service),
         network=lens.name(keys.network(service.network), service.project),
@@ -203,7 +203,7 @@ def _service(lens: Lens, service: Service) -> summaries.ServiceSummary:
     )
 
 
-def _backend(lens: Lens, backend: Backend, service: Service) -> summaries.BackendSummary:
+def _backend(lens: RecordLens, backend: Backend, service: Service) -> summaries.BackendSummary:
     key = keys.port(backend.network, backend.port)
     port = lens.get(Port, key)
     reason = lens.not_ready(port) if port else ""
@@ -221,7 +221,7 @@ def _backend(lens: Lens, backend: Backend, service: Service) -> summaries.Backen
     )
 
 
-def _floating(lens: Lens, floating: FloatingAddress) -> summaries.FloatingSummary:
+def _floating(lens: RecordLens, floating: FloatingAddress) -> summaries.FloatingSummary:
     return summaries.FloatingSummary(
         **identity(floating, unnamed=floating.address),
         network=lens.name(keys.network(floating.network), floating.project),
@@ -230,7 +230,7 @@ def _floating(lens: Lens, floating: FloatingAddress) -> summaries.FloatingSummar
     )
 
 
-def _published(lens: Lens, publication: Publication) -> summaries.PublishedSummary:
+def _published(lens: RecordLens, publication: Publication) -> summaries.PublishedSummary:
     project, published = publication.project, f"{publication.public_number}/{publication.protocol}"
     return summaries.PublishedSummary(
         **identity(publication, unnamed=published),

@@ -13,13 +13,15 @@ import msgspec
 
 from plait import features
 from plait.diagnose.live.describe import describe
-from plait.diagnose.live.records import Lens, decoded, subject_of, summarised_at
-from plait.diagnose.live.summaries import CORE_SUMMARIES, Summary, kind_of, visible
+from plait.diagnose.live.summaries import CORE_SUMMARIES, RecordLens, Summary, kind_of, visible
 from plait.model.checks import Invalid
-from plait.model.entities import ANNEX_FLAGS, Entity, LiveHost
+from plait.model.codec import decode
+from plait.model.entities import ANNEX_FLAGS, Entity, LiveHost, PortAnnex
 from plait.model.losses import Losses
 from plait.store import keys
 from plait.store.api import Change
+from plait.store.identity import HeldHost
+from plait.store.kinds import COPY, kind_at
 
 EventAction = Literal["created", "changed", "deleted", "present"]
 
@@ -82,7 +84,7 @@ def visible_events(events: Iterable[Event], project: str | None) -> list[Event]:
     return seen
 
 
-class Model:
+class LiveCluster:
     """The summaries of all objects at `revision`; `rows` has them by the keys of their records."""
 
     def __init__(self, revision: int, items: Mapping[str, bytes]) -> None:
@@ -100,14 +102,18 @@ class Model:
         former: dict[str, Entity | None] = {}
         stale: set[str] = set()
         for change in changes:
-            if (kind := summarised_at(change.key)) is None:
-                continue
+            declared = kind_at(change.key)
+            if declared is None or COPY in declared.traits or (kind := declared.type) is None:
+                continue  # No summary needs copies, claims or secrets.
             former.setdefault(change.key, self._records.pop(change.key, None))
             if change.value is not None:
                 with suppress(Invalid):
-                    self._records[change.key] = decoded(kind, change.value)
+                    record = decode(kind, change.value)
+                    # An annex has digests in place of its large and secret values.
+                    self._records[change.key] = record.digested() if isinstance(record, PortAnnex) else record
             for key in self._note_host(change.key) if kind is LiveHost else (change.key,):
-                stale.add(subject_of(key, kind))
+                # A host exists by any of three records, and its row has the key of the inventory.
+                stale.add(keys.inventory(key.rpartition("/")[2]) if kind in (LiveHost, HeldHost) else key)
                 stale.update(self._readers.get(key, ()))
         events = (self._refresh(key, former.get(key)) for key in stale)
         return sorted(filter(None, events), key=_order)
@@ -134,7 +140,7 @@ class Model:
             self._readers[read].remove(key)
             if not self._readers[read]:
                 del self._readers[read]
-        lens = Lens(self._records, self._losses)
+        lens = RecordLens(self._records, self._losses)
         row = describe(lens, key)
         if (others := lens.read - {key}) and (row is not None or key in self._records):
             self._reads[key] = tuple(others)

@@ -3,14 +3,21 @@
 A summary refers to objects of its own project by NAME, and to others by PROJECT/NAME, as commands do.
 """
 
-from typing import Literal
+from collections.abc import Mapping
+from typing import Literal, TypedDict, TypeVar
 
 import msgspec
 
+from plait.intent.lookup import names
+from plait.intent.ports.port_status import not_ready
+from plait.model.entities import Entity, LiveHost, Port, PortStatus, ProjectObject
+from plait.model.losses import Losses
 from plait.model.qos import Qos
+from plait.store import keys
 
 HostCondition = Literal["ok", "degraded", "held", "dead"]
 PortCondition = Literal["up", "down", "error", "silent", "unknown"]
+E = TypeVar("E", bound=Entity)
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
@@ -61,21 +68,6 @@ class SubnetSummary(Summary, frozen=True, kw_only=True, tag="subnet"):
     prefix: str
 
 
-class PortSummary(Summary, frozen=True, kw_only=True, tag="port"):
-    """A port. `silent`: its host has not reported it; `unknown`: its host's agent does not run."""
-
-    title: str | None
-    network: str
-    addresses: tuple[str, ...]
-    mac: str
-    host: str | None
-    device: str | None
-    groups: tuple[str, ...]
-    qos: Qos | None
-    state: PortCondition
-    reason: str | None
-
-
 class RouterSummary(Summary, frozen=True, kw_only=True, tag="router"):
     """A router, the external network of its `gateway`, and the destinations of its static `routes`."""
 
@@ -101,6 +93,18 @@ class PeeringSummary(Summary, frozen=True, kw_only=True, tag="peering"):
     state: Literal["joined", "waiting"]
 
 
+class AddressGroupSummary(Summary, frozen=True, kw_only=True, tag="address-group"):
+    """A named set of prefixes."""
+
+    title: str | None
+
+
+class AddressSummary(Summary, frozen=True, kw_only=True, tag="address"):
+    """One prefix of an address group; the prefix is its name."""
+
+    address_group: str
+
+
 class GroupSummary(Summary, frozen=True, kw_only=True, tag="group"):
     """A security group and its defaults."""
 
@@ -124,16 +128,19 @@ class RuleSummary(Summary, frozen=True, kw_only=True, tag="rule"):
     log: bool
 
 
-class AddressGroupSummary(Summary, frozen=True, kw_only=True, tag="address-group"):
-    """A named set of prefixes."""
+class PortSummary(Summary, frozen=True, kw_only=True, tag="port"):
+    """A port. `silent`: its host has not reported it; `unknown`: its host's agent does not run."""
 
     title: str | None
-
-
-class AddressSummary(Summary, frozen=True, kw_only=True, tag="address"):
-    """One prefix of an address group; the prefix is its name."""
-
-    address_group: str
+    network: str
+    addresses: tuple[str, ...]
+    mac: str
+    host: str | None
+    device: str | None
+    groups: tuple[str, ...]
+    qos: Qos | None
+    state: PortCondition
+    reason: str | None
 
 
 class ServiceSummary(Summary, frozen=True, kw_only=True, tag="service"):
@@ -171,24 +178,8 @@ class PublishedSummary(Summary, frozen=True, kw_only=True, tag="published"):
     target_port: int
 
 
-CORE_SUMMARIES: tuple[type[Summary], ...] = (
-    HostSummary,
-    NetworkSummary,
-    SubnetSummary,
-    RouterSummary,
-    InterfaceSummary,
-    PeeringSummary,
-    AddressGroupSummary,
-    AddressSummary,
-    GroupSummary,
-    RuleSummary,
-    PortSummary,
-    ServiceSummary,
-    BackendSummary,
-    FloatingSummary,
-    PublishedSummary,
-)
-"""Each comes after those that it refers to."""
+CORE_SUMMARIES = tuple(Summary.__subclasses__())
+"""The classes above, in their order: each comes after those that it refers to."""
 
 
 def visible(row: Summary, project: str | None) -> Summary | None:
@@ -197,3 +188,52 @@ def visible(row: Summary, project: str | None) -> Summary | None:
     if project is None or row.project == project or is_public:
         return row
     return msgspec.structs.replace(row, details=None) if isinstance(row, HostSummary) else None
+
+
+class _Identity(TypedDict):
+    id: str
+    name: str
+    project: str
+
+
+def identity(record: ProjectObject, *, unnamed: str | None = None) -> _Identity:
+    """Return the fields of every summary. `unnamed` is the name of a record whose own name is only its id."""
+    name = unnamed if unnamed and record.name == record.id else record.name
+    return {"id": record.id, "name": name, "project": record.project}
+
+
+def port_key(id: str) -> str:
+    """Return the key of a port's record."""
+    return names.record_key(Port, id) or id
+
+
+class RecordLens:
+    """Access to records that notes the keys that were `read`, also absent ones."""
+
+    def __init__(self, records: Mapping[str, Entity], losses: Losses) -> None:
+        self._records = records
+        self._losses = losses
+        self.read: set[str] = set()
+
+    def get(self, kind: type[E], key: str) -> E | None:
+        self.read.add(key)
+        record = self._records.get(key)
+        return record if isinstance(record, kind) else None
+
+    def name(self, key: str, project: str) -> str:
+        """Return the name by which `project` refers to the object at a key; its id if it is gone."""
+        record = self.get(Entity, key)
+        if not isinstance(record, ProjectObject):
+            return key.removesuffix("/info").rpartition("/")[2]
+        return record.name if record.project == project else f"{record.project}/{record.name}"
+
+    def lost_by(self, host: str) -> tuple[str, ...]:
+        """See `Losses.lost_by`; the verdict counts as a part of the host's record."""
+        self.read.add(keys.host(host))
+        return self._losses.lost_by(host)
+
+    def not_ready(self, port: Port) -> str:
+        """Return why a port gets no packets; "" if it does."""
+        host = port.host or ""
+        live, status = self.get(LiveHost, keys.host(host)), self.get(PortStatus, keys.status(host, port.id))
+        return not_ready(port, {host: live} if live and not self.lost_by(host) else {}, status)

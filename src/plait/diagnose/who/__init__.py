@@ -8,9 +8,9 @@ outside.py  clients that come by floating IPs, published ports and routed IPv6
 import msgspec
 
 from plait.diagnose.connection import ConnectionCheck
-from plait.diagnose.who.inside import Source, sources
+from plait.diagnose.who.inside import AllowedSender, sources
 from plait.diagnose.who.outside import Clients, clients
-from plait.diagnose.who.traffic import Only
+from plait.diagnose.who.traffic import TrafficFilter
 from plait.intent.errors import counted
 from plait.intent.lookup import names
 from plait.intent.lookup.reading import Reading
@@ -25,13 +25,13 @@ class Reachers(msgspec.Struct, frozen=True, kw_only=True):
 
     port: Port
     stored: Stored
-    sources: tuple[Source, ...] = ()
+    sources: tuple[AllowedSender, ...] = ()
     outside: tuple[Clients, ...] = ()
     reason: str = ""
     notes: tuple[str, ...] = ()
 
 
-async def who(store: Store, project: str, ref: str, only: Only) -> Reachers:
+async def who(store: Store, project: str, ref: str, only: TrafficFilter) -> Reachers:
     """Return who may reach the port `ref` of a project. Raises NotFound, Invalid, StoreError."""
     port = (await names.resolve(store, Port, project, ref))[0]
     stored, senders = await _read(store, port)

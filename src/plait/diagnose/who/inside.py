@@ -10,14 +10,14 @@ from itertools import product
 from typing import NamedTuple
 
 from plait.diagnose.connection import ConnectionCheck
-from plait.diagnose.who.traffic import Allowed, Only, Traffic, allowed, kinds
+from plait.diagnose.who.traffic import Allowed, Traffic, TrafficFilter, allowed, kinds
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Port
 from plait.model.topology import Span, span
 from plait.model.verdict import Judgement
 
 
-class Source(NamedTuple):
+class AllowedSender(NamedTuple):
     """A sender, and what passes from one of its addresses to one of the receiver's."""
 
     port: Port
@@ -27,8 +27,8 @@ class Source(NamedTuple):
 
 
 def sources(
-    stored: Stored, check: ConnectionCheck, receiver: Port, senders: Sequence[Port], only: Only
-) -> Iterator[Source]:
+    stored: Stored, check: ConnectionCheck, receiver: Port, senders: Sequence[Port], only: TrafficFilter
+) -> Iterator[AllowedSender]:
     """Yield each pair of addresses between which something passes."""
     addresses = addresses_of(stored)
     holders = Counter(address for of_port in addresses.values() for address in of_port)
@@ -57,7 +57,7 @@ def sources(
                 admits = partial(_admits, check, (sender, source), (receiver, target))
                 answers[alike] = allowed(list(kinds(rules, family, only)), admits)
             if answers[alike]:
-                yield Source(sender, source, target, answers[alike])
+                yield AllowedSender(sender, source, target, answers[alike])
 
 
 def addresses_of(stored: Stored) -> dict[str, list[str]]:

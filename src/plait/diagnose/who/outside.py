@@ -6,10 +6,10 @@ from ipaddress import ip_network
 from typing import NamedTuple
 
 from plait.diagnose.connection import ConnectionCheck
-from plait.diagnose.from_outside import Asked, enter
+from plait.diagnose.from_outside import Entering, enter
 from plait.diagnose.question import QuestionRecords
 from plait.diagnose.who.inside import addresses_of
-from plait.diagnose.who.traffic import Allowed, Only, Traffic, allowed, kinds
+from plait.diagnose.who.traffic import Allowed, Traffic, TrafficFilter, allowed, kinds
 from plait.intent.lookup.outside import find_host_uplink
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.lookup.uses import uses_of
@@ -48,7 +48,7 @@ class _Entrance(NamedTuple):
 
 
 async def clients(
-    store: Store, stored: Stored, check: ConnectionCheck, port: Port, only: Only
+    store: Store, stored: Stored, check: ConnectionCheck, port: Port, only: TrafficFilter
 ) -> list[Clients]:
     """Return the clients of every ingress path. `only` has the port's own numbers, not published ones."""
     rules = [rule for rule in stored.rules.values() if rule.group in port.groups]
@@ -64,16 +64,20 @@ async def clients(
             arrival = check.arrive(port, seen.attempt(client, inner.target))
             return None if arrival.reason else arrival.judgement
 
-        asked = Only(entrance.protocol, entrance.number) if entrance.number else only
+        asked = TrafficFilter(entrance.protocol, entrance.number) if entrance.number else only
         return allowed(list(kinds(rules, inner.family, asked)), admits)
 
     records, found = QuestionRecords(store), list[Clients]()
     async for entrance in _entrances(store, stored, port):
-        opening = await _opening(store, records, port, entrance)
+        opening = await _opening(records, port, entrance)
         if opening is None:
             continue
         address, inner = opening
-        if entrance.number and only not in (Only(), Only(inner.protocol), Only(inner.protocol, inner.number)):
+        if entrance.number and only not in (
+            TrafficFilter(),
+            TrafficFilter(inner.protocol),
+            TrafficFilter(inner.protocol, inner.number),
+        ):
             continue
         for prefix, without, passing in _regions(named, inner.family, partial(allowed_from, entrance, inner)):
             found.append(Clients(prefix, without, address, len(entrance.addresses) > 1, passing))
@@ -114,14 +118,11 @@ async def _entrances(store: Store, stored: Stored, port: Port) -> AsyncIterator[
             )
 
 
-async def _opening(
-    store: Store, records: QuestionRecords, port: Port, entrance: _Entrance
-) -> tuple[str, Attempt] | None:
+async def _opening(records: QuestionRecords, port: Port, entrance: _Entrance) -> tuple[str, Attempt] | None:
     """Return the first address whose packets reach the port's rules, and the packet as the port sees it."""
     for address in entrance.addresses:
         # The ingress path is the same for every client.
-        asked = Asked(client=address, address=address, protocol=entrance.protocol, number=entrance.number)
-        entering = await enter(store, records, asked)
+        entering = await enter(records, Entering(address, address, entrance.protocol, entrance.number))
         for end in (entering,) if entering.served is None else entering.served.choices:
             if (
                 end.attempt

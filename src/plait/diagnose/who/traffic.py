@@ -14,7 +14,7 @@ ALL_PORTS = (0, MAX_NUMBER)
 _USUAL = (Protocol.TCP, Protocol.UDP, Protocol.SCTP, Protocol.ICMP)
 
 
-class Only(NamedTuple):
+class TrafficFilter(NamedTuple):
     """The protocol and destination port in question; None: all."""
 
     protocol: Protocol | None = None
@@ -53,7 +53,7 @@ class Allowed(NamedTuple):
     rule: Rule | None
 
 
-def kinds(rules: Sequence[Rule], family: int, only: Only) -> Iterator[Traffic]:
+def kinds(rules: Sequence[Rule], family: int, only: TrafficFilter) -> Iterator[Traffic]:
     """Yield the kinds in question, ports in ascending order."""
     named = (*_USUAL, *sorted({rule.exact_protocol for rule in rules} - {*_USUAL, Protocol.ANY}))
     for protocol in named if only.protocol is None else (only.protocol,):

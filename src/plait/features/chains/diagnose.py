@@ -3,8 +3,7 @@
 from collections.abc import Mapping
 
 from plait.diagnose.extension import Detour, Diagnosis
-from plait.diagnose.live.records import Lens, identity
-from plait.diagnose.live.summaries import Summary
+from plait.diagnose.live.summaries import RecordLens, Summary, identity
 from plait.features import Placed
 from plait.features.chains.members import SIDE_MACS
 from plait.features.chains.model import STEPS_OF_PORT, Chain, Function, MemberHealth, Step
@@ -40,7 +39,7 @@ class ChainSummary(Summary, frozen=True, kw_only=True, tag="chain"):
 class _Chains(Diagnosis):
     summaries = Placed(FunctionSummary, before="floating"), Placed(ChainSummary, before="floating")
 
-    def describe(self, lens: Lens, record: Entity) -> Summary | None:
+    def describe(self, lens: RecordLens, record: Entity) -> Summary | None:
         if isinstance(record, Function):
             return _function(lens, record)
         return _chain(lens, record) if isinstance(record, Chain) else None
@@ -102,7 +101,7 @@ def _functions(stored: Stored) -> dict[str, Function]:
     return {step.function.id: step.function for step in stored.of(Step).values()}
 
 
-def _function(lens: Lens, function: Function) -> FunctionSummary:
+def _function(lens: RecordLens, function: Function) -> FunctionSummary:
     ports = {port.id: port for key in port_keys([function]) if (port := lens.get(Port, key))}
     healths = [health for key in function_healths(function) if (health := lens.get(MemberHealth, key))]
     states = states_of(function, healths, ports, {id: lens.not_ready(port) for id, port in ports.items()})
@@ -115,7 +114,7 @@ def _function(lens: Lens, function: Function) -> FunctionSummary:
     )
 
 
-def _chain(lens: Lens, chain: Chain) -> ChainSummary:
+def _chain(lens: RecordLens, chain: Chain) -> ChainSummary:
     return ChainSummary(
         **identity(chain),
         sources=tuple(lens.name(keys.group(id), chain.project) for id in chain.sources),

@@ -1,8 +1,7 @@
 """Mirrors in events, and as notes of a trace."""
 
 from plait.diagnose.extension import Diagnosis
-from plait.diagnose.live.records import Lens, identity, port_key
-from plait.diagnose.live.summaries import Summary
+from plait.diagnose.live.summaries import RecordLens, Summary, identity, port_key
 from plait.features import Placed
 from plait.features.mirrors.model import Copied, Mirror, Tapped
 from plait.intent.lookup.uses import uses_of_all
@@ -23,7 +22,7 @@ class MirrorSummary(Summary, frozen=True, kw_only=True, tag="mirror"):
 class _Mirrors(Diagnosis):
     summaries = (Placed(MirrorSummary, before="floating"),)
 
-    def describe(self, lens: Lens, record: Entity) -> MirrorSummary | None:
+    def describe(self, lens: RecordLens, record: Entity) -> MirrorSummary | None:
         if not isinstance(record, Mirror):
             return None
 

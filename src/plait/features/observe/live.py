@@ -10,10 +10,8 @@ from time import monotonic
 
 import msgspec
 
-from plait.diagnose.passages import MAC_OUTSIDE
 from plait.diagnose.path import address_of
-from plait.diagnose.probe import Probe
-from plait.diagnose.trace import Verdict as Computed
+from plait.diagnose.tracing import MAC_OUTSIDE, Probe, TraceVerdict
 from plait.features.observe.inquiry import inquire
 from plait.features.observe.names import Names
 from plait.intent.errors import IntentError
@@ -58,7 +56,7 @@ class LiveTrace(msgspec.Struct, frozen=True):
         return self.outcome is Outcome.ANSWERED
 
 
-async def trace_live(store: Store, computed: Computed, probe: Probe) -> LiveTrace:
+async def trace_live(store: Store, computed: TraceVerdict, probe: Probe) -> LiveTrace:
     """Send the packet of a computed trace from its port. Raises IntentError, Invalid, StoreError."""
     source = computed.source
     assert source is not None
@@ -79,7 +77,7 @@ async def trace_live(store: Store, computed: Computed, probe: Probe) -> LiveTrac
     return LiveTrace(outcome, names, there, () if outcome is Outcome.DROPPED else back, inquiry.silent)
 
 
-def _packet(computed: Computed, probe: Probe) -> LiveProbe | None:
+def _packet(computed: TraceVerdict, probe: Probe) -> LiveProbe | None:
     """Return the sender's first packet after ARP or ND; None if it would send none."""
     for passage in computed.passages:
         fields = passage.packet.fields
@@ -101,7 +99,7 @@ def _packet(computed: Computed, probe: Probe) -> LiveProbe | None:
     return None
 
 
-def _on_wire(computed: Computed) -> str:
+def _on_wire(computed: TraceVerdict) -> str:
     """Return the MAC that would answer on a physical network. Raises IntentError unless it is a port's."""
     source, target = computed.source, computed.target
     if source is not None and target is not None and source.network == target.network:

@@ -13,7 +13,7 @@ from plait.operations.operation import Context, object_option, operation
 from plait.operations.results import Block, Columns, Headline, Result, Table
 
 if TYPE_CHECKING:
-    from plait.diagnose.connectivity.conduct import Conducted
+    from plait.diagnose.connectivity.conduct import ConnectivityRun
 
 PASSED, FAILED = 0, 3
 
@@ -89,7 +89,7 @@ async def connectivity_test(
     return Result(answer, _text(answer), code=PASSED if answer["passed"] else FAILED)
 
 
-def _answer(done: "Conducted", *, needs_all: bool) -> ConnectivityAnswer:
+def _answer(done: "ConnectivityRun", *, needs_all: bool) -> ConnectivityAnswer:
     from plait.diagnose.connectivity.findings import findings
 
     found, order = findings(done), list(Check)

@@ -10,7 +10,7 @@ from typing import Any
 import click
 import msgspec
 
-from plait.diagnose.live.model import KINDS, Event, Model, event_of, visible_events
+from plait.diagnose.live.model import KINDS, Event, LiveCluster, event_of, visible_events
 from plait.diagnose.live.summaries import HostSummary
 from plait.operations.operation import Context, operation
 from plait.operations.results import Result
@@ -122,13 +122,15 @@ async def events(
         for event in selected:
             context.send(Result(_plain(event), [_line(event, wanted.project)], is_streamed=True))
 
-    def latest(snapshot: Snapshot, model: Model) -> list[Event]:
+    def latest(snapshot: Snapshot, model: LiveCluster) -> list[Event]:
         return wanted.select(_present(snapshot, model))[-count:] if count else []
 
     store = context.store
     if not follows:
         snapshot = await store.snapshot(keys.ROOT)
-        found = latest(snapshot, Model(snapshot.revision, {k: v.value for k, v in snapshot.items.items()}))
+        found = latest(
+            snapshot, LiveCluster(snapshot.revision, {k: v.value for k, v in snapshot.items.items()})
+        )
         if not found:
             await context.refuse_unknown_project()
         return Result(_plain(found), (_line(event, wanted.project) for event in found))
@@ -140,7 +142,7 @@ async def events(
         while True:
             match await anext(updates):
                 case Full(revision, items):
-                    model = Model(revision, items)
+                    model = LiveCluster(revision, items)
                     send(latest(snapshot, model))
                 case Changes(revision, changes):
                     send(wanted.select(model.apply(revision, changes)))
@@ -155,7 +157,7 @@ def _plain(events: Event | list[Event]) -> Any:
     return msgspec.json.decode(msgspec.json.encode(events))
 
 
-def _present(snapshot: Snapshot, model: Model) -> list[Event]:
+def _present(snapshot: Snapshot, model: LiveCluster) -> list[Event]:
     """Return an event for each object, in the order in which their records were last written."""
     found = (
         event_of(row, "present", revision=item.revision if (item := snapshot.items.get(key)) else 0)

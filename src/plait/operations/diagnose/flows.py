@@ -182,11 +182,11 @@ def _compiled(stored: "Stored", host: str) -> list[SwitchFlowRow]:
     """Return the flows of a fresh compile of the store's view."""
     from plait.apps.catalogue import APP_NAMES
     from plait.compile import app_of
-    from plait.diagnose.path import Site
+    from plait.diagnose.path import SimulatedHost
     from plait.flows.flow import Flow
     from plait.flows.pipeline import table_name
 
-    site = Site(stored.view(host))
+    site = SimulatedHost(stored.view(host))
     rows: list[SwitchFlowRow] = []
     for key, entry in sorted(site.compiler.flows.items()):
         flow = Flow(key, entry.instructions)

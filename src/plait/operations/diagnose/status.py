@@ -8,8 +8,7 @@ from typing import NoReturn, TypedDict
 
 import click
 
-from plait.diagnose.mesh import PairOfHosts
-from plait.diagnose.problems import ProblemRow, line_of, row_of
+from plait.diagnose.problems import PairOfHosts, ProblemRow, line_of, row_of
 from plait.diagnose.status import NO_HOST, HostOverview, Overview, overview, overviews, settled_overview
 from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted

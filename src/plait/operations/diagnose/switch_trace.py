@@ -5,9 +5,8 @@ from functools import partial
 from plait.agent.api.calls import CallFailed, call
 from plait.apps.catalogue import SPARING
 from plait.compile import app_of
-from plait.diagnose.passages import Passage
-from plait.diagnose.path import Site
-from plait.diagnose.trace import Verdict
+from plait.diagnose.path import Conditions, SimulatedHost
+from plait.diagnose.tracing import TracedPacket, TraceVerdict
 from plait.flows.agreement import SwitchStep, expected_steps, steps_of
 from plait.flows.connection import state_text
 from plait.flows.flow import Flow
@@ -17,7 +16,7 @@ from plait.flows.pipeline import Table
 TIMEOUT_S = 5.0
 
 
-async def switch_agrees(socket: str, verdict: Verdict) -> bool | None:
+async def switch_agrees(socket: str, verdict: TraceVerdict) -> bool | None:
     """Whether the sender's switch sends its packets along the same path; None if it can't be asked from here.
 
     Packets that the switch translates can't be compared: `ofproto/trace` does not follow them further.
@@ -46,17 +45,17 @@ async def switch_agrees(socket: str, verdict: Verdict) -> bool | None:
     return True
 
 
-def _is_translated(passage: Passage) -> bool:
+def _is_translated(passage: TracedPacket) -> bool:
     return any(leg.translations for leg in passage.path.legs[:1])
 
 
-def _possible(site: Site, passage: Passage) -> set[tuple[SwitchStep, ...]]:
+def _possible(site: SimulatedHost, passage: TracedPacket) -> set[tuple[SwitchStep, ...]]:
     """Return the paths that a packet may take. If there are several, a hash chooses one."""
     links = max((count for leg in passage.path.legs[:1] for count in leg.links), default=1)
     return {
         _stored(
             expected_steps(
-                partial(site.from_port, passage.sender, state=passage.state, link=link),
+                partial(site.from_port, passage.sender, conditions=Conditions(passage.state, link)),
                 passage.packet,
                 partial(_cookie_of, site),
             )
@@ -75,5 +74,5 @@ def _stored(steps: tuple[SwitchStep, ...]) -> tuple[SwitchStep, ...]:
     )
 
 
-def _cookie_of(site: Site, flow: Flow) -> int:
+def _cookie_of(site: SimulatedHost, flow: Flow) -> int:
     return site.compiler.flows[flow.key].cookie

@@ -21,7 +21,7 @@ from plait.operations.parameters import Written
 from plait.operations.results import Result
 
 if TYPE_CHECKING:
-    from plait.diagnose.probe import Kind, Probe
+    from plait.diagnose.tracing import Probe, ProbeKind
 
 DELIVERED, NOT_DELIVERED = 0, 4
 PROTOCOL = Written("protocol", spelling.protocol)
@@ -71,7 +71,7 @@ async def trace(
     them would not.
     """
     from plait.diagnose.trace import trace as ask
-    from plait.diagnose.trace_from_outside import trace_in
+    from plait.diagnose.trace import trace_in
     from plait.features.observe.live import trace_live
     from plait.operations.diagnose.agent_knowledge import knowledge_of_agent
     from plait.operations.diagnose.switch_trace import switch_agrees
@@ -101,38 +101,38 @@ async def trace(
 
 
 def _check_live(probe: "Probe", client: str | None) -> None:
-    from plait.diagnose.probe import Kind
+    from plait.diagnose.tracing import ProbeKind
 
     if client is not None:
         raise click.UsageError(
             "--live sends from a port: for clients outside, use 'plait observe --from ADDRESS'"
         )
-    if probe.kind not in (Kind.PING, Kind.TCP, Kind.UDP):
+    if probe.kind not in (ProbeKind.PING, ProbeKind.TCP, ProbeKind.UDP):
         raise click.UsageError(f"--live can't send {probe.name}: choose --icmp, --tcp or --udp")
-    if probe.kind is Kind.TCP and probe.size_bytes is not None:
+    if probe.kind is ProbeKind.TCP and probe.size_bytes is not None:
         raise click.UsageError("--live sends a SYN without data: leave out --size, or choose --icmp or --udp")
 
 
 def _probe(
     size: int | None, *, icmp: bool, arp: bool, protocol: KnownProtocol | None, **numbers: int | None
 ) -> "Probe":
-    from plait.diagnose.probe import Kind, Probe
+    from plait.diagnose.tracing import Probe, ProbeKind
 
-    wanted = [(Kind(kind), number) for kind, number in numbers.items() if number is not None]
-    wanted += [(kind, 0) for kind, is_wanted in ((Kind.PING, icmp), (Kind.ARP, arp)) if is_wanted]
+    wanted = [(ProbeKind(kind), number) for kind, number in numbers.items() if number is not None]
+    wanted += [(kind, 0) for kind, is_wanted in ((ProbeKind.PING, icmp), (ProbeKind.ARP, arp)) if is_wanted]
     if protocol is not None:
         wanted.append(_of_protocol(protocol.protocol))
     if len(wanted) > 1:
         raise click.UsageError("--icmp, --tcp, --udp, --sctp, --protocol and --arp exclude each other")
-    kind, number = wanted[0] if wanted else (Kind.PING, 0)
+    kind, number = wanted[0] if wanted else (ProbeKind.PING, 0)
     return Probe(kind=kind, number=number, size_bytes=size)
 
 
-def _of_protocol(protocol: Protocol) -> "tuple[Kind, int]":
-    from plait.diagnose.probe import Kind
+def _of_protocol(protocol: Protocol) -> "tuple[ProbeKind, int]":
+    from plait.diagnose.tracing import ProbeKind
 
     if protocol is Protocol.ANY:
         raise click.UsageError("a packet has one protocol: choose its name or number")
     if protocol.has_ports:
         raise click.UsageError(f"{protocol} has ports: choose --{protocol} PORT")
-    return (Kind.PING, 0) if protocol is Protocol.ICMP else (Kind.IP, protocol.number)
+    return (ProbeKind.PING, 0) if protocol is Protocol.ICMP else (ProbeKind.IP, protocol.number)

@@ -18,9 +18,8 @@ from plait.operations.results import Headline
 
 if TYPE_CHECKING:
     from plait.diagnose.explanation import Remark
-    from plait.diagnose.passages import Passage
     from plait.diagnose.path import Leg, Path
-    from plait.diagnose.trace import Verdict
+    from plait.diagnose.tracing import TracedPacket, TraceVerdict
     from plait.features.observe.live import LiveTrace
 
 ACTIONS_WIDTH = 120
@@ -46,7 +45,7 @@ TraceAnswer = TypedDict(
 )
 
 
-def verdict_lines(verdict: "Verdict", agrees: bool | None) -> Iterator[str | Headline]:
+def verdict_lines(verdict: "TraceVerdict", agrees: bool | None) -> Iterator[str | Headline]:
     """Yield the verdict in the first line, and its explanation in the others."""
     word, colour = _word(verdict)
     yield Headline(word, colour, _ends(verdict))
@@ -67,7 +66,7 @@ def verdict_lines(verdict: "Verdict", agrees: bool | None) -> Iterator[str | Hea
         yield from (f"  {label:<{width}}  {text}" for label, text in way)
 
 
-def live_verdict_lines(computed: "Verdict", live: "LiveTrace") -> Iterator[str | Headline]:
+def live_verdict_lines(computed: "TraceVerdict", live: "LiveTrace") -> Iterator[str | Headline]:
     """Yield the verdict for a real packet. The computed trace adds the remedy, or its different verdict."""
     yield Headline(live.outcome.value, "green" if live.is_well else "red", _ends(computed))
     if live.outcome == "not sent":
@@ -81,13 +80,13 @@ def live_verdict_lines(computed: "Verdict", live: "LiveTrace") -> Iterator[str |
     yield from live_lines(live_row(live))
 
 
-def _word(verdict: "Verdict") -> tuple[str, str]:
+def _word(verdict: "TraceVerdict") -> tuple[str, str]:
     if not verdict.is_delivered:
         return "not delivered", "red"
     return ("delivered", "green") if verdict.is_well else ("delivered, but not answered", "red")
 
 
-def _ends(verdict: "Verdict") -> str:
+def _ends(verdict: "TraceVerdict") -> str:
     target = verdict.address if verdict.service is None else verdict.service.name
     if verdict.target is not None:
         target = f"{verdict.target.name}{verdict.target.title_aside}"
@@ -97,7 +96,7 @@ def _ends(verdict: "Verdict") -> str:
     return f"{verdict.source.name}{verdict.source.title_aside} to {target}"
 
 
-def _without_tables(verdict: "Verdict") -> str:
+def _without_tables(verdict: "TraceVerdict") -> str:
     """Return the reason with the host where a packet is lost, but without the table."""
     reason = verdict.reason
     for loss in (loss for passage in verdict.passages for loss in passage.path.losses):
@@ -108,14 +107,14 @@ def _without_tables(verdict: "Verdict") -> str:
 # -- the path
 
 
-def _shown(verdict: "Verdict") -> "Iterator[Passage]":
+def _shown(verdict: "TraceVerdict") -> "Iterator[TracedPacket]":
     """Yield the packet, which follows the ARP or ND request; and its reply, if that is lost."""
     yield from verdict.passages[:2][-1:]
     if verdict.is_delivered and not verdict.is_well:
         yield from verdict.passages[2:][-1:]
 
 
-def _way(verdict: "Verdict", passage: "Passage") -> Iterator[tuple[str, str]]:
+def _way(verdict: "TraceVerdict", passage: "TracedPacket") -> Iterator[tuple[str, str]]:
     """Yield each hop of the packet, from end to end."""
     from plait.diagnose.path import address_of
 
@@ -128,7 +127,9 @@ def _way(verdict: "Verdict", passage: "Passage") -> Iterator[tuple[str, str]]:
         yield "answer", "comes back"
 
 
-def _between(verdict: "Verdict", path: "Path", remarks: "tuple[Remark, ...]") -> Iterator[tuple[str, str]]:
+def _between(
+    verdict: "TraceVerdict", path: "Path", remarks: "tuple[Remark, ...]"
+) -> Iterator[tuple[str, str]]:
     crossings = [leg.crossing for leg in path.legs if leg.crossing is not None]
     decisions = [each for each in remarks if each.router is not None or each.port is not None]
     are_many = len(crossings) > SHOWN_WHOLE and not any(leg.member_port for leg in path.legs)
@@ -151,7 +152,7 @@ def _between(verdict: "Verdict", path: "Path", remarks: "tuple[Remark, ...]") ->
         yield "tunnels", f"to {some('host', [each.host or each.vtep for each in crossings])}"
 
 
-def _function(verdict: "Verdict", port: str) -> str:
+def _function(verdict: "TraceVerdict", port: str) -> str:
     stored = verdict.stored
     function = next(filter(None, (each.name_behind(stored, port) for each in features.DIAGNOSIS)))
     return f"{function}, out of port {stored.name_of('station', port)!r}"
@@ -164,7 +165,7 @@ def _routed(remark: "Remark") -> str:
     return f"{remark.router}, {route}"
 
 
-def _end(verdict: "Verdict", path: "Path") -> Iterator[tuple[str, str]]:
+def _end(verdict: "TraceVerdict", path: "Path") -> Iterator[tuple[str, str]]:
     from plait.diagnose.path import address_of
 
     for departure in path.departures:
@@ -183,7 +184,7 @@ def _end(verdict: "Verdict", path: "Path") -> Iterator[tuple[str, str]]:
         yield "lost", f"on host {path.losses[-1].host}"
 
 
-def _endpoint(verdict: "Verdict", port: str, host: str, address: str) -> str:
+def _endpoint(verdict: "TraceVerdict", port: str, host: str, address: str) -> str:
     stored, found = verdict.stored, verdict.stored.ports.get(port)
     network = ""
     if found is not None:
@@ -196,14 +197,14 @@ def _endpoint(verdict: "Verdict", port: str, host: str, address: str) -> str:
 # -- all packets and tables
 
 
-def table_lines(verdict: "Verdict") -> Iterator[str]:
+def table_lines(verdict: "TraceVerdict") -> Iterator[str]:
     """Yield every packet, with each table and flow on its way."""
     for passage in verdict.passages:
         yield ""
         yield from _passage(verdict, passage)
 
 
-def _passage(verdict: "Verdict", passage: "Passage") -> Iterator[str]:
+def _passage(verdict: "TraceVerdict", passage: "TracedPacket") -> Iterator[str]:
     yield f"{passage.what} ({passage.packet.size_bytes} bytes with the Ethernet header)"
     for leg in passage.path.legs:
         way = leg.segment if leg.crossing is None else str(leg.crossing.transport)
@@ -246,7 +247,7 @@ def _owner(row: dict[str, Any]) -> str:
     return f"{row['app']} of {row['owner_name']}" if row["owner_name"] else row["app"]
 
 
-def step_row(verdict: "Verdict", leg: "Leg", index: int) -> dict[str, Any]:
+def step_row(verdict: "TraceVerdict", leg: "Leg", index: int) -> dict[str, Any]:
     """A step with the app and the owner of its flow."""
     from plait.apps.catalogue import APP_NAMES
     from plait.compile import app_of
@@ -271,7 +272,7 @@ def step_row(verdict: "Verdict", leg: "Leg", index: int) -> dict[str, Any]:
     }
 
 
-def verdict_json(verdict: "Verdict", agrees: bool | None) -> TraceAnswer:
+def verdict_json(verdict: "TraceVerdict", agrees: bool | None) -> TraceAnswer:
     """The whole answer."""
     return {
         "delivered": verdict.is_delivered,
@@ -288,7 +289,7 @@ def verdict_json(verdict: "Verdict", agrees: bool | None) -> TraceAnswer:
     }
 
 
-def _passage_json(verdict: "Verdict", passage: "Passage") -> dict[str, Any]:
+def _passage_json(verdict: "TraceVerdict", passage: "TracedPacket") -> dict[str, Any]:
     path = passage.path
     return {
         "packet": passage.what,
@@ -320,7 +321,7 @@ def _remark_json(remark: "Remark") -> dict[str, Any]:
     }
 
 
-def _leg_json(verdict: "Verdict", leg: "Leg") -> dict[str, Any]:
+def _leg_json(verdict: "TraceVerdict", leg: "Leg") -> dict[str, Any]:
     crossing, by = leg.crossing, dict[str, Any]()
     if crossing is not None:
         by = {"transport": str(crossing.transport), "vni": crossing.vni, "underlay": crossing.vtep}

@@ -7,8 +7,8 @@ import click
 
 from plait.diagnose.who import Reachers
 from plait.diagnose.who import who as ask
-from plait.diagnose.who.inside import Source
-from plait.diagnose.who.traffic import ALL_PORTS, Allowed, Only
+from plait.diagnose.who.inside import AllowedSender
+from plait.diagnose.who.traffic import ALL_PORTS, Allowed, TrafficFilter
 from plait.intent.errors import counted
 from plait.intent.lookup.stored_view import Stored
 from plait.model.policy import Protocol
@@ -92,7 +92,7 @@ async def who(
     as addresses.
     """
     usual = None if number is None else Protocol.TCP
-    only = Only(usual if protocol is None else protocol.protocol, number)
+    only = TrafficFilter(usual if protocol is None else protocol.protocol, number)
     if only.protocol is not None and not only.protocol.has_ports and number is not None:
         raise click.UsageError(
             f"{only.protocol} has no ports: leave --port out, or choose another --protocol"
@@ -128,7 +128,7 @@ def _answer(found: Reachers) -> WhoAnswer:
     }
 
 
-def _source_row(found: Reachers, source: Source) -> SourceRow:
+def _source_row(found: Reachers, source: AllowedSender) -> SourceRow:
     port, is_own = source.port, source.port.project == found.port.project
     return {
         "name": port.name if is_own else None,

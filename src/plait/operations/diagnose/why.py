@@ -21,7 +21,7 @@ from plait.operations.parameters import ProtocolName
 from plait.operations.results import Headline, Result
 
 if TYPE_CHECKING:
-    from plait.diagnose.why import Answer, Question
+    from plait.diagnose.why import Question, WhyVerdict
 
 PASSES, DOES_NOT_PASS = 0, 1
 PROTOCOLS = ProtocolName(each for each in Protocol if each is not Protocol.ANY)
@@ -132,7 +132,7 @@ def _question(
 # -- for people
 
 
-def _lines(answer: "Answer") -> Iterator[str | Headline]:
+def _lines(answer: "WhyVerdict") -> Iterator[str | Headline]:
     word, colour = ("passes", "green") if answer.passes else ("does not pass", "red")
     if answer.passes and answer.conditions:
         word, colour = "may pass", "yellow"
@@ -158,7 +158,7 @@ def _lines(answer: "Answer") -> Iterator[str | Headline]:
         yield from served_lines(answer.stored, answer.served)
 
 
-def _what(answer: "Answer") -> str:
+def _what(answer: "WhyVerdict") -> str:
     if answer.source is None:
         return _from_outside(answer)
     source = f"{answer.source.name}{answer.source.title_aside}"
@@ -174,7 +174,7 @@ def _what(answer: "Answer") -> str:
     return f"{names}, {attempt.protocol}{number} ({ends})"
 
 
-def _from_outside(answer: "Answer") -> str:
+def _from_outside(answer: "WhyVerdict") -> str:
     entering = answer.entering
     assert entering is not None
     number = f" {entering.number}" if entering.protocol.has_ports else ""
@@ -184,7 +184,7 @@ def _from_outside(answer: "Answer") -> str:
 # -- for programs
 
 
-def _as_json(answer: "Answer") -> WhyAnswer:
+def _as_json(answer: "WhyVerdict") -> WhyAnswer:
     attempt, stored = answer.attempt, answer.stored
     return {
         "passes": answer.passes,

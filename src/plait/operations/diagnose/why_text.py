@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from plait.diagnose.connection import Arrival, Passage
     from plait.diagnose.from_outside import Entering
-    from plait.diagnose.service import Choice, Served
+    from plait.diagnose.service import BackendChoice, Served
     from plait.diagnose.to_outside import Leaving
     from plait.intent.lookup.stored_view import Stored
     from plait.model.verdict import Judgement
@@ -163,7 +163,7 @@ def served_lines(stored: "Stored", served: "Served") -> Iterator[str]:
         yield f"and so on: -o json shows the paths to all {len(shown)} of them"
 
 
-def _ways(stored: "Stored", choice: "Choice") -> Iterator[str]:
+def _ways(stored: "Stored", choice: "BackendChoice") -> Iterator[str]:
     for name, passage in (("to", choice.there), ("and back from", choice.back)):
         if passage is not None:
             yield ""
@@ -175,14 +175,14 @@ def _ways(stored: "Stored", choice: "Choice") -> Iterator[str]:
         yield from arrival_lines(stored, choice.arrival)
 
 
-def _place(choice: "Choice", target: int) -> str:
+def _place(choice: "BackendChoice", target: int) -> str:
     attempt = choice.attempt
     if attempt is None:
         return ", ".join(choice.state.backend.ips)
     return _at(attempt.target, target)
 
 
-def _fate(choice: "Choice") -> str:
+def _fate(choice: "BackendChoice") -> str:
     state = choice.state
     if choice.is_sender:
         return "passes: it is the sender itself"
@@ -241,7 +241,7 @@ def served_json(stored: "Stored", served: "Served") -> dict[str, Any]:
     }
 
 
-def _choice_json(stored: "Stored", choice: "Choice") -> dict[str, Any]:
+def _choice_json(stored: "Stored", choice: "BackendChoice") -> dict[str, Any]:
     state, attempt = choice.state, choice.attempt
     passages = (choice.there, choice.back)
     there, back = (None if each is None else passage_json(stored, each) for each in passages)
