@@ -1,4 +1,4 @@
-"""Network functions, one a file: pure generators from what a lens shows to flows and groups.
+"""Network functions, by topic: pure generators from what a lens shows to flows and groups.
 
 An app runs once for each thing of its kind (an endpoint, a network, a router, …); what it asks the
 lens for is recorded, so that it runs again when, and only when, something of that changes. It never deletes:

@@ -16,6 +16,15 @@ connection, a Linux kernel's tracker delivers one reassembled packet with its po
 releases the fragments as they were. Their port is still certain if the service has a single UDP port, or if
 every UDP port maps to the same number at the backend. Otherwise the agent finds the port, and sends the
 fragments in again with their port in LINK. Ports of fragments are not hashed.
+
+The address of a service inside its own network: its MAC, and the path of its packets from there.
+
+ARP or ND for the service's address         --> ANSWER, with the service's MAC
+to the MAC, for an endpoint of the network  --> NEIGHBOUR
+to the MAC, for one of another network      --> ROUTE, in the name of a router that reaches it
+
+BACKEND has replaced the service's address by a backend's before. NEIGHBOUR drops packets to the service
+itself.
 """
 
 from collections.abc import Iterator
@@ -23,28 +32,31 @@ from functools import lru_cache
 from itertools import cycle
 from typing import Literal, NamedTuple
 
-from plait.apps.fragments import link_of
-from plait.apps.service_rules import KNOWN_PRIORITY, NEW_PRIORITY, TURNED
+from plait.apps.nat_exceptions import link_of
+from plait.apps.resolve import answering
+from plait.apps.service_connections import KNOWN_PRIORITY, NEW_PRIORITY, TURNED
 from plait.apps.tracking import ZONE_OF_TRANSLATED
-from plait.flows.actions import to_agent
-from plait.flows.address_numbers import packed, prefix_match
+from plait.flows.actions import TO_DESTINATION, answer_with, to_agent
+from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, flow
-from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, version_of
+from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, at_port, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
-from plait.flows.registers import LINK, NETWORK, SERVICE
+from plait.flows.registers import LINK, NETWORK, ROUTER, SERVICE
 from plait.model.policy import Protocol
+from plait.model.routers import Router
 from plait.model.services import Affinity, Backend, Service, ServicePort
+from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_UDP
 from plait.wire.openflow.actions import apply, ct, goto, instructions, multipath, nat
-from plait.wire.openflow.oxm import match
+from plait.wire.openflow.oxm import Value, match
 
 OF_ITS_FIRST_PORT = 1 << 24
 """In SERVICE: it is not known yet for which of the service's ports it is."""
 
 
-class _Numbered(NamedTuple):
+class _NumberedPort(NamedTuple):
     """A port of the service, and its number here."""
 
     port: ServicePort
@@ -84,11 +96,11 @@ def backends(lens: Lens, id: str) -> Iterator[Flow]:
         yield from _hairpins(here, ports, address)
 
 
-def _numbered(lens: Lens, id: str) -> tuple[Service | None, list[_Numbered]]:
+def _numbered(lens: Lens, id: str) -> tuple[Service | None, list[_NumberedPort]]:
     """A service and those of its ports that have a number here; None if it has none."""
     service = lens.service(id)
     ports = [
-        _Numbered(port, number)
+        _NumberedPort(port, number)
         for port in (service.ports if service is not None else ())
         if (number := lens.service_number(id, port.protocol, port.number)) is not None
     ]
@@ -116,7 +128,7 @@ def dealt(backends: tuple[Backend, ...], taking: list[Backend], address: str) ->
     """
     links: list[str | None] = [None] * (1 + max((max(each.slots) for each in backends), default=-1))
     for backend in taking:
-        target = _of_family(backend, address)
+        target = address_like(backend, address)
         for slot in backend.slots:
             links[slot] = target
     return links if any(links) else []
@@ -135,17 +147,18 @@ def is_living(lens: Lens, service: Service, backend: Backend) -> bool:
     return health is None or health.is_alive
 
 
-def _of_family(backend: Backend, address: str) -> str | None:
+def address_like(backend: Backend, address: str) -> str | None:
+    """Return the backend's address of the same family as `address`."""
     return next((each for each in backend.ips if (":" in each) == (":" in address)), None)
 
 
-def _asked(vni: int, address: str, ports: list[_Numbered]) -> Iterator[Flow]:
+def _asked(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]:
     """Match packets from one network to the service's address."""
     here = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
     look_up = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.BACKEND)
     for port, number in ports:
         way = apply(SERVICE.set(number), look_up)
-        asked = match(**here, **WHOLE, **_to_port(port.protocol, port.number))
+        asked = match(**here, **WHOLE, **at_port(port.protocol, "dst", port.number))
         yield flow(Table.SERVICE, 110, asked, way)
         if port.protocol is Protocol.UDP and not _is_certain(ports):
             known = match(**here, **LINK.is_(link_of(PROTO_UDP, port.number)))
@@ -155,11 +168,9 @@ def _asked(vni: int, address: str, ports: list[_Numbered]) -> Iterator[Flow]:
     yield flow(Table.SERVICE, 100, match(**here), apply(unknown, look_up))
 
 
-def _to_port(protocol: Protocol, number: int) -> dict[str, int]:
-    return {"ip_proto": protocol.number, f"{protocol}_dst": number}
-
-
-def _chosen(service: Service, numbered: _Numbered, by_slot: list[str | None], address: str) -> Iterator[Flow]:
+def _chosen(
+    service: Service, numbered: _NumberedPort, by_slot: list[str | None], address: str
+) -> Iterator[Flow]:
     """A new connection's backend."""
     if not by_slot:
         return
@@ -182,14 +193,14 @@ def _chosen(service: Service, numbered: _Numbered, by_slot: list[str | None], ad
         yield flow(Table.OTHER_BACKEND, 100, of_slot, _translated(target, port))
 
 
-def _is_certain(ports: list[_Numbered]) -> bool:
+def _is_certain(ports: list[_NumberedPort]) -> bool:
     """Whether fragments of UDP are sent to one port, whichever of the service's they are for."""
     of_udp = [port for port, _ in ports if port.protocol is Protocol.UDP]
     return len(of_udp) < 2 or all(port.target == port.number for port in of_udp)
 
 
 def _in_fragments(
-    service: Service, ports: list[_Numbered], by_slot: list[str | None], address: str
+    service: Service, ports: list[_NumberedPort], by_slot: list[str | None], address: str
 ) -> Iterator[Flow]:
     """The backend of a new connection that begins with fragments."""
     of_udp = [each for each in ports if each.port.protocol is Protocol.UDP]
@@ -203,7 +214,7 @@ def _in_fragments(
     eth_type = ETH_TYPES[version_of(address)]
     new = {"eth_type": eth_type, **NEW, **SERVICE.is_(ports[0].number | OF_ITS_FIRST_PORT)}
     for port, number in of_udp:
-        put_together = match(**new, **WHOLE, **_to_port(port.protocol, port.number))
+        put_together = match(**new, **WHOLE, **at_port(port.protocol, "dst", port.number))
         yield flow(Table.BACKEND, NEW_PRIORITY, put_together, known(number))
     fragment = {**new, **FRAGMENT, "ct_nw_proto": PROTO_UDP}
     if _is_certain(ports):
@@ -246,7 +257,7 @@ def _translated(target: str, port: ServicePort) -> bytes:
     return apply(ct(towards, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
 
 
-def _hairpins(here: list[tuple[Backend, int]], ports: list[_Numbered], address: str) -> Iterator[Flow]:
+def _hairpins(here: list[tuple[Backend, int]], ports: list[_NumberedPort], address: str) -> Iterator[Flow]:
     """Backends of this host (with their port of the switch) that ask their own service: it asks them."""
     if not here:
         return
@@ -254,9 +265,51 @@ def _hairpins(here: list[tuple[Backend, int]], ports: list[_Numbered], address: 
     turned = apply(*TURNED, ct(seems, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
     numbers = [*(number for _, number in ports), ports[0].number | OF_ITS_FIRST_PORT]
     for backend, ofport in here:
-        own = _of_family(backend, address)
+        own = address_like(backend, address)
         if own is None:
             continue
         for number in numbers:
             itself = match(in_port=ofport, **SERVICE.is_(number), **prefix_match(own, "dst"))
             yield flow(Table.HAIRPIN, KNOWN_PRIORITY, itself, turned)
+
+
+def service_address(lens: Lens, id: str) -> Iterator[Flow]:
+    """All of one service, of both families, on hosts that take part in its network."""
+    service = lens.service(id)
+    if service is None or not lens.takes_part(service.network):
+        return
+    network = lens.network(service.network)
+    if network is None:
+        return
+    mac = mac_number(service.mac)
+    versions = set(map(version_of, service.ips))
+    yield from (answering(network.vni, address, answer_with(mac)) for address in service.ips)
+    to_mac: dict[str, Value] = {**NETWORK.is_(network.vni), "eth_dst": mac}
+    on_link = {subnet.prefix for subnet in lens.subnets(service.network)}
+    for prefix in sorted(on_link):
+        if (version := span(prefix).version) in versions:
+            inside = match(**to_mac, **prefix_match(prefix, "dst"))
+            onward = instructions(apply(TO_DESTINATION[version]), goto(Table.NEIGHBOUR))
+            yield flow(Table.GATEWAY, 100 + span(prefix).bits, inside, onward)
+    for prefix, router in _ways(lens, service).items():
+        if prefix not in on_link and span(prefix).version in versions:
+            route = instructions(apply(ROUTER.set(router.vni)), goto(Table.ROUTE))
+            beyond = match(**to_mac, **prefix_match(prefix, "dst"))
+            yield flow(Table.GATEWAY, 100 + span(prefix).bits, beyond, route)
+
+
+def _ways(lens: Lens, service: Service) -> dict[str, Router]:
+    """Prefixes of other networks that have backends -> the first of this one's routers that reaches them."""
+    routers = sorted({interface.router for interface in lens.interfaces_on(service.network)})
+    ways: dict[str, Router] = {}
+    # Without routers its backends do not matter, and their changes change nothing.
+    elsewhere = {each.network for each in lens.backends(service.id)} - {service.network} if routers else set()
+    if not elsewhere:
+        return ways
+    for id in routers:
+        router = lens.router(id)
+        for route in lens.routes(id) if router is not None else ():
+            ends = {hop.interface.network for hop in route.hops if hop.address is None}
+            if router is not None and ends & elsewhere:
+                ways.setdefault(route.prefix, router)
+    return ways

@@ -5,18 +5,23 @@ CLASSIFY       from the uplink --> PORT_SECURITY: ARP, solicitations, advertisem
 EXIT           from an endpoint --> conntrack, its own zone --> EXIT_NEW; IPv6 to ours is marked
 EXIT_NEW       an answer to what came in by another host --> back to that host, as it is
 OUTSIDE        on-link --> the next hop is the destination; anything else --> the network's gateway
+
+The host uplink (`model/host_uplink.py`): the flows in which it differs from other external networks.
+
+EXIT_NEW   a new connection to a tunnel port, or past the host to an address of the private link --> drop
+UPLINK     everything else --> the host's end of the link, whose MAC is fixed
 """
 
 from collections.abc import Iterator
 
+from plait.apps.egress import GATEWAY_PRIORITY, outside_priority
 from plait.apps.router_rules import QUOTED_BYTES
 from plait.apps.tracking import ZONE_OF_TRANSLATED
-from plait.apps.way_out import GATEWAY_PRIORITY, outside_priority
 from plait.flows.actions import TO_DESTINATION, set_next_hop, to_agent
-from plait.flows.address_numbers import prefix_match
+from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
-from plait.flows.matches import ADVERTISEMENT, ANY_SOLICITATION, ARP, ETH_TYPES, IP_TYPES
-from plait.flows.pipeline import Table
+from plait.flows.matches import ADVERTISEMENT, ANY_SOLICITATION, ARP, ETH_TYPES, IP_TYPES, NEW
+from plait.flows.pipeline import GUARD_PRIORITY, Table
 from plait.flows.punt import Punt
 from plait.flows.registers import (
     FROM_TUNNEL,
@@ -28,9 +33,11 @@ from plait.flows.registers import (
 )
 from plait.model.entities import LiveHost, Network, Subnet
 from plait.model.external import ours, uplink_mtu_bytes
+from plait.model.host_uplink import GATEWAY_MAC, is_host_uplink, tunnel_ports
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.wire.openflow.actions import apply, ct, ct_clear, goto, instructions, move, nat, set_field
+from plait.wire.internet import PROTO_GRE, PROTO_UDP
+from plait.wire.openflow.actions import apply, ct, ct_clear, goto, instructions, move, nat, output, set_field
 from plait.wire.openflow.oxm import Value, match
 
 CAME_BY_TUNNEL = 1
@@ -105,7 +112,7 @@ def _exit(external: Network) -> Iterator[Flow]:
 
 
 def _to_ours(external: Network, subnet: Subnet) -> Iterator[Flow]:
-    """Mark routed IPv6 packets to our own prefixes there: they are translated all the same (`leaving.py`)."""
+    """Mark routed IPv6 packets to our own prefixes there: they are translated all the same (`snat.py`)."""
     if subnet.version == 4:
         return
     of_network = NETWORK.is_(external.vni)
@@ -155,3 +162,32 @@ def smallest_mtu_bytes(lens: Lens, external: Network) -> int:
     known = [network for id in sorted(networks) if (network := lens.network(id)) is not None]
     sizes = [size for network in known if (size := lens.mtu_bytes(network)) is not None]
     return min(sizes, default=uplink_mtu_bytes(external))
+
+
+def host_uplink(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows of the host uplink, if this host has its link."""
+    external = lens.network(id)
+    if external is None or not is_host_uplink(external) or (uplink := lens.uplink(external)) is None:
+        return
+    of_network = NETWORK.is_(external.vni)
+    to_host = apply(set_field("eth_dst", mac_number(GATEWAY_MAC)), output(uplink))
+    yield flow(Table.UPLINK, 200, match(**of_network), to_host)
+    for forbidden in _forbidden(lens, id):
+        yield flow(Table.EXIT_NEW, GUARD_PRIORITY, match(**of_network, **NEW, **forbidden), b"")
+
+
+def _forbidden(lens: Lens, id: str) -> Iterator[dict[str, Value]]:
+    """Yield the keywords of `match` for connections that no endpoint may open.
+
+    The host's nftables has the same rules for all hosts' ports, and for fragments. These stay in force when
+    another program removes that table.
+    """
+    here = lens.here()
+    for eth_type in IP_TYPES:
+        yield {"eth_type": eth_type, "ip_proto": PROTO_GRE}
+        for port in tunnel_ports(() if here is None else (here,)):
+            yield {"eth_type": eth_type, "ip_proto": PROTO_UDP, "udp_dst": port}
+    # At these addresses an endpoint would reach ports that are published for loopback alone.
+    exit = lens.exit(id)
+    for each in () if exit is None else exit.addresses:
+        yield prefix_match(each.address, "dst")

@@ -21,9 +21,9 @@ come back knows nothing of what began meanwhile, and is where the outside sends 
 
 from collections.abc import Iterator
 
-from plait.apps import echoes, fragments, icmp_mtu
-from plait.apps.exit import answered, leaving
+from plait.apps import nat_exceptions
 from plait.apps.external import CAME_BACK_IN, from_beside, here_too
+from plait.apps.snat import answered, leaving
 from plait.flows.actions import LARGEST_MTU_BYTES, TO_DESTINATION, check_mtu, tunnel_to
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, Group, flow
@@ -145,7 +145,7 @@ def _from_tunnels(lens: Lens, router: Router, external: Network) -> Iterator[Flo
     names = NETWORK.set(external.vni) + ROUTER.set(router.vni) + FROM_TUNNEL.set(1)
     for tunnel in lens.tunnels_in(external.transport):
         came = match(in_port=tunnel, tun_id=router.vni)
-        # Packets from routers elsewhere are addressed to this host's MAC (`remote_prefixes.py`).
+        # Packets from routers elsewhere are addressed to this host's MAC (`route.py`).
         yield flow(Table.CLASSIFY, 90, came, instructions(apply(names), goto(Table.EXIT)))
 
 
@@ -163,7 +163,7 @@ def _here(
     out = apply(FROM_TUNNEL.set(0), as_router)
     yield flow(Table.EXIT, 400, match(**came, eth_type=eth_type), out)
     if version == 6:
-        yield icmp_mtu.exiting(came)
+        yield nat_exceptions.mtu_exiting(came)
     yield leaving({**of_external, **prefix_match(address, "src")}, mac)
     yield here_too(external, prefix_match(address, "dst"), mac)
     if answers(lens, gateway, external):
@@ -173,9 +173,9 @@ def _here(
     yield flow(Table.ENTER, 150, match(**to | ECHO_REQUESTS[version]), goto(Table.LOCAL))
     fits = check_mtu(_smallest_mtu_bytes(lens, router, external))
     yield flow(Table.ENTER, 100, match(**to), instructions(apply(fits), goto(Table.ENTER_FIT)))
-    yield from icmp_mtu.entering(to, zone, fits)
-    yield from echoes.of_router(external, router, version)
-    yield from fragments.entering(to, fits)
+    yield from nat_exceptions.mtu_entering(to, zone, fits)
+    yield from nat_exceptions.pings_of_router(external, router, version)
+    yield from nat_exceptions.fragments_entering(to, fits)
     by_connection = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)
     known = apply(dec_ttl(), FROM_TUNNEL.set(0), ROUTER.set(router.vni), by_connection)
     yield flow(Table.ENTER_FIT, 100, match(**to), known)

@@ -8,24 +8,42 @@
 Nothing is remembered: each packet has all that is needed, so restarts lose nothing. The services answer from
 the address that was asked, and check from one that the endpoint knows (model/host_address.py); to no policy
 are they subject.
+
+Answers of an endpoint's own DNS server pass the host's resolver, which supplies Plait's names.
+
+    RESTORE       UDP from port 53, to an endpoint that has a DNS server of its own --> DNS_ANSWER
+    DNS_ANSWER    it is turned around, and goes to the resolver's second port as if the endpoint had sent it
+    HOST          the resolver's reply from that port --> from port 53 again --> out to the endpoint
+
+Queries are not redirected: the server keeps seeing its clients' addresses, and security groups judge both
+directions as usual. An answer that is too large for the resolver's link goes straight to the endpoint.
 """
 
 from collections.abc import Iterable, Iterator
 from typing import Any
 
 from plait.apps.resolve import HOST_PRIORITY, answering
-from plait.flows.actions import answer_with, set_address
+from plait.flows.actions import answer_with, check_mtu, set_address
 from plait.flows.address_numbers import mac_number, prefix_match
-from plait.flows.alias import CHECK_PORTS, LINK_LOCAL, alias_v4, alias_v6
+from plait.flows.alias import (
+    CHECK_PORTS,
+    DNS_ANSWERS_PORT,
+    LINK_LOCAL,
+    SERVICES_MTU_BYTES,
+    alias_v4,
+    alias_v6,
+)
 from plait.flows.flow import Flow, Meter, flow
 from plait.flows.matches import ECHO_REQUESTS, ICMPV4, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import CHECK_METERS, NAMES_METER, Punt, meter_of_reader, packets_per_s, punt
-from plait.flows.registers import NETWORK, OUT_PORT
+from plait.flows.registers import NETWORK, OUT_PORT, OVERSIZE
+from plait.model.entities import OtherNames
 from plait.model.host_address import RESOLVERS, checked_from, link_local, resolver_of
 from plait.model.services import Check, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import HostServices, ResolvedEndpoint
+from plait.wire import dns
 from plait.wire.internet import (
     PROTO_ICMP,
     PROTO_ICMPV6,
@@ -34,11 +52,9 @@ from plait.wire.internet import (
     UNREACHABLE,
     UNREACHABLE_V6,
 )
-from plait.wire.openflow.actions import apply, goto, instructions, meter, set_field
+from plait.wire.openflow.actions import apply, goto, instructions, meter, move, set_field
 from plait.wire.openflow.oxm import match
 
-_TO_DELIVER = goto(Table.DELIVER)
-_TO_LOCAL = goto(Table.LOCAL)
 _BY_UDP = {"ip_proto": PROTO_UDP, "udp_dst": 53}
 _BY_TCP = {"ip_proto": PROTO_TCP, "tcp_dst": 53}
 _QUERY_BYTES = 2048
@@ -48,6 +64,12 @@ _TO_SERVICES_PRIORITY = 80
 """In RESOLVE: above pings of the gateway, whose address it may be; below ARP and ND."""
 _PING_PRIORITY = 65
 """In RESOLVE: below pings that the address's own holder answers."""
+_DNS_ANSWER_PRIORITY = 90
+"""In RESTORE: below the flows for fragments and for a service's backends."""
+_MEASURED = instructions(
+    apply(check_mtu(SERVICES_MTU_BYTES)),
+    goto(Table.DNS_ANSWER),
+)
 
 
 def switch(lens: Lens, id: str) -> Iterator[Flow]:
@@ -74,7 +96,10 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
         yield answering(network.vni, address, answer_with(mac), HOST_PRIORITY)
         ping = prefix_match(address, "dst") | (ECHO_REQUESTS[6] if ":" in address else ICMPV4)
         yield flow(
-            Table.RESOLVE, _PING_PRIORITY, match(**NETWORK.is_(network.vni), eth_dst=mac, **ping), _TO_LOCAL
+            Table.RESOLVE,
+            _PING_PRIORITY,
+            match(**NETWORK.is_(network.vni), eth_dst=mac, **ping),
+            goto(Table.LOCAL),
         )
 
 
@@ -92,7 +117,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         yield from_services(endpoint, endpoint.ofport, address, alias)
         if services.has_names:
             onward = apply(to_services(services, alias))
-            asked = instructions(meter(meter_of_names(lens, id)), onward, _TO_DELIVER)
+            asked = instructions(meter(meter_of_names(lens, id)), onward, goto(Table.DELIVER))
             yield from _names(lens, endpoint, address, asked, (_BY_UDP, _BY_TCP))
 
 
@@ -124,7 +149,7 @@ def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     own = packets_per_s(CHECK_METERS[endpoint.ofport], round(_PACKETS_OF_CHECK * max(checks_per_s, 1)))
     yield own
     for address, alias in aliases(endpoint):
-        way = instructions(meter(own.id), apply(to_services(services, alias)), _TO_DELIVER)
+        way = instructions(meter(own.id), apply(to_services(services, alias)), goto(Table.DELIVER))
         checked = {
             (checked_from(address, network, lens.subnets(network.id), service), _protocol(service))
             for backend, service, network in behind
@@ -164,7 +189,7 @@ def to_endpoint(endpoint: ResolvedEndpoint, ofport: int, address: str) -> bytes:
 def from_services(endpoint: ResolvedEndpoint, ofport: int, address: str, alias: str) -> Flow:
     """The flow by which packets to `alias` reach an endpoint at its own address."""
     way = apply(to_endpoint(endpoint, ofport, address))
-    return flow(Table.HOST, 100, match(**prefix_match(alias, "dst")), instructions(way, _TO_DELIVER))
+    return flow(Table.HOST, 100, match(**prefix_match(alias, "dst")), instructions(way, goto(Table.DELIVER)))
 
 
 def _names(
@@ -196,3 +221,31 @@ def _answers(check: Check, *, is_v6: bool) -> Iterable[dict[str, Any]]:
         else {"ip_proto": PROTO_ICMP, "icmpv4_type": UNREACHABLE}
     )
     return {"ip_proto": PROTO_UDP, "udp_dst": CHECK_PORTS}, refused
+
+
+def dns_answers(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows of an endpoint of this host whose DNS server is its own, or not known yet."""
+    endpoint = lens.endpoint(id)
+    port = None if endpoint is None or endpoint.ofport is None else lens.port(id)
+    if endpoint is None or endpoint.ofport is None or port is None or port.other_names is OtherNames.FORWARD:
+        return
+    services = lens.host_services()
+    if services is None or not services.ofport or not services.has_names:
+        return
+    for address, alias in aliases(endpoint):
+        to_port = {**OUT_PORT.is_(endpoint.ofport), **prefix_match(address, "dst"), "ip_proto": PROTO_UDP}
+        yield flow(
+            Table.RESTORE, _DNS_ANSWER_PRIORITY, match(**to_port, udp_src=dns.PORT, ip_frag=(0, 1)), _MEASURED
+        )
+        family, bits = ("ipv6", 128) if ":" in address else ("ipv4", 32)
+        turned = apply(
+            move(f"{family}_src", f"{family}_dst", bits),
+            move("udp_dst", "udp_src", 16),
+            set_field("udp_dst", DNS_ANSWERS_PORT),
+            to_services(services, alias),
+        )
+        to_resolver = instructions(meter(meter_of_names(lens, id)), turned, goto(Table.DELIVER))
+        yield flow(Table.DNS_ANSWER, 100, match(**to_port, **OVERSIZE.is_(0)), to_resolver)
+        reply = match(**prefix_match(alias, "dst"), ip_proto=PROTO_UDP, udp_src=DNS_ANSWERS_PORT)
+        restored = apply(set_field("udp_src", dns.PORT), to_endpoint(endpoint, endpoint.ofport, address))
+        yield flow(Table.HOST, 110, reply, instructions(restored, goto(Table.DELIVER)))

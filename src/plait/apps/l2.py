@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from itertools import product
 
-from plait.apps.filtering import UNFILTERED, filter_of, receiver, way_into
+from plait.apps.tracking import UNFILTERED, filter_of, receiver, way_into
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number
 from plait.flows.flow import Flow, flow, flow_key

@@ -14,7 +14,6 @@ from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
 from plait.flows.zones import nat_zone
 from plait.model.entities import Port
 from plait.model.external import Exit, FloatingAddress, Publication
-from plait.model.policy import Protocol
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.lens import Lens
 from plait.model.view.readers import Readers
@@ -24,7 +23,6 @@ from plait.wire.internet import PROTO_SCTP, PROTO_TCP, PROTO_UDP
 from plait.wire.openflow.mods import FlushConnections, OneWay
 
 _ANY = OneWay()
-_NUMBERS = {Protocol.TCP: PROTO_TCP, Protocol.UDP: PROTO_UDP}
 
 
 class Mapping(msgspec.Struct, frozen=True):
@@ -81,11 +79,6 @@ def owners(view: View) -> set[Key]:
     return found | {Key("port", each.id) for each in view.all(Port)}
 
 
-def mappings(view: View) -> frozenset[Mapping]:
-    """All that translates on this host."""
-    return frozenset(Translations(view).update(owners(view)))
-
-
 def text_of(mapping: Mapping) -> str:
     """The mapping as text, to keep it by."""
     return msgspec.json.encode(mapping).decode()
@@ -121,7 +114,7 @@ def _publication(lens: Lens, id: str) -> Iterator[Mapping]:
         if port is not None and (ofport := lens.ofport(port)) is not None:
             connections = FlushConnections(
                 nat_zone(ofport),
-                protocol=_NUMBERS[each.protocol],
+                protocol=each.protocol.number,
                 original=OneWay(dst_port=each.number),
                 reply=OneWay(src=inside, src_port=each.target_port),
             )
@@ -130,7 +123,7 @@ def _publication(lens: Lens, id: str) -> Iterator[Mapping]:
 
 def _published_service(lens: Lens, of: Publication, service: str, name: str) -> Iterator[Mapping]:
     """Where packets come in, and at backends of this host, at whatever port: a service may change that."""
-    protocol, asked = _NUMBERS[of.protocol], OneWay(dst_port=of.number)
+    protocol, asked = of.protocol.number, OneWay(dst_port=of.number)
     if (zone := lens.shared_zone(f"published/{of.network}")) is not None:
         came_in = FlushConnections(zone, protocol=protocol, original=asked)
         yield Mapping(f"{name} to service {service}", (came_in,))

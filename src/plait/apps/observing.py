@@ -15,12 +15,12 @@ from enum import IntEnum
 from itertools import product
 from typing import Literal
 
+from plait.apps.security_groups import LOGGED_BYTES
 from plait.apps.taps import Tap, number_of
-from plait.apps.verdicts import LOGGED_BYTES
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, Meter, flow
-from plait.flows.matches import ANSWERING, ARP, MULTICAST, Fields, version_of
+from plait.flows.matches import ANSWERING, ARP, ETH_TYPES, MULTICAST, Fields, version_of
 from plait.flows.pipeline import Table
 from plait.flows.policy_match import FIRST
 from plait.flows.punt import Punt, packets_per_s, punt
@@ -33,8 +33,6 @@ from plait.model.view.lens import Lens
 from plait.model.view.records import Key, Observed
 from plait.model.view.view import View
 from plait.wire.internet import (
-    ETH_IPV4,
-    ETH_IPV6,
     ND_NEIGHBOUR_SOLICITATION,
     PROTO_ICMPV6,
     PROTO_TCP,
@@ -49,7 +47,6 @@ Side = Literal["src", "dst"]
 MAX_COUNTED = 1000
 """Causes that an observation counts apart on one host; further ones count as the first."""
 _FIRST_METER, _METERS_EACH = 0x10000, 1024
-_ETH_TYPES = {4: ETH_IPV4, 6: ETH_IPV6}
 _SIDES: tuple[Side, ...] = ("src", "dst")
 
 
@@ -229,7 +226,7 @@ def _in_network(lens: Lens, network: str, prefixes: Sequence[str], sides: Sequen
 
 def _protocol(family: int, protocol: Protocol) -> Fields:
     number = PROTO_ICMPV6 if (family, protocol) == (6, Protocol.ICMP) else protocol.number
-    return {"eth_type": _ETH_TYPES[family], "ip_proto": number}
+    return {"eth_type": ETH_TYPES[family], "ip_proto": number}
 
 
 def _traffic(filter: Filter) -> Iterator[Fields]:
@@ -238,7 +235,7 @@ def _traffic(filter: Filter) -> Iterator[Fields]:
         yield {}
         return
     protocols = [each for each in Protocol if each.has_ports] if asked is Protocol.ANY else [asked]
-    families = [each for each in _ETH_TYPES if filter.family in (None, each)]
+    families = [each for each in ETH_TYPES if filter.family in (None, each)]
     ranges = (None,) if filter.ports is None else port_prefixes(*filter.ports)
     for family, protocol, ports in product(families, protocols, ranges):
         yield _protocol(family, protocol) | ({} if ports is None else {f"{protocol}_dst": ports})
@@ -288,7 +285,7 @@ def _drops(observed: Observed) -> Iterator[Flow | Meter]:
 
 def _connections(of: Observation) -> Iterator[Flow | Meter]:
     allowed = _has(Tap.ALLOW)
-    tcp: list[Fields] = [allowed | {"eth_type": each, "ip_proto": PROTO_TCP} for each in _ETH_TYPES.values()]
+    tcp: list[Fields] = [allowed | {"eth_type": each, "ip_proto": PROTO_TCP} for each in ETH_TYPES.values()]
     opening: list[Fields] = [each | {"tcp_flags": (TCP_SYN, TCP_SYN | TCP_ACK)} for each in tcp]
     yield _flow(of, Table.SAMPLE, 50, allowed | ANSWERING)
     yield from _sampling(of, Lane.OPENING, 40, opening)

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from plait import features
 from plait.apps import qos
 from plait.apps.assignment import DHCPV6
-from plait.apps.filtering import filter_of
+from plait.apps.tracking import filter_of
 from plait.flows.address_numbers import (
     ALL_NODES,
     LINK_LOCAL,
@@ -36,6 +36,7 @@ from plait.flows.pipeline import COUNTED_PRIORITY, Table
 from plait.flows.punt import Punt, meter_of_asker, punt
 from plait.flows.registers import NAT_ZONE, NETWORK
 from plait.flows.zones import nat_zone
+from plait.model.qos import Way
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import (
@@ -66,7 +67,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     port = endpoint.ofport
     # A tenant's VLAN tag would not survive the tunnel's tables: untagged frames only.
     untagged = {"in_port": port, "vlan_vid": 0}
-    bounded = qos.sending(lens, endpoint)
+    bounded = qos.rate_limit(lens, endpoint, Way.EGRESS)
     copied = b"".join(tap.on_send(lens, id) for tap in features.PORT_TAPS)
     sent = copied + NETWORK.set(network.vni) + NAT_ZONE.set(nat_zone(port)) + filter.marks
     yield flow(Table.CLASSIFY, 100, match(**untagged), instructions(bounded, apply(sent), _TO_SECURITY))

@@ -5,39 +5,61 @@ endpoint wherever it is.
     on another host               ENTER_FIT: into the tunnel as it is, with the external network's VNI
     from the tunnel, there        the same as here; the other host's underlay address is kept as a label, and
                                   answers go back by it (`external.py`)
-    in fragments                  the same, once their port is known (`fragments.py`)
+    in fragments                  the same, once their port is known (`nat_exceptions.py`)
 
 So the endpoint sees the client's address, and only its own host knows the connection. Between hosts the
 sender's MAC names the published port: hosts may have the same number for different ones. An error about its
 answers is sent to a host's address. Only the quoted packet identifies the endpoint, so the agent reads it.
+
+A service's published port: where packets come in a backend is chosen, as for a client there.
+
+    ENTER_FIT          its connection, in a zone of this host's for all published services
+    ENTER_BACKEND      known --> the slot that the connection is marked with; new --> one by a hash
+    ENTER_SLOT         whose it is --> as with a port: into the backend's zone, here or on its own host;
+                       one that takes no new connections keeps those that it has
+    ENTER_OTHER_SLOT   in place of one that takes none
+    EXIT, EXIT_NEW     what the backend answers --> the same zone, so that it sees the connection live
+
+This zone is not that of packets that leave with this host's address. A client that leaves with it and asks a
+published service has the same addresses and ports in both directions, and one zone could not separate them.
+
+Between hosts the source MAC identifies the service's port and the backend.
+
+A connection is marked with its slot, because hashing alone would move connections whenever slots change.
+Answers pass the same zone, because a tracker that sees only one side gives up after 64 KiB or 30 s.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from hashlib import blake2b
+from typing import NamedTuple
 
-from plait.apps import icmp_mtu
-from plait.apps.entering import Inside, delivered, going_into, inside
-from plait.apps.external import CAME_BY_TUNNEL
-from plait.apps.fragments import link_of
-from plait.apps.fronts import front_of
+from plait.apps import nat_exceptions
+from plait.apps.balance import address_like, dealt, hashed, is_living, second_choice, taking_of
+from plait.apps.external import ANSWERED_MAC, CAME_BY_TUNNEL
+from plait.apps.floating_ips import PublicAddress, public_address
+from plait.apps.ingress import delivered, going_into, inside
+from plait.apps.nat_exceptions import link_of
+from plait.apps.router_rules import NO_PORT
+from plait.apps.service_connections import BALANCED, MARK_ACCEPTED, SYN_ACK
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, flow
-from plait.flows.matches import ETH_TYPES, ICMP, version_of
+from plait.flows.matches import ANSWERING, ETH_TYPES, FRAGMENT, ICMP, NEW, at_port, version_of
 from plait.flows.pipeline import Table
-from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK
+from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, SERVICE
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost, Network
 from plait.model.external import Publication
 from plait.model.policy import Protocol
+from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
-from plait.wire.internet import PROTO_TCP, PROTO_UDP
-from plait.wire.openflow.actions import apply, goto, instructions, move, nat, set_field
+from plait.wire.openflow.actions import apply, clone, ct, goto, instructions, move, nat, set_field
 from plait.wire.openflow.oxm import Value, match
 
-PROTOCOLS = {Protocol.TCP: PROTO_TCP, Protocol.UDP: PROTO_UDP}
 _MARK_BYTES = 5
+_CHOSEN = {"ct_mark": (BALANCED, BALANCED)}
+"""The lower half of the mark is a slot of the connection's backend."""
 
 
 def publication(lens: Lens, id: str) -> Iterator[Flow]:
@@ -48,11 +70,20 @@ def publication(lens: Lens, id: str) -> Iterator[Flow]:
     external = lens.network(publication.network)
     if external is None or external.physical is None:
         return
+    mark, number, here = mark_of(publication.id), publication.target_port, lens.here()
     for target in publication.inside:
         port = lens.receiver(publication, target)
-        if port is not None and (endpoint := lens.endpoint(port)) is not None and target in endpoint.ips:
-            yield from _at_this_host(lens, publication, external, endpoint, target)
-            yield from _from_another(lens, publication, external, endpoint, target)
+        if port is None or (endpoint := lens.endpoint(port)) is None or target not in endpoint.ips:
+            continue
+        receiver = _Receiver(external, endpoint, target, number, mark)
+        front, network = public_address(lens, publication, version_of(target)), lens.network(endpoint.network)
+        if front is not None and network is not None and (way := receiver.path(lens)) is not None:
+            # Both MTUs have to be large enough: the tunnel, and the network where it ends.
+            tunnel_bytes = lens.tunnel_mtu_bytes(external) if endpoint.ofport is None else None
+            fits = going_into(lens, network, at_most_bytes=tunnel_bytes)
+            yield from _admitted(publication, front, fits, way, external=external, network=network)
+        is_only_here = here is not None and publication.host == here.name
+        yield from receiver.from_other_hosts(lens, publication.protocol, only_errors=is_only_here)
 
 
 def mark_of(publication: str) -> int:
@@ -61,79 +92,198 @@ def mark_of(publication: str) -> int:
     return 0x02 << 8 * _MARK_BYTES | int.from_bytes(digest, "big")
 
 
-def came_by_tunnel(here: LiveHost) -> bytes:
+class _Receiver(NamedTuple):
+    """An endpoint's `address` and `port` behind a published port. `mark` stands for them between hosts."""
+
+    external: Network
+    endpoint: ResolvedEndpoint
+    address: str
+    port: int
+    mark: int
+
+    @property
+    def _dnat(self) -> bytes:
+        return nat("dst", first=packed(self.address), first_port=self.port)
+
+    def path(self, lens: Lens, commit: bytes = b"") -> bytes | None:
+        """Return the instructions that send a packet there, after `commit`; None while it is unreachable."""
+        if self.endpoint.ofport is not None:
+            to = inside(lens, self.endpoint, self.address, self.external)
+            return None if to is None else delivered(to, self._dnat, before=commit)
+        host = lens.host(self.endpoint.host or "")
+        if host is None:
+            return None
+        there = apply(
+            # By a copy: nothing leaves a tracker but for a table (`tracking.py`).
+            clone(commit) if commit else b"",
+            NETWORK.set(self.external.vni),
+            set_field("eth_src", self.mark),
+            tunnel_to(host.vtep),
+        )
+        return instructions(there, goto(Table.TRANSPORT))
+
+    def from_other_hosts(
+        self, lens: Lens, protocol: Protocol, *, only_errors: bool = False
+    ) -> Iterator[Flow]:
+        """Yield the flows to an endpoint of this host, from the hosts where its packets come in."""
+        to, here = inside(lens, self.endpoint, self.address, self.external), lens.here()
+        if to is None or here is None:
+            return
+        version, marked = to.gateway.version, {**NETWORK.is_(self.external.vni), "eth_src": self.mark}
+        if not only_errors:
+            came = match(**marked, **FROM_TUNNEL.is_(1), eth_type=ETH_TYPES[version])
+            yield flow(Table.ENTER, 290, came, goto(Table.ENTER_FIT))
+            yield flow(Table.ENTER_FIT, 290, came, delivered(to, self._dnat, _came_by_tunnel(here)))
+        # Errors about the endpoint's answers, which the host that received them has found.
+        error = match(**marked, **ICMP[version])
+        yield flow(Table.ENTER, 300, error, goto(Table.ENTER_FIT))
+        if version == 6 and protocol is Protocol.UDP:
+            yield from nat_exceptions.mtu_entering(marked, nat_zone(to.ofport), is_published=True)
+        # A Linux kernel translates an error about answers only with `commit`. An error opens no connection.
+        yield flow(Table.ENTER_FIT, 300, error, delivered(to, nat()))
+
+
+def _came_by_tunnel(here: LiveHost) -> bytes:
     """The actions that remember with a connection by which other host it came in."""
     label = move("tun_ipv6_src", "ct_label", 128) if here.vtep_is_v6 else move("tun_src", "ct_label", 32)
     return set_field("ct_mark", CAME_BY_TUNNEL) + label
 
 
-def asked(publication: Publication) -> tuple[dict[str, Value], dict[str, Value]]:
-    """The keywords of `match` for packets to the published port, and for fragments of such."""
-    protocol = PROTOCOLS[publication.protocol]
-    whole: dict[str, Value] = {"ip_proto": protocol, f"{publication.protocol}_dst": publication.number}
-    return whole, {**LINK.is_(link_of(protocol, publication.number))}
-
-
-def forwarded(external: Network, mark: int, version: int) -> dict[str, Value]:
-    """Return the keywords of `match` for packets from another host, with the mark of their receiver."""
-    eth_type = ETH_TYPES[version]
-    return {**NETWORK.is_(external.vni), **FROM_TUNNEL.is_(1), "eth_src": mark, "eth_type": eth_type}
-
-
-def _at_this_host(
-    lens: Lens, publication: Publication, external: Network, endpoint: ResolvedEndpoint, target: str
+def _admitted(
+    publication: Publication,
+    front: PublicAddress,
+    fits: bytes,
+    way: bytes,
+    *,
+    external: Network,
+    network: Network,
 ) -> Iterator[Flow]:
-    front = front_of(lens, publication, version_of(target))
-    network = lens.network(endpoint.network)
-    if front is None or network is None:
-        return
-    if endpoint.ofport is not None:
-        to = inside(lens, endpoint, target, external)
-        if to is None:
-            return
-        translated = nat("dst", first=packed(target), first_port=publication.target_port)
-        fits, way = going_into(lens, network), delivered(to, translated)
-    else:
-        host = lens.host(endpoint.host or "")
-        if host is None:
-            return
-        # Both MTUs have to be large enough: the tunnel, and the network where it ends.
-        fits = going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external))
-        there = apply(
-            NETWORK.set(external.vni),
-            set_field("eth_src", mark_of(publication.id)),
-            tunnel_to(host.vtep),
-        )
-        way = instructions(there, goto(Table.TRANSPORT))
+    """Yield the flows for packets and fragments to a published port: `fits` in ENTER, `way` in ENTER_FIT."""
+    protocol, number = publication.protocol, publication.number
     to_host = {"eth_dst": mac_number(front.mac), **prefix_match(front.address, "dst")}
-    for to_port in asked(publication):
+    for to_port in (at_port(protocol, "dst", number), LINK.is_(link_of(protocol.number, number))):
         entering = match(**NETWORK.is_(external.vni), **to_host, **to_port)
         yield flow(Table.ENTER, 200, entering, instructions(apply(fits), goto(Table.ENTER_FIT)))
-        fitting = match(**NETWORK.is_(network.vni), **to_host, **to_port)
-        yield flow(Table.ENTER_FIT, 200, fitting, way)
+        yield flow(Table.ENTER_FIT, 200, match(**NETWORK.is_(network.vni), **to_host, **to_port), way)
 
 
-def _from_another(
-    lens: Lens, publication: Publication, external: Network, endpoint: ResolvedEndpoint, target: str
-) -> Iterator[Flow]:
-    to = inside(lens, endpoint, target, external)
-    here = lens.here()
-    if to is None or here is None:
+class _PublishedService(NamedTuple):
+    """`number` is that of the service's port on this host, `target` the backends' port."""
+
+    publication: Publication
+    service: Service
+    external: Network
+    number: int
+    target: int
+
+    def receivers(self, lens: Lens, address: str) -> Iterator[tuple[Backend, str, _Receiver | None]]:
+        """Yield each backend with its address of the family of `address`, and its endpoint if known."""
+        of = self.publication
+        for backend in lens.backends(self.service.id):
+            if (own := address_like(backend, address)) is not None:
+                mark = mark_of(f"{self.service.id}/{of.protocol}/{of.target_port}/{backend.port}")
+                endpoint = lens.endpoint(backend.port)
+                yield (
+                    backend,
+                    own,
+                    None if endpoint is None else _Receiver(self.external, endpoint, own, self.target, mark),
+                )
+
+
+def published_service(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows of a port that is published for a service."""
+    publication = lens.publication(id)
+    if publication is None or publication.service is None:
         return
-    if publication.host != here.name:
-        translated = nat("dst", first=packed(target), first_port=publication.target_port)
-        came = match(**forwarded(external, mark_of(publication.id), to.gateway.version))
-        yield flow(Table.ENTER, 290, came, goto(Table.ENTER_FIT))
-        yield flow(Table.ENTER_FIT, 290, came, delivered(to, translated, came_by_tunnel(here)))
-    yield from errors(external, to, mark_of(publication.id), publication.protocol)
+    service, external = lens.service(publication.service), lens.network(publication.network)
+    if service is None or external is None or external.physical is None:
+        return
+    wanted = publication.protocol, publication.target_port
+    port = next((each for each in service.ports if (each.protocol, each.number) == wanted), None)
+    number = None if port is None else lens.service_number(service.id, port.protocol, port.number)
+    if port is None or number is None:
+        return
+    published = _PublishedService(publication, service, external, number, port.target)
+    for version, address in {version_of(each): each for each in service.ips}.items():
+        yield from _at_this_host(lens, published, version)
+        for _, _, receiver in published.receivers(lens, address):
+            yield from receiver.from_other_hosts(lens, publication.protocol) if receiver else ()
 
 
-def errors(external: Network, to: Inside, mark: int, protocol: Protocol) -> Iterator[Flow]:
-    """Deliver errors about answers of an endpoint here, which the host that received them has found."""
-    of_port = {**NETWORK.is_(external.vni), "eth_src": mark}
-    error = match(**of_port, **ICMP[to.gateway.version])
-    yield flow(Table.ENTER, 300, error, goto(Table.ENTER_FIT))
-    if to.gateway.version == 6 and protocol is Protocol.UDP:
-        yield from icmp_mtu.entering(of_port, nat_zone(to.ofport), is_published=True)
-    # A Linux kernel translates an error about answers only with `commit`. No connection comes of an error.
-    yield flow(Table.ENTER_FIT, 300, error, delivered(to, nat()))
+def _at_this_host(lens: Lens, published: _PublishedService, version: int) -> Iterator[Flow]:
+    publication, service, external, number, _ = published
+    front = public_address(lens, publication, version)
+    zone = lens.shared_zone(f"published/{external.id}")
+    backends = lens.backends(service.id)
+    network = _narrowest(lens, backends) or lens.network(service.network)
+    if front is None or zone is None or network is None:
+        return
+    of_external = NETWORK.is_(external.vni)
+    fits = going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external))
+    look_up = apply(SERVICE.set(number), LINK.set(0), ct(zone=zone, table=Table.ENTER_BACKEND))
+    yield from _admitted(publication, front, fits, look_up, external=external, network=network)
+    # Answers are looked up, too: of fragments all, because a tracker has to see the whole datagram.
+    port = at_port(publication.protocol, "src", publication.number)
+    seen = apply(ct(zone=zone, table=Table.LEAVE))
+    from_tunnel = {**of_external, **FROM_TUNNEL.is_(1), "eth_dst": ANSWERED_MAC}
+    answers: list[tuple[int, Mapping[str, Value], bytes]] = [(210, port, seen), (210, FRAGMENT, seen)]
+    if publication.protocol is Protocol.TCP:
+        accepted = apply(ct(MARK_ACCEPTED, commit=True, zone=zone, table=Table.LEAVE))
+        answers.append((211, port | SYN_ACK, accepted))
+    for priority, which, looked_up in answers:
+        back = {**prefix_match(front.address, "src"), **which}
+        yield flow(Table.EXIT, priority, match(**from_tunnel, **back), looked_up)
+        yield flow(Table.EXIT_NEW, priority, match(**of_external, **ANSWERING, **back), looked_up)
+    yield from _chosen(lens, published, backends, front.address, zone)
+
+
+def _narrowest(lens: Lens, backends: tuple[Backend, ...]) -> Network | None:
+    """Return the backends' network with the smallest MTU."""
+    networks = [lens.network(id) for id in sorted({each.network for each in backends})]
+    known = [each for each in networks if each is not None]
+    return min(known, key=lambda each: (lens.mtu_bytes(each) or 1 << 16, each.vni), default=None)
+
+
+def _chosen(
+    lens: Lens, published: _PublishedService, backends: tuple[Backend, ...], address: str, zone: int
+) -> Iterator[Flow]:
+    eth_type = ETH_TYPES[version_of(address)]
+    of_port: dict[str, Value] = {"eth_type": eth_type, **SERVICE.is_(published.number)}
+    by_mark = instructions(apply(move("ct_mark", LINK.field, 16)), goto(Table.ENTER_SLOT))
+    yield flow(Table.ENTER_BACKEND, 300, match(**of_port, **_CHOSEN), by_mark)
+    by_slot = dealt(backends, taking_of(lens, published.service, backends), address)
+    if not by_slot:
+        yield flow(Table.ENTER_BACKEND, 200, match(**of_port, **NEW), NO_PORT)
+    else:
+        for priority, which, choice in _choices(published.service, len(by_slot), basis=0):
+            by_hash = instructions(apply(choice), goto(Table.ENTER_SLOT))
+            yield flow(Table.ENTER_BACKEND, 200 + priority, match(**of_port, **NEW, **which), by_hash)
+    ways: dict[str, bytes | None] = {}
+    for backend, target, receiver in published.receivers(lens, address):
+        # Not the slot that a hash came to: that may be one that is dealt out to others for a while.
+        remembered = set_field("ct_mark", BALANCED | backend.slots[0], BALANCED | 0xFFFF)
+        ways[target] = receiver.path(lens, ct(remembered, commit=True, zone=zone)) if receiver else None
+        keeps_connections = backend.is_draining or is_living(lens, published.service, backend)
+        for slot in backend.slots:
+            of_slot = {**of_port, **LINK.is_(slot)}
+            if target in by_slot and (way := ways[target]) is not None:
+                yield flow(Table.ENTER_SLOT, 100, match(**of_slot), way)
+            elif keeps_connections and receiver and (way := receiver.path(lens)) is not None:
+                yield flow(Table.ENTER_SLOT, 200, match(**of_slot, **_CHOSEN), way)
+    if by_slot and None in by_slot:
+        others = second_choice(published.service, by_slot)
+        for priority, which, choice in _choices(published.service, len(others), basis=1):
+            again = instructions(apply(choice), goto(Table.ENTER_OTHER_SLOT))
+            yield flow(Table.ENTER_SLOT, 50 + priority, match(**of_port, **which), again)
+        for slot, target in enumerate(others):
+            if (way := ways[target]) is not None:
+                yield flow(Table.ENTER_OTHER_SLOT, 100, match(**of_port, **LINK.is_(slot)), way)
+
+
+def _choices(service: Service, links: int, *, basis: int) -> Iterator[tuple[int, dict[str, Value], bytes]]:
+    """Yield what begins a connection (a priority, keywords of `match`), and the action that chooses its slot.
+
+    Fragments are hashed by their sender alone: only the first has ports, and all go to one backend.
+    """
+    yield 0, {}, hashed(service, links, basis=basis)
+    yield 10, FRAGMENT, hashed(service, links, basis=basis, of="source")

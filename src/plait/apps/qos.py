@@ -2,7 +2,7 @@
 
     CLASSIFY              from the port              --> its meter, and the DSCP set
     DELIVER               to the port                --> its meter, then out
-    LEAVE, ENTER_FIT      of a floating IP           --> its meter (`floating.py`)
+    LEAVE, ENTER_FIT      of a floating IP           --> its meter (`floating_ips.py`)
 
 Excess packets are dropped, not queued: see docs/design/policy-and-services.md.
 """
@@ -52,15 +52,9 @@ def floating(lens: Lens, id: str) -> Iterator[Meter]:
             yield meter
 
 
-def sending(lens: Lens, endpoint: ResolvedEndpoint) -> bytes:
-    """The instruction by which a port's packets come in; nothing where they are not bounded."""
-    meter = _of_port(lens, endpoint, Way.EGRESS)
-    return b"" if meter is None else actions.meter(meter.id)
-
-
-def receiving(lens: Lens, endpoint: ResolvedEndpoint) -> bytes:
-    """The instruction by which packets go out to a port; nothing where they are not bounded."""
-    meter = _of_port(lens, endpoint, Way.INGRESS)
+def rate_limit(lens: Lens, endpoint: ResolvedEndpoint, way: Way) -> bytes:
+    """Return the instruction that limits the packets of a port of this host; empty without a limit."""
+    meter = _of_port(lens, endpoint, way)
     return b"" if meter is None else actions.meter(meter.id)
 
 
@@ -68,11 +62,6 @@ def through(lens: Lens, floating: str, way: Way) -> bytes:
     """The instruction by which packets pass a floating IP; nothing where they are not bounded."""
     meter = _of_floating(lens, floating, way)
     return b"" if meter is None else actions.meter(meter.id)
-
-
-def is_limited(lens: Lens, endpoint: ResolvedEndpoint, way: Way) -> bool:
-    """Whether a meter may drop packets of a port of this host."""
-    return _of_port(lens, endpoint, way) is not None
 
 
 def dscp(lens: Lens, endpoint: ResolvedEndpoint) -> int | None:

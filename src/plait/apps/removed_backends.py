@@ -34,7 +34,7 @@ def connections(lens: Lens, id: str, *, living: bool) -> frozenset[FlushConnecti
     )
 
 
-class Served(NamedTuple):
+class ServiceState(NamedTuple):
     """A service, and its backends at one moment."""
 
     service: Service
@@ -47,13 +47,15 @@ class Served(NamedTuple):
         return frozenset((ip, own) for ip, own in pairs if (":" in ip) == (":" in own))
 
 
-def served(lens: Lens, id: str) -> Served | None:
+def served(lens: Lens, id: str) -> ServiceState | None:
     """A service as it is now."""
     service = lens.service(id)
-    return None if service is None else Served(service, lens.backends(id))
+    return None if service is None else ServiceState(service, lens.backends(id))
 
 
-def ended(one: Served, other: Served | None, all_services: Iterable[Served]) -> Iterator[FlushConnections]:
+def ended(
+    one: ServiceState, other: ServiceState | None, all_services: Iterable[ServiceState]
+) -> Iterator[FlushConnections]:
     """Yield the connections to backends that the service has in `one` but not in `other`, in any zone.
 
     Tenants may use the same addresses: skip pairs that another service in `all_services` has, too.

@@ -6,6 +6,8 @@ its owner asking for itself (a probe, RFC 5227; DAD, RFC 4862, 5.4) --> drop: no
 
 All addresses share the large flows of ANSWER, so an address takes 32 bytes of instructions instead of 208.
 Addresses are half of a host's flows.
+
+The MAC of every address that a router or a service finds on a network, in place of ARP and ND.
 """
 
 from collections.abc import Callable, Iterator
@@ -17,15 +19,16 @@ from plait.flows.flow import Flow, flow, flow_key
 from plait.flows.matches import REQUEST, SOLICITATION, request_for
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
-from plait.flows.registers import NETWORK
+from plait.flows.registers import NETWORK, NEXT_HOP, NEXT_HOP_V6
 from plait.model.view.lens import Lens
-from plait.wire.openflow.actions import apply, goto, set_field
+from plait.wire.openflow.actions import apply, goto, instructions, set_field
 from plait.wire.openflow.oxm import match, match_by
 
 OWNER_PRIORITY, HOST_PRIORITY = 100, 95
 """Priorities of answers in RESOLVE: an endpoint with the address comes before the host's own services."""
 _WATCH_PRIORITY = 90
 _TO_ANSWER = goto(Table.ANSWER)
+_TO_L2 = goto(Table.L2)
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -105,3 +108,34 @@ def _requests(vni: int) -> Callable[[int], bytes]:
 def _solicitations(vni: int) -> Callable[[int], bytes]:
     """Return the same for neighbour solicitations."""
     return match_by("nd_target", **NETWORK.is_(vni), **SOLICITATION)
+
+
+def next_hop(lens: Lens, id: str) -> Iterator[Flow]:
+    """The addresses of an endpoint, of the families that its network has a router or a service for.
+
+    No flows while packets can't reach it, so that senders receive an ICMP error.
+    """
+    endpoint = lens.endpoint(id)
+    if endpoint is None:
+        return
+    versions = lens.served_versions(endpoint.network)
+    for interface in lens.interfaces_on(endpoint.network):
+        versions.add(interface.version)
+    network = lens.network(endpoint.network) if versions else None
+    if network is None or (endpoint.host is not None and lens.host(endpoint.host) is None):
+        return
+    for address in endpoint.ips:
+        if ":" not in address and 4 in versions:
+            key = next_hop_key(network.vni, 4, ipv4_number(address))
+        elif ":" in address and 6 in versions:
+            key = next_hop_key(network.vni, 6, ipv6_number(address))
+        else:
+            continue
+        mac = mac_number(endpoint.mac_of(address))
+        yield Flow(key, instructions(apply(set_field("eth_dst", mac)), _TO_L2))
+
+
+def next_hop_key(vni: int, version: int, address: int) -> bytes:
+    """Return the key of the flow that finds the MAC of an address in a network."""
+    hop = NEXT_HOP if version == 4 else NEXT_HOP_V6
+    return flow_key(Table.NEIGHBOUR, 100, match(**NETWORK.is_(vni), **hop.is_(address)))

@@ -4,32 +4,65 @@ to an address of its own, or of another router on a subnet that it reaches --> L
 a subnet          --> its network, by the interface there; the next hop is the packet's destination
 a static route    --> its next hop, an endpoint of a subnet of the router's
 several next hops --> a LINK by a hash of the connection; NEXT_HOP sends it on by that link
-anything else     --> EXIT, if the router has egress (`way_out.py`)
+anything else     --> EXIT, if the router has egress (`egress.py`)
 
 Only next hops that an endpoint has are used; when a route has none left, senders receive an ICMP error.
 
 `multipath` chooses the link, because a group of type `select` would need an id on every host and is no
 faster. A next hop that fails leaves its links to the others, so no other connection moves.
+
+A router's interface on a network of this host: the gateway that endpoints see.
+
+ARP or ND for the gateway's address      --> ANSWER, with the interface's MAC
+a ping of it                             --> LOCAL: no policy stands between an endpoint and its gateway
+any other packet to the MAC              --> ROUTE, in the name of the router
+to the link-local address                --> LOCAL
+to the MAC of the host's services        --> ROUTE, too: they had the address before the router came
+
+The same on every host that has an endpoint of the network: wherever it is, its gateway is there too.
+
+Between a router here and those elsewhere, by EVPN: both route, and between them is the router's own VNI.
+
+ROUTE     a prefix learned by BGP --> to the far router's MAC, in the router's VNI --> TRANSPORT
+          behind several routers --> one of them by a hash of the connection, as with next hops
+CLASSIFY  from a tunnel, in the router's VNI --> ROUTE, and from there to an endpoint of this host
+LOCAL     a ping of a gateway's address --> back to the far router, which CLASSIFY has noted
+
+All routers of a host share one MAC, because Linux bridges expect one MAC for each VTEP. Limits: a far router
+that dies silently keeps its part of the connections until BGP's hold time ends, and packets from far routers
+reach endpoints only, not external networks.
+
+Source: RFC 9135, 5 (symmetric IRB), and RFC 9136, 4.4.1 (without an interface between).
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from ipaddress import IPv6Address
 
-from plait.apps import way_out
+from plait.apps import egress
+from plait.apps.resolve import answering
 from plait.apps.router_rules import NO_HOST, NO_ROUTE, OWN_ADDRESS_PRIORITY, route_priority
-from plait.flows.actions import TO_DESTINATION, check_mtu, set_next_hop
-from plait.flows.address_numbers import mac_number, prefix_match
+from plait.apps.transport import into_tunnel
+from plait.flows.actions import TO_DESTINATION, answer_with, check_mtu, set_next_hop, tunnel_to
+from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
+from plait.flows.alias import SERVICES_MAC
 from plait.flows.flow import Flow, flow
+from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES, ICMPV4, IP_TYPES, LATER_FRAGMENT
 from plait.flows.pipeline import Table
-from plait.flows.registers import LINK, NETWORK, ROUTER
+from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, ROUTER
 from plait.model.entities import Network
-from plait.model.routers import segment_between
-from plait.model.topology import Hop, Route
+from plait.model.host_address import resolver_of
+from plait.model.routers import router_mac, segment_between
+from plait.model.topology import Hop, Route, span
 from plait.model.view.lens import Lens
+from plait.wire.internet import (
+    PROTO_FRAGMENT,
+)
 from plait.wire.openflow.actions import (
     apply,
     dec_ttl,
     goto,
     instructions,
+    move,
     multipath,
     set_field,
 )
@@ -37,10 +70,6 @@ from plait.wire.openflow.oxm import Value, match
 
 LINKS_PER_HOP = 4
 """So that several next hops share what one that is gone had; the others keep what they have."""
-
-_TO_LOCAL = goto(Table.LOCAL)
-_TO_NEXT_HOP = goto(Table.NEXT_HOP)
-_TO_NEIGHBOUR = goto(Table.NEIGHBOUR)
 
 
 def router(lens: Lens, id: str) -> Iterator[Flow]:
@@ -60,14 +89,14 @@ def router(lens: Lens, id: str) -> Iterator[Flow]:
         others = lens.interfaces_on(interface.network)
         for address in (each.address for each in others if each.subnet == interface.subnet):
             own = match(**of_router, **prefix_match(address, "dst"))
-            yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, own, _TO_LOCAL)
+            yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, own, goto(Table.LOCAL))
         network = lens.network(interface.network) if interface.router == id else None
         if network is not None:
             largest_bytes = max(largest_bytes, lens.mtu_bytes(network) or 0)
     routes = lens.routes(id)
     for route in routes:
         yield from _route(lens, of_router, route, largest_bytes)
-    yield from way_out.routes(lens, router, {route.prefix for route in routes}, largest_bytes)
+    yield from egress.routes(lens, router, {route.prefix for route in routes}, largest_bytes)
 
 
 def _route(
@@ -90,7 +119,7 @@ def _route(
         yield flow(Table.ROUTE, priority, asked, NO_HOST)
     else:
         links = usable if len(usable) == 1 else _dealt(ways, usable)
-        yield from by_links(priority, {**of_router, **destination}, links, _TO_NEIGHBOUR)
+        yield from by_links(priority, {**of_router, **destination}, links, goto(Table.NEIGHBOUR))
 
 
 def by_links(
@@ -101,7 +130,9 @@ def by_links(
         yield flow(Table.ROUTE, priority, match(**asked), instructions(apply(dec_ttl(), links[0]), onward))
         return
     chosen = multipath(len(links), LINK.field, LINK.offset, LINK.bits)
-    yield flow(Table.ROUTE, priority, match(**asked), instructions(apply(dec_ttl(), chosen), _TO_NEXT_HOP))
+    yield flow(
+        Table.ROUTE, priority, match(**asked), instructions(apply(dec_ttl(), chosen), goto(Table.NEXT_HOP))
+    )
     for number, way in enumerate(links):
         link = match(**asked, **LINK.is_(number))
         yield flow(Table.NEXT_HOP, priority, link, instructions(apply(way), onward))
@@ -125,3 +156,74 @@ def _way(lens: Lens, hop: Hop, network: Network, largest_bytes: int) -> bytes:
     if mtu_bytes is not None and mtu_bytes < largest_bytes:
         actions += check_mtu(mtu_bytes)
     return actions
+
+
+def gateway(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows into one router from one subnet, for packets of the subnet's family."""
+    interface = lens.interface(id)
+    if interface is None or not lens.takes_part(interface.network):
+        return
+    network, router = lens.network(interface.network), lens.router(interface.router)
+    if network is None or router is None:
+        return
+    mac = mac_number(interface.mac)
+    here = NETWORK.is_(network.vni)
+    # ANSWER_ND recognises answers of a router by the register.
+    answer = answer_with(mac, ROUTER.set(router.vni))
+    to_mac = {**here, "eth_dst": mac, "eth_type": ETH_TYPES[interface.version]}
+    own, pings = [interface.address], [ICMPV4]
+    if interface.version == 6:
+        own.append(link_local := str(IPv6Address(link_local_number(mac))))
+        pings = [ECHO_REQUESTS[6], {"ip_proto": PROTO_FRAGMENT, **LATER_FRAGMENT}]
+        to_link_local = match(**here, **ROUTER.is_(router.vni), **prefix_match(link_local, "dst"))
+        yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, to_link_local, goto(Table.LOCAL))
+    for address in own:
+        yield answering(network.vni, address, answer)
+        for ping in pings:
+            yield flow(
+                Table.RESOLVE, 70, match(**to_mac | prefix_match(address, "dst") | ping), goto(Table.LOCAL)
+            )
+    yield flow(
+        Table.GATEWAY, 100, match(**to_mac), instructions(apply(ROUTER.set(router.vni)), goto(Table.ROUTE))
+    )
+    if any(resolver_of(network, subnet) == interface.address for subnet in lens.subnets(network.id)):
+        # An endpoint that asked for a name before the router came keeps that MAC for half a minute and more.
+        remembered = match(**here, eth_dst=mac_number(SERVICES_MAC), **prefix_match(interface.prefix, "src"))
+        as_router = apply(set_field("eth_dst", mac), ROUTER.set(router.vni))
+        yield flow(Table.GATEWAY, 100, remembered, instructions(as_router, goto(Table.ROUTE)))
+
+
+def remote_routers(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows between one router and those elsewhere, in both directions."""
+    router = lens.router(id)
+    if router is None or not router.speaks_bgp:
+        return
+    segment = segment_between(router)
+    tunnel, here = lens.tunnel(segment.transport), lens.here()
+    if tunnel is None or here is None:
+        return
+    # To a gateway host other hosts send by the same VNI what is to leave, to other MACs.
+    came = {"tun_id": router.vni, "eth_dst": mac_number(router_mac(here.vtep))}
+    back = move("tun_ipv6_src", "tun_ipv6_dst", 128) if ":" in here.vtep else move("tun_src", "tun_dst", 32)
+    names = NETWORK.set(router.vni) + ROUTER.set(router.vni) + FROM_TUNNEL.set(1)
+    arrived = instructions(apply(names, back), goto(Table.ROUTE))
+    for each in lens.tunnels_in(segment.transport):
+        for eth_type in IP_TYPES:
+            yield flow(Table.CLASSIFY, 100, match(in_port=each, **came, eth_type=eth_type), arrived)
+    yield from into_tunnel(lens, segment, tunnel)
+
+
+def remote_prefix(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the route to one prefix."""
+    learned = lens.remote_prefix(id)
+    router = None if learned is None else lens.router(learned.router)
+    here = lens.here()
+    if learned is None or router is None or here is None:
+        return
+    as_router = NETWORK.set(router.vni) + set_field("eth_src", mac_number(router_mac(here.vtep)))
+    links = [
+        as_router + set_field("eth_dst", mac_number(each.mac)) + tunnel_to(each.vtep) for each in learned.via
+    ]
+    priority = route_priority(span(learned.prefix).bits, is_learned=True)
+    destination = {**ROUTER.is_(router.vni), **prefix_match(learned.prefix, "dst")}
+    yield from by_links(priority, destination, links, goto(Table.TRANSPORT))

@@ -5,12 +5,12 @@ Flows that all routers share are in `router_rules.py`.
 
 from collections.abc import Iterator
 
-from plait.apps import icmp_mtu, router_rules
+from plait.apps import nat_exceptions, router_rules
 from plait.apps.assignment import DISCOVERY_BYTES
+from plait.apps.multicast import FORK
 from plait.flows.actions import SWAP_MACS, to_agent
 from plait.flows.address_numbers import ALL_NODES, ALL_NODES_MAC
 from plait.flows.flow import Flow, Group, Meter, flow
-from plait.flows.fork import FORK
 from plait.flows.matches import (
     ADVERTISEMENT,
     ANY_SOLICITATION,
@@ -235,5 +235,5 @@ _FLOWS: tuple[Flow, ...] = (
     *_advertisements(),
     *_no_way_out(),
     *router_rules.flows(),
-    *icmp_mtu.flows(),
+    *nat_exceptions.mtu_flows(),
 )

@@ -12,7 +12,7 @@ from hashlib import blake2b
 
 import msgspec
 
-from plait.apps.defaults import decision
+from plait.apps.security_groups import decision
 from plait.flows.connection import State
 from plait.flows.flow import Flow
 from plait.flows.pipeline import COUNTED_PRIORITY, FIRST, UNFOLLOWED, Table

@@ -18,18 +18,25 @@ vSwitch's own datapath does that 6 times at most (`flows/trace.py`, rule 6).
 If the first fragment was denied, the others expire after a while. Open vSwitch's userspace datapath then
 appends them to the next packet that passes a tracker, from any sender. So every packet that leaves a tracker
 enters a table, which drops expired fragments (docs/design/open-vswitch.md).
+
+A port's ingress and egress, as its security groups require. Unknown means drop: a filtered port whose
+policy is not whole yet, or has no number, passes no packet.
 """
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
+from plait.apps.security_groups import is_stateful
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
 from plait.flows.matches import FRAGMENT, INVALID, IP_TYPES, LATER_FRAGMENT, MULTICAST, NEW, RELATED
 from plait.flows.pipeline import FIRST, Table
 from plait.flows.policy_match import ADMIT
-from plait.flows.registers import NAT_ZONE, OUT_PORT, POLICY, UNJUDGED
+from plait.flows.registers import DOMAIN, NAT_ZONE, OUT_PORT, POLICY, UNJUDGED
+from plait.flows.zones import nat_zone
 from plait.model.view.lens import Lens
-from plait.wire.openflow.actions import Bits, apply, clone, ct, goto, instructions
+from plait.model.view.records import ResolvedEndpoint
+from plait.wire.openflow.actions import Bits, apply, clone, ct, goto, instructions, resubmit
 from plait.wire.openflow.oxm import Value, match
 
 ZONE_OF_SENDER = Bits("in_port", 0, 16)
@@ -56,11 +63,7 @@ _HOLDING_PRIORITY = 64000
 
 
 def switch(lens: Lens, id: str) -> Iterator[Flow]:
-    """The same on every host."""
-    yield from _FLOWS
-
-
-def _flows() -> Iterator[Flow]:
+    """Yield the flows that are the same on every host."""
     yield flow(Table.EGRESS, 100, match(**POLICY.is_(0)), goto(Table.GATEWAY))
     to_rules = apply(ct(zone=ZONE_OF_SENDER, table=Table.EGRESS_RULES))
     for eth_type in IP_TYPES:
@@ -101,4 +104,43 @@ def _holding() -> Iterator[Flow]:
         yield flow(Table.RESTORE, 50, match(**unjudged), hold)
 
 
-_FLOWS: tuple[Flow, ...] = tuple(_flows())
+class PortFilter(NamedTuple):
+    """Numbers of the policy that a port's packets have to pass, and of the domain that it is in; 0: none.
+
+    `is_stateful` False: the policy judges each packet by itself, so none needs the connection tracker.
+    """
+
+    policy: int = 0
+    domain: int = 0
+    is_stateful: bool = True
+
+    @property
+    def marks(self) -> bytes:
+        """The actions that mark a packet with policy and domain."""
+        return POLICY.set(self.policy) + DOMAIN.set(self.domain) if self.policy else b""
+
+
+UNFILTERED = PortFilter()
+
+
+def filter_of(lens: Lens, endpoint: ResolvedEndpoint) -> PortFilter | None:
+    """Return the filter of a port of this host; None while its policy is not known."""
+    if not endpoint.policy:
+        return UNFILTERED
+    number, domain = lens.policy_number(endpoint.policy), lens.domain(endpoint.network)
+    are_known = all(lens.group(group) is not None for group in endpoint.groups)
+    if not number or not domain or not are_known:
+        return None
+    return PortFilter(number, domain, is_stateful(lens, endpoint.groups))
+
+
+def receiver(ofport: int) -> bytes:
+    """Return the actions that name the port of this host that a packet goes to."""
+    return OUT_PORT.set(ofport) + NAT_ZONE.set(nat_zone(ofport))
+
+
+def way_into(ofport: int, of: PortFilter) -> bytes:
+    """The actions that send an IP packet to a filtered port: by its connection, if that counts, to its
+    policy."""
+    tracked = ct(zone=ZONE_OF_RECEIVER, table=Table.INGRESS_RULES)
+    return of.marks + receiver(ofport) + (tracked if of.is_stateful else resubmit(Table.UNTRACKED))

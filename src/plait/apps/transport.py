@@ -5,23 +5,47 @@ tunnel port, tun_id --> CLASSIFY: the network, FROM_TUNNEL --> L2; of an externa
 
 TRANSPORT takes the tunnel port at this host's own UDP port. Hosts that have another one are exceptions in
 ENCAPSULATE, by their address: so they cost a flow each, and where all have the same port there are none.
+
+BFD between hosts. Its packets pass flows, so a host is alive only while its switch has flows.
+
+CLASSIFY    from the port that a session goes by --> a tunnel to that host, with VNI 0, which no network has
+            from a tunnel, with VNI 0 --> PEERS
+PEERS       from that host --> its session
+
+The flows of PEERS are the last that a switch gets (`reconcile/switch.py`). Until then the host is dead to the
+others, even if other programs answer there already.
+
+A gateway host whose uplinks have no carrier counts as dead, too.
+
+Probes of tunnels, by `plait doctor` and by other hosts' agents.
+
+CLASSIFY    from a tunnel, with VNI 0, which no network has, and to the probes' MAC --> the agent
+            the same to the echoes' MAC --> back to the sender, to the probes' MAC: so it can't return again
 """
 
 from collections.abc import Iterator
 
 from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
 from plait.flows.flow import Flow, flow
-from plait.flows.matches import to_vtep
+from plait.flows.matches import from_vtep, to_vtep
 from plait.flows.pipeline import Table
+from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, TUNNEL_PORT
-from plait.model.entities import Network
+from plait.model.entities import Network, Transport
 from plait.model.view.lens import Lens
-from plait.wire.openflow.actions import apply, goto, instructions, output, set_field
+from plait.wire.internet import ETHERNET_HEADER_BYTES
+from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, move, output, set_field
 from plait.wire.openflow.oxm import match
+from plait.wire.tunnel_probe import ECHO_MAC, MAC, MIN_BYTES
 
-_TO_L2 = goto(Table.L2)
-_TO_EXIT = goto(Table.EXIT)
-_TO_ENCAPSULATE = goto(Table.ENCAPSULATE)
+_TO_AGENT = apply(NETWORK.set(UNDERLAY), punt(Punt.TUNNEL_PROBE, ETHERNET_HEADER_BYTES + MIN_BYTES))
+_BACK = apply(
+    move("tun_src", "tun_dst", 32),
+    move("tun_ipv6_src", "tun_ipv6_dst", 128),
+    set_field("eth_dst", MAC),
+    output(IN_PORT),
+)
+"""The addresses of the other family are 0, and stay so."""
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow]:
@@ -34,7 +58,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
         return
     arrived = instructions(
         apply(NETWORK.set(network.vni), FROM_TUNNEL.set(1)),
-        _TO_L2 if network.physical is None else _TO_EXIT,
+        goto(Table.L2) if network.physical is None else goto(Table.EXIT),
     )
     for each in lens.tunnels_in(network.transport):
         yield flow(Table.CLASSIFY, 100, match(in_port=each, tun_id=network.vni), arrived)
@@ -64,4 +88,39 @@ def into_tunnel(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
         return
     fits = check_mtu(min(mtu_bytes, LARGEST_MTU_BYTES))
     sent = apply(set_field("tun_id", network.vni), TUNNEL_PORT.set(tunnel), fits)
-    yield flow(Table.TRANSPORT, 100, match(**NETWORK.is_(network.vni)), instructions(sent, _TO_ENCAPSULATE))
+    yield flow(
+        Table.TRANSPORT, 100, match(**NETWORK.is_(network.vni)), instructions(sent, goto(Table.ENCAPSULATE))
+    )
+
+
+def bfd(lens: Lens, id: str) -> Iterator[Flow]:
+    """For all hosts that this one watches."""
+    tunnels: set[int] = set()
+    for host, _, way in lens.peer_ports():
+        living = lens.host(host)
+        if living is None:
+            continue
+        ways = ((each, lens.tunnel_to(living, each)) for each in Transport if each in living.transports)
+        transport, tunnel = next((known for known in ways if known[1] is not None), (None, None))
+        if transport is None or tunnel is None:
+            continue
+        tunnels.update(lens.tunnels_in(transport))
+        there = way_to(living.vtep, tunnel)
+        yield flow(Table.CLASSIFY, 100, match(in_port=way), apply(there))
+        for vtep in living.vteps:
+            yield flow(Table.PEERS, 100, match(**from_vtep(vtep)), apply(output(way)))
+    for tunnel in sorted(tunnels):
+        yield flow(Table.CLASSIFY, 100, match(in_port=tunnel, tun_id=0), goto(Table.PEERS))
+
+
+def probes(lens: Lens, id: str) -> Iterator[Flow]:
+    """Two flows for each port into tunnels."""
+    for transport in Transport:
+        for tunnel in lens.tunnels_in(transport):
+            yield flow(Table.CLASSIFY, 110, match(in_port=tunnel, tun_id=0, eth_dst=MAC), _TO_AGENT)
+            yield flow(Table.CLASSIFY, 110, match(in_port=tunnel, tun_id=0, eth_dst=ECHO_MAC), _BACK)
+
+
+def way_to(vtep: str, tunnel: int) -> bytes:
+    """Return the actions that send a probe or a BFD packet to another host."""
+    return tunnel_to(vtep) + set_field("tun_id", 0) + output(tunnel)

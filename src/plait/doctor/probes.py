@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Literal, NamedTuple
 
-from plait.apps.tunnel_probes import way_to
+from plait.apps.transport import way_to
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Transport
 from plait.model.tunnels import Tunnel

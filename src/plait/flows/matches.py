@@ -1,8 +1,11 @@
 """Parts of matches that several apps need, as keywords of `match`."""
 
+from typing import Literal
+
 from plait.flows.address_numbers import ipv4_number, ipv6_number
 from plait.flows.connection import State
 from plait.flows.registers import NEXT_HOP, NEXT_HOP_V6
+from plait.model.policy import Protocol
 from plait.wire import internet
 from plait.wire.openflow.oxm import Value
 
@@ -65,6 +68,11 @@ RELATED, ANSWERING = in_state(State.RELATED), in_state(State.REPLY)
 def version_of(address: str) -> int:
     """Return the IP version of an address or prefix."""
     return 6 if ":" in address else 4
+
+
+def at_port(protocol: Protocol, end: Literal["src", "dst"], number: int) -> Fields:
+    """Match the packets from or to a port of TCP, UDP or SCTP."""
+    return {"ip_proto": protocol.number, f"{protocol}_{end}": number}
 
 
 def request_for(address: str) -> Fields:

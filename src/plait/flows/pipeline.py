@@ -49,8 +49,8 @@ SERVICE puts a backend's address in place of a service's, RESTORE the service's 
 both on the client's host, in the zone that the client's port has for translated connections. A client that is
 its own backend gets its packets back from HAIRPIN, and what it answers from BACKEND. EXIT and ENTER
 do the same with addresses of external networks, on the host of the endpoint. A backend's TCP passes HANDSHAKE
-between RESTORE and DELIVER, and its resets REFUSAL (`apps/refusals.py`). Answers of an endpoint's own DNS
-server pass DNS_ANSWER there (`apps/dns_answers.py`).
+between RESTORE and DELIVER, and its resets REFUSAL (`apps/service_connections.py`). Answers of an endpoint's
+own DNS server pass DNS_ANSWER there (`apps/host_services.py`).
 The agent gets packets that a router can't forward (ROUTE, NEIGHBOUR, LOCAL) or that are too large for their
 next link (EXIT, NEIGHBOUR, ENTER_FIT, ENCAPSULATE), and informs the sender. A route with one next hop goes
 to NEIGHBOUR at once.

@@ -17,7 +17,6 @@ from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
 from plait.flows.matches import ANSWERING, ETH_TYPES, Fields
 from plait.flows.pipeline import Table
-from plait.flows.registers import DOMAIN, POLICY
 from plait.model.policy import Direction, Protocol
 from plait.model.slots import Slot
 from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6
@@ -66,11 +65,6 @@ def priority_of(rank: int) -> int:
     return _FIRST_RULE_PRIORITY + rank
 
 
-def of_policy(number: int) -> Fields:
-    """Packets that have to pass this policy."""
-    return {**POLICY.is_(number)}
-
-
 def traffic(slot: Slot, side: Side) -> Fields | None:
     """Return a piece of traffic as `side` sees it; None for the reply to ICMP that has none."""
     fields: Fields = {"eth_type": ETH_TYPES[slot.family]}
@@ -105,8 +99,3 @@ def _icmp(slot: Slot, side: Side, fields: Fields) -> Fields | None:
 def from_or_to(table: Table, prefix: str) -> Fields:
     """Packets whose other side, seen from the port that `table` judges for, is in a prefix or an address."""
     return {**prefix_match(prefix, "dst" if table is Table.EGRESS_RULES else "src")}
-
-
-def in_domain(number: int) -> Fields:
-    """Packets of ports whose networks these are."""
-    return {**DOMAIN.is_(number)}

@@ -23,7 +23,7 @@ reg10          NEXT_HOP     from routing on: IPv4 address that it goes to next
 reg10          STEP         in a service chain: which one, and where in it (`features/chains/`)
 reg11          FIRST_CHOICE and SECOND_CHOICE, 8 bits each: which member of a chain's function
 reg11          LINK         which of a route's next hops, of a service's slots, or of the parts of many copies
-reg11          LINK         the port of a fragment that has none to be seen (`apps/fragments.py`)
+reg11          LINK         the port of a fragment that has none to be seen (`apps/nat_exceptions.py`)
 reg10, reg11   …_NUMBER     without a tunnel: places of receiver and sender in their hosts' direct ranges
 reg10          SENDER       without a tunnel, at the receiver: VNI of the sender's network
 reg12 - reg15  NEXT_HOP_V6  IPv6 address that it goes to next, xxreg3

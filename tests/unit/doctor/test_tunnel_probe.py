@@ -5,7 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from plait.agent.health.echoes import answer_probe
-from plait.apps.tunnel_probes import way_to
+from plait.apps.transport import way_to
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.records import Change, Tunnels
 from plait.model.view.view import View

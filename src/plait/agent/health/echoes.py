@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Onward, Punted, PuntService
 from plait.agent.switch.access import SwitchLink
-from plait.apps.tunnel_probes import way_to
+from plait.apps.transport import way_to
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.lens import Lens

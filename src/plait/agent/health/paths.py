@@ -17,7 +17,7 @@ from plait.agent.health.echoes import echo_in
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
-from plait.apps.tunnel_probes import way_to
+from plait.apps.transport import way_to
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Network, Port, Problem, Transport
 from plait.model.tunnels import RETURNS_ECHOES

@@ -25,8 +25,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
-from plait.apps.floating import floating_here
-from plait.apps.fronts import external_of
+from plait.apps.floating_ips import external_of, floating_here
 from plait.flows.punt import Punt
 from plait.model import host_uplink
 from plait.model.addresses import mac_of

@@ -36,7 +36,7 @@ class Punted(msgspec.Struct, frozen=True, gc=False):
     `note`: the note in the flow of `table` that sent it to the agent. `router`: the VNI of the router that
     handled it. `out_port`: the port that it was to be delivered to (0: none yet). `next_hop` and
     `next_hop_v6`: its next hop, as a number. `icmp_mtu_bytes`: the MTU noted from an error
-    (`apps/icmp_mtu.py`). `ct_mark`: the mark of its connection. `question`: the register
+    (`apps/nat_exceptions.py`). `ct_mark`: the mark of its connection. `question`: the register
     QUESTION of a packet that waits.
     """
 

@@ -1,8 +1,8 @@
 """Pings that have one number, go to one address outside, and leave with one that many endpoints share.
 
 The connection tracker translates addresses of pings, never their numbers, so the second one can't leave
-(`apps/echoes.py`). It leaves with another number, which the agent gives it. Which one it had is kept with the
-connection, as its mark, so nothing is to be remembered here.
+(`apps/nat_exceptions.py`). It leaves with another number, which the agent gives it. Which one it had is kept
+with the connection, as its mark, so nothing is to be remembered here.
 
 Others are for a router or a service, and larger than one packet (`apps/router_rules.py`).
 """
@@ -15,7 +15,7 @@ from random import randrange
 
 from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Onward, Punted
-from plait.apps.echoes import RENUMBERED
+from plait.apps.nat_exceptions import RENUMBERED
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, ROUTER
 from plait.model.entities import Network

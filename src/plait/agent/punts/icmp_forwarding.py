@@ -10,8 +10,8 @@ from ipaddress import ip_address
 
 from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Onward, Punted
-from plait.apps.fronts import front_of
-from plait.apps.published import PROTOCOLS, mark_of
+from plait.apps.floating_ips import public_address
+from plait.apps.published import mark_of
 from plait.flows.actions import tunnel_to
 from plait.flows.pipeline import Table
 from plait.flows.registers import (
@@ -28,6 +28,7 @@ from plait.flows.registers import (
 from plait.flows.zones import LAST_PORT, nat_zone
 from plait.model.entities import LiveHost, Network
 from plait.model.external import Publication
+from plait.model.policy import Protocol
 from plait.model.view.indexes import number_outside
 from plait.model.view.lens import Lens
 from plait.model.view.records import Number, ResolvedEndpoint
@@ -40,6 +41,7 @@ from plait.wire.openflow.actions import ct, resubmit, set_field
 
 _VERSIONS = {4: 4, 16: 6}
 """IP versions by the bytes of an address."""
+_PUBLISHED = {each.number: each for each in (Protocol.TCP, Protocol.UDP)}
 
 
 class PublishedErrors:
@@ -53,7 +55,7 @@ class PublishedErrors:
         about = quote(punted.frame)
         view = self._engine.view
         network = next((each for each in view.all(Network) if each.vni == punted.vni), None)
-        protocol = next((each for each, number in PROTOCOLS.items() if number == about.protocol), None)
+        protocol = _PUBLISHED.get(about.protocol)
         if network is None or protocol is None:
             return None
         published = view.members(*number_outside(network.id, protocol, about.source_port))
@@ -68,7 +70,7 @@ class PublishedErrors:
 
     def _is_at(self, publication: Publication, address: bytes) -> bool:
         """Whether this host publishes it at that address."""
-        front = front_of(Lens(self._engine.view), publication, _VERSIONS[len(address)])
+        front = public_address(Lens(self._engine.view), publication, _VERSIONS[len(address)])
         return front is not None and ip_address(front.address).packed == address
 
     def _onward(self, punted: Punted, publication: Publication, endpoint: ResolvedEndpoint) -> Onward | None:
@@ -103,8 +105,8 @@ def _with_mtu(frame: bytes) -> bytes:
 def note_mtu(punted: Punted) -> Onward:
     """Note an IPv6 error's MTU, and send the error on to its translation. Raises MalformedMessage.
 
-    The tracker may change the MTU inside the packet (`apps/icmp_mtu.py`). So the agent notes it in a register
-    before the first translation, and writes it into the packet after the last.
+    The tracker may change the MTU inside the packet (`apps/nat_exceptions.py`). So the agent notes it in a
+    register before the first translation, and writes it into the packet after the last.
     """
     # 16 bits hold the size of every IPv6 packet but a jumbogram.
     noted = ICMP_MTU.set(HAS_ICMP_MTU | min(reported_mtu_bytes(punted.frame), 0xFFFF))

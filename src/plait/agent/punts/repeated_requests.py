@@ -10,7 +10,7 @@ from time import monotonic
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Onward, Punted
-from plait.apps import l2, neighbour, resolve
+from plait.apps import l2, resolve
 from plait.flows.pipeline import Table
 from plait.model.view.records import Key
 from plait.protocols.unanswered import Question, Unanswered
@@ -84,5 +84,5 @@ def _missed_key(punted: Punted) -> bytes:
     if punted.table == Table.L2:
         return l2.ways(punted.vni, punted.frame[:6].hex(":"))[0]
     if int.from_bytes(punted.frame[12:14], "big") == ETH_IPV6:
-        return neighbour.key_of(punted.vni, 6, punted.next_hop_v6)
-    return neighbour.key_of(punted.vni, 4, punted.next_hop)
+        return resolve.next_hop_key(punted.vni, 6, punted.next_hop_v6)
+    return resolve.next_hop_key(punted.vni, 4, punted.next_hop)

@@ -4,7 +4,7 @@ from collections import OrderedDict
 from collections.abc import Hashable
 
 from plait.agent.punts.dispatch import Onward, Punted
-from plait.apps.fragments import link_of
+from plait.apps.nat_exceptions import link_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, NETWORK, OUT_PORT, ROUTER
 from plait.wire.conversation import decode_conversation, decode_tcp_numbers
@@ -22,7 +22,7 @@ class BackendRefusals:
     """The first refusal of a connection by a service's backend is dropped; a second one reaches the client.
 
     The client repeats its SYN after a second (RFC 6298, section 2.1). By then a backend that stops is
-    drained, and the connection gets another one (`apps/refusals.py`).
+    drained, and the connection gets another one (`apps/service_connections.py`).
     """
 
     def __init__(self) -> None:
@@ -48,7 +48,7 @@ class BackendRefusals:
 class Fragments:
     """Finds the port of each fragment by the first fragment of its datagram, which alone has it.
 
-    A connection tracker has held the fragments until all had arrived (`apps/fragments.py`,
+    A connection tracker has held the fragments until all had arrived (`apps/nat_exceptions.py`,
     `apps/balance.py`), so they arrive together and in order. The agent remembers the port from the first
     fragment to the last.
     """

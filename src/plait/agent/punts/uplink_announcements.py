@@ -19,11 +19,10 @@ from typing import NamedTuple
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.router_advertisements import Send
-from plait.apps.entering import inside
-from plait.apps.floating import floating_here
-from plait.apps.fronts import has_it
+from plait.apps.egress import outside
+from plait.apps.floating_ips import floating_here, has_it
 from plait.apps.gateway_hosts import answers
-from plait.apps.way_out import outside
+from plait.apps.ingress import inside
 from plait.model.entities import Network
 from plait.model.external import Exit, FloatingAddress, V6Way
 from plait.model.routers import Router

@@ -5,7 +5,7 @@ the view --> which hosts (`model/view/router_peers.py`) --> a BFD session with e
 live --> PeerPorts, PeerStates
 
 No state is kept: a host is used while its session is up. A switch without its flows has none
-(`apps/peers.py`).
+(`apps/transport.py`).
 """
 
 from collections.abc import Collection, Mapping

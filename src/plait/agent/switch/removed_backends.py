@@ -14,7 +14,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.switch.conntrack import Conntrack
-from plait.apps.removed_backends import Served, connections, ended, served
+from plait.apps.removed_backends import ServiceState, connections, ended, served
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -34,7 +34,7 @@ class RemovedBackends(Part):
         self._wake = asyncio.Event()
         self._touched: set[str] = set()
         self._led_to: dict[str, frozenset[FlushConnections]] = {}
-        self._served: dict[str, Served] = {}
+        self._served: dict[str, ServiceState] = {}
         self._gone: set[FlushConnections] = set()
         engine.on_dirty(self._on_dirty)
 

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from enum import IntEnum
 from typing import Final
 
-from plait.apps.filtering import receiver
+from plait.apps.tracking import receiver
 from plait.features.chains.model import Function, Member, MemberHealth, Mode
 from plait.features.chains.view import meter_of_probes
 from plait.flows.address_numbers import mac_number, prefix_match

@@ -2,7 +2,7 @@
 
 The source address is the endpoint's alias (flows/alias.py), which identifies its port. The endpoint may have
 asked any address: the answer is sent from the same one, by the kernel's IP_PKTINFO. Answers of an
-endpoint's own DNS server arrive in the same form, at a second port (`apps/dns_answers.py`).
+endpoint's own DNS server arrive in the same form, at a second port (`apps/host_services.py`).
 """
 
 import asyncio

@@ -20,7 +20,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part, SwitchOnly
-from plait.apps.qos import dscp, is_limited
+from plait.apps.qos import dscp, rate_limit
 from plait.features.fastpath.bpf import veth
 from plait.features.fastpath.bpf.programs import Programs
 from plait.features.fastpath.bpf.veth import FastPathLink, Indexes
@@ -44,7 +44,7 @@ log = structlog.get_logger("plait.fastpath")
 def _is_limited(view: View, port: Port) -> bool:
     """Whether the switch measures a rate limit of a port, or of its floating IP."""
     endpoint, floating = view.endpoint(port.id), view.members(*FLOATING).values()
-    if endpoint is not None and any(is_limited(Lens(view), endpoint, way) for way in qos.Way):
+    if endpoint is not None and any(rate_limit(Lens(view), endpoint, way) for way in qos.Way):
         return True
     return any(isinstance(each, FloatingAddress) and each.port == port.id for each in floating)
 

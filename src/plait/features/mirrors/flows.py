@@ -29,6 +29,7 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OUT_PORT
 from plait.model.collectors import Collector
 from plait.model.entities import LiveHost, Network, Transport
+from plait.model.qos import Way
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_GRE, PROTO_UDP
@@ -68,8 +69,9 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     if endpoint is None or endpoint.ofport is None or not (copied := copies(lens, id, Copied.INGRESS)):
         return
     to_port = OUT_PORT.is_(endpoint.ofport)
+    limit = qos.rate_limit(lens, endpoint, Way.INGRESS)
     delivered = apply(copied, output_reg(OUT_PORT.field, 0, 16))
-    yield flow(Table.DELIVER, 102, match(**to_port), instructions(qos.receiving(lens, endpoint), delivered))
+    yield flow(Table.DELIVER, 102, match(**to_port), instructions(limit, delivered))
     # The port does not receive its own multicast.
     yield flow(Table.DELIVER, 103, match(**to_port, in_port=endpoint.ofport), b"")
 

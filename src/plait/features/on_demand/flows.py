@@ -26,12 +26,13 @@ from plait.flows.address_numbers import link_local_number, mac_number, prefix_ma
 from plait.flows.flow import Flow, Meter, flow
 from plait.flows.matches import IP_TYPES, REQUEST, SOLICITATION, UNICAST, Fields, next_hop_is, request_for
 from plait.flows.pipeline import Table
-from plait.flows.policy_match import from_or_to, in_domain
+from plait.flows.policy_match import from_or_to
 from plait.flows.punt import HINTS_METER, METERS_OF_FIRST_PACKETS, Punt, punt
 from plait.flows.registers import (
     ASKED,
     ASKED_RECEIVER,
     ASKED_SENDER,
+    DOMAIN,
     FROM_TUNNEL,
     NAT_ZONE,
     NETWORK,
@@ -153,7 +154,7 @@ def asked_network(lens: Lens, id: str) -> Network | None:
 
 def _other_sides(lens: Lens, network: Network, prefixes: Iterable[str]) -> Iterator[tuple[Table, Fields]]:
     """Yield the matches of packets that rules judge here, and whose other side is in one of `prefixes`."""
-    domains = [in_domain(domain) for domain in lens.scopes(network.id)]
+    domains = [DOMAIN.is_(domain) for domain in lens.scopes(network.id)]
     link: Fields = {**NETWORK.is_(network.vni)}
     for prefix in prefixes if domains else ():
         for scope in [link] if is_link_local(prefix.partition("/")[0]) else domains:

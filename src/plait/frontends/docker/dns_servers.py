@@ -1,7 +1,7 @@
 """Containers with DNS servers of their own (`--dns`), which replace those of daemon.json.
 
     Plait's resolver, then others    it refuses names that are not Plait's, and Docker asks the next server
-    another server first             its answers pass Plait's resolver (`apps/dns_answers.py`)
+    another server first             its answers pass Plait's resolver (`apps/host_services.py`)
     a server at a loopback address   names of other hosts are not found: the host's status has the remedy
 
 Docker asks the next server after REFUSED or SERVFAIL, and takes NXDOMAIN as final. With the option `ndots` it

@@ -30,7 +30,7 @@ from plait.model.view.view import (
 )
 
 MULTICAST_GROUPS = Space(1, 0x7FFFFFFE)
-"""OpenFlow group ids; those above are `flows/fork.py`'s, and name routers (`apps/gateway_hosts.py`)."""
+"""OpenFlow group ids; those above are `apps/multicast.py`'s, and name routers (`apps/gateway_hosts.py`)."""
 POLICIES = Space(1, 0xFFFF)
 CONJUNCTIONS = Space(1, 0xFFFFFFFE)
 SERVICES = Space(1, 0xFFFFFF)

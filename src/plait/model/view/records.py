@@ -208,7 +208,7 @@ class Uplinks(msgspec.Struct, frozen=True):
 class PeerPorts(msgspec.Struct, frozen=True):
     """The switch's ports that watch other hosts by BFD, sorted: the host, and two port numbers.
 
-    The first port is monitored, and the second carries the BFD packets (`apps/peers.py`).
+    The first port is monitored, and the second carries the BFD packets (`apps/transport.py`).
     """
 
     ofports: tuple[tuple[str, int, int], ...] = ()

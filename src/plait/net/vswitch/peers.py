@@ -1,6 +1,6 @@
 """Ports that monitor other hosts: a BFD session with each (RFC 5880), whose packets pass the flows.
 
-    br-int --pb-1f2e3d4c5b == pw-1f2e3d4c5b-- br-int --flows (`apps/peers.py`)--> tunnel --> the other host
+    br-int --pb-1f2e3d4c5b == pw-1f2e3d4c5b-- br-int --flows (`apps/transport.py`)--> tunnel --> other host
 
 Both ends of the pair are on our bridge: the session's packets come in again and need flows to be forwarded.
 So a switch without its flows counts as dead for all others. No packet of an endpoint takes this path: groups

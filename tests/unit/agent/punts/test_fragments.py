@@ -5,7 +5,7 @@ from tests.unit.wire.test_fragment import Make, v4, v6
 
 from plait.agent.punts.dispatch import Onward, Punted
 from plait.agent.punts.services import REMEMBERED_MAX, Fragments
-from plait.apps.fragments import link_of
+from plait.apps.nat_exceptions import link_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, NETWORK
 from plait.wire.openflow.actions import resubmit

@@ -6,7 +6,7 @@ import pytest
 from tests.trace.scenes.outside_scene import FLOATING, A, B, view_of
 from tests.trace.test_published_services import PUBLISHED, SHOP, backend
 
-from plait.apps.mappings import Mapping, Translations, mapping_of, mappings, owners, text_of
+from plait.apps.mappings import Mapping, Translations, mapping_of, owners, text_of
 from plait.model.entities import Port
 from plait.model.external import Exit, FloatingAddress, Publication, RouterGateway
 from plait.model.routers import Router, RouterInterface
@@ -17,6 +17,11 @@ from plait.wire.openflow.mods import FlushConnections, OneWay
 
 A_ZONE, C_ZONE = 0x4001, 0x4002
 A_ALIAS, X_ALIAS = "100.64.1.255", "100.64.3.255"
+
+
+def mappings(view: View) -> frozenset[Mapping]:
+    """Return all that translates on a host."""
+    return frozenset(Translations(view).update(owners(view)))
 
 
 def gone(*changes: Change) -> set[FlushConnections]:

@@ -4,12 +4,12 @@ import msgspec
 from tests.trace.scenes.outside_scene import A, B
 from tests.trace.test_published_services import SHOP, backend
 
-from plait.apps.removed_backends import Served, ended
+from plait.apps.removed_backends import ServiceState, ended
 from plait.wire.internet import PROTO_TCP
 from plait.wire.openflow.mods import FlushConnections, OneWay
 
-BOTH = Served(SHOP, (backend(A, 0), backend(B, 1)))
-ONLY_A = Served(SHOP, (backend(A, 0),))
+BOTH = ServiceState(SHOP, (backend(A, 0), backend(B, 1)))
+ONLY_A = ServiceState(SHOP, (backend(A, 0),))
 
 
 def leading_to(*addresses: str) -> set[FlushConnections]:
@@ -31,5 +31,5 @@ def test_a_service_that_is_deleted_takes_all() -> None:
 
 
 def test_another_tenant_with_the_same_addresses_keeps_his() -> None:
-    other = Served(msgspec.structs.replace(SHOP, id="theirs", network="twin"), BOTH.backends)
+    other = ServiceState(msgspec.structs.replace(SHOP, id="theirs", network="twin"), BOTH.backends)
     assert set(ended(BOTH, ONLY_A, [ONLY_A, other])) == set()

@@ -8,7 +8,7 @@ The sender is in no domain: a machine outside with the address of a group's memb
 
 from typing import NamedTuple
 
-from plait.apps.filtering import UNFILTERED, Filter, filter_of, receiver, way_into
+from plait.apps.tracking import UNFILTERED, PortFilter, filter_of, receiver, way_into
 from plait.flows.actions import check_mtu
 from plait.flows.address_numbers import mac_number
 from plait.flows.pipeline import Table
@@ -29,7 +29,7 @@ from plait.wire.openflow.actions import (
 )
 
 
-class Inside(NamedTuple):
+class IngressTarget(NamedTuple):
     """An address of an endpoint of this host as seen from outside: its MAC, its network, the gateway on it,
     the endpoint's filter."""
 
@@ -37,10 +37,10 @@ class Inside(NamedTuple):
     ofport: int
     network: Network
     gateway: RouterInterface
-    filter: Filter
+    filter: PortFilter
 
 
-def inside(lens: Lens, endpoint: ResolvedEndpoint, address: str, external: Network) -> Inside | None:
+def inside(lens: Lens, endpoint: ResolvedEndpoint, address: str, external: Network) -> IngressTarget | None:
     """The ingress to an address of an endpoint, if it is here and a router connects it to `external`."""
     ofport = endpoint.ofport
     network, filter = lens.network(endpoint.network), filter_of(lens, endpoint)
@@ -49,7 +49,7 @@ def inside(lens: Lens, endpoint: ResolvedEndpoint, address: str, external: Netwo
         return None
     if filter != UNFILTERED:
         filter = filter._replace(domain=0)
-    return Inside(endpoint.mac_of(address), ofport, network, gateway, filter)
+    return IngressTarget(endpoint.mac_of(address), ofport, network, gateway, filter)
 
 
 def gateway_of(lens: Lens, network: str, address: str, external: Network) -> RouterInterface | None:
@@ -79,7 +79,7 @@ def going_into(lens: Lens, network: Network, *, at_most_bytes: int | None = None
 
 
 def delivered(
-    to: Inside, *translation: bytes, commit: bool = True, dec: bool = True, before: bytes = b""
+    to: IngressTarget, *translation: bytes, commit: bool = True, dec: bool = True, before: bytes = b""
 ) -> bytes:
     """Return ENTER_FIT's actions: `translation`, in the port's own zone, then the port's policy, if any.
 

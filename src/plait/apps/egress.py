@@ -6,11 +6,11 @@
     EXIT_NEW  a new connection that was not translated --> its sender gets an error: no route
 
 Answers of a published port return by the host that received the request. So EXIT also gets packets on hosts
-that have no egress themselves.
+that have no egress themselves. Floating IPs and IPv6 without translation leave by the endpoint's own host,
+even if the router has gateway hosts.
 """
 
 from collections.abc import Container, Iterator
-from enum import Enum, auto
 
 import msgspec
 
@@ -29,40 +29,17 @@ from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions
 from plait.wire.openflow.oxm import match
 
-_TO_EXIT = goto(Table.EXIT)
-_TO_LOCAL = goto(Table.LOCAL)
-_TO_UPLINK = goto(Table.UPLINK)
 GATEWAY_PRIORITY = 50
 """In OUTSIDE: the priority of the external network's default route, below those of prefixes."""
 _DEFAULT = {4: "0.0.0.0/0", 6: "::/0"}
 
 
-class Way(Enum):
-    """The host by which a router's packets leave: this host, a gateway host, or none."""
-
-    HERE = auto()
-    BY_A_GATEWAY_HOST = auto()
-    NOWHERE = auto()
-
-
-class Outside(msgspec.Struct, frozen=True):
+class ExternalHere(msgspec.Struct, frozen=True):
     """An external network at this host: the switch's port to it, and this host's own addresses there."""
 
     network: Network
     uplink: int
     exit: Exit
-
-
-def way_out(lens: Lens, router: Router) -> Way:
-    """Return the host by which the router's packets leave.
-
-    Floating IPs and IPv6 without translation leave by the endpoint's own host in any case.
-    """
-    if router.gateway is None:
-        return Way.NOWHERE
-    if router.gateway.hosts:
-        return Way.BY_A_GATEWAY_HOST
-    return Way.NOWHERE if outside(lens, router.gateway.network) is None else Way.HERE
 
 
 def next_hops(lens: Lens, id: str) -> Iterator[Flow]:
@@ -81,7 +58,7 @@ def next_hops(lens: Lens, id: str) -> Iterator[Flow]:
             Table.OUTSIDE,
             outside_priority(destination.bits),
             asked,
-            instructions(apply(set_next_hop(hop)), _TO_UPLINK),
+            instructions(apply(set_next_hop(hop)), goto(Table.UPLINK)),
         )
 
 
@@ -98,14 +75,14 @@ def _statics(lens: Lens, router: Router, external: Network) -> Iterator[StaticRo
             yield static
 
 
-def outside(lens: Lens, network: str) -> Outside | None:
+def outside(lens: Lens, network: str) -> ExternalHere | None:
     """An external network, if this host has an uplink to it and an SNAT address there."""
     external = lens.network(network)
     uplink = None if external is None else lens.uplink(external)
     exit = None if uplink is None else lens.exit(network)
     if external is None or uplink is None or exit is None:
         return None
-    return Outside(external, uplink, exit)
+    return ExternalHere(external, uplink, exit)
 
 
 def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int) -> Iterator[Flow]:
@@ -119,11 +96,11 @@ def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int
     of_router = ROUTER.is_(router.vni)
     actions = dec_ttl() + NETWORK.set(external.vni)
     mtu_bytes = uplink_mtu_bytes(external)
-    if way_out(lens, router) is Way.BY_A_GATEWAY_HOST:
+    if router.gateway is not None and router.gateway.hosts:
         mtu_bytes = min(mtu_bytes, lens.tunnel_mtu_bytes(external) or mtu_bytes)
     if mtu_bytes < largest_bytes:
         actions += check_mtu(mtu_bytes)
-    out = instructions(apply(actions), _TO_EXIT)
+    out = instructions(apply(actions), goto(Table.EXIT))
     on_link = [subnet.prefix for subnet in lens.subnets(external.id)]
     by_others = [each.destination for each in _statics(lens, router, external)]
     for prefix in {*_DEFAULT.values(), *on_link, *by_others}:
@@ -140,4 +117,4 @@ def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int
                 **prefix_match(each.address, "dst"),
                 **ECHO_REQUESTS[version_of(each.address)],
             }
-            yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, match(**ping), _TO_LOCAL)
+            yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, match(**ping), goto(Table.LOCAL))

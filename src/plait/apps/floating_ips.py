@@ -5,16 +5,25 @@ One that stands for an address that several ports share is at the endpoint that 
 RESOLVE    ARP or ND --> ANSWER, with a MAC of its own, so that it is the same wherever the endpoint is
 ENTER      to it --> ENTER_FIT: the endpoint's own address, in its own zone
 EXIT_NEW   a new connection of the endpoint's --> from it, in the same zone --> LEAVE
+
+A floating IP whose ports are forwarded to several endpoints: the router's gateway hosts have it.
+
+On each gateway host       as a host's SNAT address (`snat.py`); its ports are forwarded (`published.py`)
+On the first that lives    RESOLVE: ARP or ND for it --> ANSWER
+
+So another host takes over when that one is gone, as with the router's own addresses (`gateway_hosts.py`).
 """
 
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from plait.apps import icmp_mtu
-from plait.apps.entering import Inside, delivered, entered, going_into, inside
-from plait.apps.exit import answered, leaving
+from plait.apps import nat_exceptions
+from plait.apps.egress import outside
 from plait.apps.external import from_beside, here_too
+from plait.apps.gateway_hosts import answers
+from plait.apps.ingress import IngressTarget, delivered, entered, going_into, inside
 from plait.apps.qos import through
+from plait.apps.snat import answered, leaving, shared
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, flow
 from plait.flows.matches import NEW
@@ -22,7 +31,7 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, V6Way
+from plait.model.external import FloatingAddress, Publication, V6Way
 from plait.model.qos import Way
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, ct, goto, nat
@@ -36,7 +45,7 @@ class FloatingHere(NamedTuple):
     external: Network
     inside: str
     """The endpoint's own address."""
-    to: Inside
+    to: IngressTarget
 
 
 def floating_here(lens: Lens, id: str) -> FloatingHere | None:
@@ -51,8 +60,8 @@ def floating_here(lens: Lens, id: str) -> FloatingHere | None:
     return None if to is None else FloatingHere(floating, external, floating.inside, to)
 
 
-def _is_routed(lens: Lens, to: Inside, address: str) -> bool:
-    """Whether the outside reaches an endpoint at its own address, too (`leaving.py`)."""
+def _is_routed(lens: Lens, to: IngressTarget, address: str) -> bool:
+    """Whether the outside reaches an endpoint at its own address, too (`snat.py`)."""
     routers = filter(None, (lens.router(each.router) for each in lens.interfaces_on(to.network.id)))
     return ":" in address and any(
         each.gateway and each.gateway.v6_way(address) is V6Way.ROUTED for each in routers
@@ -72,7 +81,7 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
     yield from from_beside(lens, external, prefix_match(floating.address, "dst"), mac)
     receiver = {"eth_dst": mac, **prefix_match(floating.address, "dst")}
     yield flow(Table.ENTER, 200, match(**of_network, **receiver), entered(lens, to.network))
-    yield from icmp_mtu.entering({**of_network, **receiver}, zone, going_into(lens, to.network))
+    yield from nat_exceptions.mtu_entering({**of_network, **receiver}, zone, going_into(lens, to.network))
     there = nat("dst", first=packed(own))
     of_inside = NETWORK.is_(to.network.vni)
     way_in = through(lens, id, Way.INGRESS) + delivered(to, there)
@@ -88,3 +97,57 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
     sender = {**port, **prefix_match(floating.address, "src")}
     yield flow(Table.EXIT_NEW, 200, match(**sender), goto(Table.LEAVE))
     yield leaving(sender, mac, bounded=through(lens, id, Way.EGRESS))
+
+
+class PublicAddress(NamedTuple):
+    """An address outside, and its MAC, of which ports may be published at this host."""
+
+    address: str
+    mac: str
+
+
+def shared_floating(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows of a floating IP, if this is a gateway host of its router."""
+    floating = lens.floating(id)
+    external = None if floating is None else external_of(lens, floating)
+    if floating is None or external is None:
+        return
+    mac = mac_number(floating.mac)
+    if has_it(lens, floating):
+        yield from answered(external.vni, floating.address, mac)
+    zone = lens.shared_zone(f"router/{floating.router}")
+    yield from shared(lens, external, floating.address, mac, zone)
+
+
+def has_it(lens: Lens, floating: FloatingAddress) -> bool:
+    """Whether this is the first of the router's gateway hosts that lives."""
+    router = None if floating.router is None else lens.router(floating.router)
+    external = external_of(lens, floating)
+    if router is None or router.gateway is None or external is None:
+        return False
+    return answers(lens, router.gateway, external)
+
+
+def public_address(lens: Lens, publication: Publication, version: int) -> PublicAddress | None:
+    """Return the address of a family at which this host publishes a port; None: it does not."""
+    if publication.floating is not None:
+        floating = lens.floating(publication.floating)
+        if floating is None or external_of(lens, floating) is None:
+            return None
+        is_alike = (":" in floating.address) == (version == 6)
+        return PublicAddress(floating.address, floating.mac) if is_alike else None
+    here = outside(lens, publication.network)
+    address = None if here is None else here.exit.address(version)
+    if here is None or address is None or publication.host not in (None, here.exit.host):
+        return None
+    return PublicAddress(address, here.exit.mac)
+
+
+def external_of(lens: Lens, floating: FloatingAddress) -> Network | None:
+    """Its network, if this is a gateway host of its router with an uplink there."""
+    router = None if floating.router is None else lens.router(floating.router)
+    external = lens.network(floating.network)
+    if router is None or router.gateway is None or external is None:
+        return None
+    is_here = lens.here_is() in router.gateway.hosts and router.gateway.network == external.id
+    return external if is_here and lens.uplink(external) is not None else None

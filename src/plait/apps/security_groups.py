@@ -1,0 +1,239 @@
+"""Security groups: the flows that decide on packets of filtered ports, and count them by rule.
+
+A rule about a security group or an address group is a conjunction of addresses and traffic:
+
+    member, address_group_prefix   the first half: this address is in these sets
+    rule_slot                      the second half: for this traffic there are rules about these sets
+    rule                           decides where both halves match
+    defaults                       decides where no rule does
+
+So a member's change changes only its own flows, however many rules name the set and however large it is.
+The flow of a rule matches the traffic once more, so that each rule has its own counters. Rules with exactly
+the same effect share one flow: the first of them has it, one that logs before all others.
+
+An address of a group's member counts within the domains of the ports that are filtered here, so that tenants
+with the same addresses never meet; a prefix of an address group counts everywhere.
+
+VRRP, OSPF and RIP use link-local addresses over IPv6. So the link-local addresses of a member that joined
+such a protocol's group count, too, in its network: any of its own MAC, because systems choose them freely.
+
+An allowed connection has its first packet logged; a stateless group knows no first packet, so each
+one is. What is denied is always logged. Each project that logs has a meter, so none silences another.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from plait.flows.address_numbers import mac_number
+from plait.flows.clauses import apart, in_parts
+from plait.flows.flow import Flow, Meter, flow
+from plait.flows.matches import IP_TYPES, Fields
+from plait.flows.pipeline import Table
+from plait.flows.policy_match import (
+    ADMIT,
+    DEFAULT_PRIORITY,
+    FIRST,
+    NOT_FIRST,
+    Side,
+    from_or_to,
+    priority_of,
+    sides,
+    traffic,
+)
+from plait.flows.punt import Punt, meter_of_logs, punt
+from plait.flows.registers import DOMAIN, NETWORK, POLICY
+from plait.model.policy import Action, Direction, Group, Rule
+from plait.model.slots import Slot, other_side, slots_of
+from plait.model.verdict import default_of
+from plait.model.view.lens import Lens, Policy
+from plait.wire.openflow.actions import apply, conjunction, ct_clear, goto, instructions
+from plait.wire.openflow.oxm import match
+
+_Sets = list[tuple[int, tuple[bytes, ...]]]
+_LINK_LOCAL = "fe80::/64"
+_GROUPS_OF_THE_LINK = "ff02:"
+LOGGED_BYTES = 128
+"""Bytes of a logged packet that the agent gets: all headers that a log line shows."""
+
+
+def rule(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows of one rule, for every policy of this host that includes its group."""
+    rule = lens.rule(id)
+    if rule is None:
+        return
+    policies = lens.policies_of(rule.group)
+    for slot in slots_of(rule) if policies else ():
+        twins = sorted(lens.twins(slot.id, rule), key=lambda twin: (not twin.log, twin.id))
+        for policy in policies:
+            if next(twin for twin in twins if twin.group in policy.groups) == rule:
+                for side in sides(rule.direction):
+                    yield from _decide(lens, rule, slot, side, policy)
+
+
+def _decide(lens: Lens, rule: Rule, slot: Slot, side: Side, policy: Policy) -> Iterator[Flow]:
+    what = traffic(slot, side)
+    if what is None:
+        return
+    who: Fields = {}
+    if rule.remote_set is not None:
+        number = lens.conjunction(rule.remote_set, rule.rank)
+        if number is None:
+            return
+        who = {"conj_id": number}
+    elif (prefix := other_side(rule)) is not None:
+        who = from_or_to(side.table, prefix)
+    is_logged = rule.log or logs(lens, policy.groups, rule.action)
+    to_agent = to_log(lens, (rule.group, *policy.groups), rule.id) if is_logged else b""
+    knows_first = is_stateful(lens, policy.groups)
+    for way, verdict in verdicts(side, rule.action, to_agent=to_agent, knows_first=knows_first):
+        fields = {**POLICY.is_(policy.number), **way, **what, **who}
+        yield flow(side.table, priority_of(rule.rank), match(**fields), verdict)
+
+
+def rule_slot(lens: Lens, id: str) -> Iterator[Flow]:
+    """Send one kind of traffic to the address sets that its rules name.
+
+    Rules of equal rank about the same traffic share one flow for each policy. Where one of them has no other
+    side, this flow is not needed: that rule decides for all.
+    """
+    rules = lens.slot(id)
+    if not any(rule.remote_set for rule in rules):
+        return
+    slot = next(slot for slot in slots_of(rules[0]) if slot.id == id)
+    about: dict[int, set[int]] = {}
+    decided: set[int] = set()
+    for rule in rules:
+        for policy in lens.policies_of(rule.group):
+            if other_side(rule) is None:
+                decided.add(policy.number)
+            elif rule.remote_set is not None:
+                number = lens.conjunction(rule.remote_set, rule.rank)
+                if number is not None:
+                    about.setdefault(policy.number, set()).add(number)
+    for side in sides(slot.direction):
+        what = traffic(slot, side)
+        if what is None:
+            continue
+        for policy_number in sorted(about.keys() - decided):
+            fields = {**POLICY.is_(policy_number), **side.way, **what}
+            clauses = [conjunction(number, 2, 2) for number in sorted(about[policy_number])]
+            for more, part in apart(in_parts(clauses), DOMAIN):
+                yield flow(side.table, priority_of(slot.rank), match(**fields, **more), part)
+
+
+def member(lens: Lens, id: str) -> Iterator[Flow]:
+    """The groups that an endpoint's addresses are in."""
+    endpoint = lens.endpoint(id)
+    if endpoint is None or not endpoint.groups:
+        return
+    sets = _sets(lens, endpoint.groups)
+    if not sets:
+        return
+    for domain in lens.scopes(endpoint.network):
+        for address in endpoint.ips:
+            yield from _clauses(sets, address, DOMAIN.is_(domain))
+    network = lens.network(endpoint.network)
+    if network is not None and any(group.startswith(_GROUPS_OF_THE_LINK) for group in endpoint.multicast):
+        mac = mac_number(endpoint.mac)
+        yield from _clauses(sets, _LINK_LOCAL, {**NETWORK.is_(network.vni)}, mac=mac)
+
+
+def address_group_prefix(lens: Lens, id: str) -> Iterator[Flow]:
+    """The address groups that a prefix is in."""
+    yield from _clauses(_sets(lens, lens.address_groups_with(id)), id, {})
+
+
+def _sets(lens: Lens, sets: Iterable[str]) -> _Sets:
+    """(priority, instructions): the conjunctions that rules make of these sets, by the rank of the rules."""
+    by_rank: dict[int, list[int]] = {}
+    for one in sets:
+        for rank, number in lens.uses(one):
+            by_rank.setdefault(rank, []).append(number)
+    return [
+        (priority_of(rank), in_parts([conjunction(number, 1, 2) for number in sorted(numbers)]))
+        for rank, numbers in sorted(by_rank.items())
+    ]
+
+
+def _clauses(sets: _Sets, prefix: str, scope: Fields, *, mac: int | None = None) -> Iterator[Flow]:
+    for table, end in ((Table.EGRESS_RULES, "eth_dst"), (Table.INGRESS_RULES, "eth_src")):
+        fields = {**scope, **from_or_to(table, prefix), **({} if mac is None else {end: mac})}
+        matched = match(**fields)
+        for priority, parts in sets:
+            for more, clauses in apart(parts, POLICY):
+                yield flow(table, priority, match(**fields, **more) if more else matched, clauses)
+
+
+def defaults(lens: Lens, id: str) -> Iterator[Flow]:
+    """The defaults of one policy, in both directions; what is denied has flows too, to be counted.
+
+    One group that denies is enough. One group that is not stateful is enough, too, for packets to come from
+    EGRESS to their rules without a connection.
+    """
+    number = lens.policy_number(id) if lens.is_policy(id) else None
+    ids = id.split(",")
+    groups = [lens.group(group) for group in ids]
+    if number is None:
+        return
+    knows_first = is_stateful(lens, ids)
+    if not knows_first:
+        alone = instructions(apply(ct_clear()), goto(Table.EGRESS_RULES))
+        for eth_type in IP_TYPES:
+            yield flow(Table.EGRESS, 60, match(**POLICY.is_(number), eth_type=eth_type), alone)
+    for direction in Direction:
+        action, decider = decision(groups, direction)
+        to_agent = to_log(lens, ids, f"{decider}/{action}") if logs(lens, ids, action) else b""
+        for side in sides(direction):
+            for way, verdict in verdicts(side, action, to_agent=to_agent, knows_first=knows_first):
+                yield flow(side.table, DEFAULT_PRIORITY, match(**POLICY.is_(number), **way), verdict)
+
+
+def decision(groups: Sequence[Group | None], direction: Direction) -> tuple[Action, str]:
+    """Return the default of a port in these groups (None: not known yet), and the id of one that has it."""
+    defaults = {None if group is None else default_of(group, direction) for group in groups}
+    action = Action.ALLOW if defaults == {Action.ALLOW} else Action.DENY
+    return action, next((each.id for each in groups if each and default_of(each, direction) is action), "")
+
+
+def is_stateful(lens: Lens, groups: Iterable[str]) -> bool:
+    """Whether rules let answers pass to a port in all of these groups: none of them is stateless."""
+    return all(group is None or group.stateful for group in map(lens.group, groups))
+
+
+def logs(lens: Lens, groups: Iterable[str], action: Action) -> bool:
+    """Whether packets of ports in these groups are logged that meet this action, whichever rule decides."""
+    logged = (group.log for group in map(lens.group, groups) if group is not None)
+    return any(each is not None and each.covers(action) for each in logged)
+
+
+def log_meters(lens: Lens, id: str) -> Iterator[Meter]:
+    """The meters of the projects that log."""
+    return map(meter_of_logs, lens.log_numbers())
+
+
+def to_log(lens: Lens, groups: Iterable[str], note: str) -> bytes:
+    """The action that logs a packet of a port in these security groups; `note` identifies what decided.
+
+    It passes the meter of the first of their projects that has one, or else one that the host has for all.
+    """
+    numbers = (lens.log_number(group.project) for group in map(lens.group, groups) if group is not None)
+    meter = next((meter_of_logs(number) for number in numbers if number is not None), None)
+    return punt(Punt.LOG, LOGGED_BYTES, note=note.encode(), meter=meter)
+
+
+def verdicts(
+    side: Side, action: Action, *, to_agent: bytes, knows_first: bool
+) -> Iterator[tuple[Fields, bytes]]:
+    """Yield matches and their instructions.
+
+    `to_agent`: see `to_log`; empty: nothing is logged. `knows_first`: whether packets have a
+    connection, of which the first one is logged.
+    """
+    if action is Action.DENY:
+        yield side.way, apply(to_agent) if to_agent else b""
+    elif not to_agent or not side.is_onward:
+        yield side.way, ADMIT[side.table]
+    elif knows_first:
+        yield FIRST, instructions(apply(to_agent), ADMIT[side.table])
+        yield NOT_FIRST, ADMIT[side.table]
+    else:
+        yield side.way, instructions(apply(to_agent), ADMIT[side.table])

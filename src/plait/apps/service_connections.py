@@ -1,0 +1,128 @@
+"""Flows that all services share, for packets whose connection was looked up in the client's zone.
+
+BACKEND   an answer of a client to itself              --> back to it, from the service's address
+          a client's error, not translated yet         --> translated --> HAIRPIN
+          known, or about a known connection           --> HAIRPIN
+          new, and no flow of a service's takes it     --> LOCAL: pings are answered, the rest is refused
+RESTORE   an error about a packet to a backend         --> about the one that the client sent
+
+Answers of a service's backend: a client of this host gets them from the service's address.
+
+RESTORE    from a backend's address and port   --> the client's connections (TCP: by HANDSHAKE)
+           any fragment from the address       --> the same: a tracker has to see all of them
+
+Packets that belong to no translated connection stay as they are, so the flows need not check the sender.
+Backends that take no new connections keep their flows.
+
+A backend's refusal of a new TCP connection goes to the agent, which lets the client try once more.
+
+    RESTORE      from a backend's TCP port --> HANDSHAKE
+    HANDSHAKE    SYN-ACK --> marked as accepted --> DELIVER; RST-ACK --> conntrack --> REFUSAL
+    REFUSAL      of a service's connection that was never accepted --> the agent
+    LEAVE        the same for a published service, whose flows set the mark (`published.py`)
+
+A server may close its port before its backend is drained: Docker, for one, reports a stop only after it has
+sent the signal. The reset ends the connection in the tracker, so a repeated SYN is balanced anew
+(`agent/punts/services.py`). Flows can't read sequence numbers. So a mark distinguishes a refusal from the
+reset of an open connection, which must not depend on the agent.
+"""
+
+from collections.abc import Iterator
+
+from plait.apps.tracking import ZONE_OF_TRANSLATED
+from plait.flows.actions import SWAP_MACS, to_agent
+from plait.flows.address_numbers import prefix_match
+from plait.flows.connection import State
+from plait.flows.flow import Flow, flow
+from plait.flows.matches import ANSWERING, FRAGMENT, ICMP_ERRORS, IP_TYPES, NEW, at_port, in_state
+from plait.flows.pipeline import Table
+from plait.flows.punt import Punt
+from plait.flows.registers import OUT_PORT
+from plait.model.policy import Protocol
+from plait.model.view.lens import Lens
+from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN
+from plait.wire.openflow.actions import apply, ct, ct_clear, goto, load, move, nat, set_field
+from plait.wire.openflow.oxm import Value, match
+
+KNOWN_PRIORITY = 200
+NEW_PRIORITY = 100
+_NEW_TO_NOBODY_PRIORITY = 50
+
+_KNOWN = (
+    State.ESTABLISHED,
+    State.RELATED,
+    # Committed by an earlier packet that has no answer yet.
+    State.DESTINATION_TRANSLATED,
+)
+_TRANSLATED = State.SOURCE_TRANSLATED | State.DESTINATION_TRANSLATED
+_UNTRANSLATED = State.TRACKED | State.RELATED, State.TRACKED | State.RELATED | State.REPLY | _TRANSLATED
+"""An error about an answer, as a Linux kernel leaves it without `commit`."""
+
+TURNED: tuple[bytes, ...] = (
+    SWAP_MACS,
+    move("in_port", OUT_PORT.field, 16),
+    # A switch sends no packet back out of its in_port, so clear that.
+    load("in_port", 0, 16, 0),
+    # Twice in one zone: only what is forgotten is looked up again.
+    ct_clear(),
+)
+"""Back to the port that it came in by; one more look at the tracker follows."""
+
+RESTORED = apply(ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
+BALANCED = 1 << 16
+"""In the mark of a connection to a published service: it has a backend."""
+_ACCEPTED = 1 << 18
+"""In the mark of a connection to a service: its backend has answered the SYN with a SYN-ACK."""
+MARK_ACCEPTED = set_field("ct_mark", _ACCEPTED, _ACCEPTED)
+
+_FLAGS = TCP_SYN | TCP_RST | TCP_ACK
+SYN_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_SYN | TCP_ACK, _FLAGS)}
+_RST_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_RST | TCP_ACK, _FLAGS)}
+
+
+def switch(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows that are the same on every host."""
+    itself = apply(*TURNED, ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
+    for eth_type in IP_TYPES:
+        ip = {"eth_type": eth_type}
+        yield flow(Table.BACKEND, KNOWN_PRIORITY + 10, match(**ip, **ANSWERING), itself)
+        translated = apply(ct(nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
+        yield flow(Table.BACKEND, KNOWN_PRIORITY + 5, match(**ip, ct_state=_UNTRANSLATED), translated)
+        for state in _KNOWN:
+            yield flow(Table.BACKEND, KNOWN_PRIORITY, match(**ip, **in_state(state)), goto(Table.HAIRPIN))
+        yield flow(Table.BACKEND, _NEW_TO_NOBODY_PRIORITY, match(**ip, **NEW), goto(Table.LOCAL))
+    for error in (*ICMP_ERRORS[4], *ICMP_ERRORS[6]):
+        yield flow(Table.RESTORE, 100, match(**error), RESTORED)
+
+
+def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
+    """All of one endpoint, whichever services it is a backend of."""
+    ports_of: dict[str, set[tuple[Protocol, int]]] = {}
+    for backend in lens.backends_at(id):
+        service = lens.service(backend.service)
+        if service is None:
+            continue
+        versions = {":" in address for address in service.ips}
+        for address in (each for each in backend.ips if (":" in each) in versions):
+            ports_of.setdefault(address, set()).update((each.protocol, each.target) for each in service.ports)
+    for address, ports in ports_of.items():
+        source = prefix_match(address, "src")
+        for protocol, target in ports:
+            onward = goto(Table.HANDSHAKE) if protocol is Protocol.TCP else RESTORED
+            yield flow(Table.RESTORE, 100, match(**source, **at_port(protocol, "src", target)), onward)
+        yield flow(Table.RESTORE, 110, match(**source, **FRAGMENT), RESTORED)
+
+
+def refusals(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows that are the same on every host."""
+    accepted = apply(ct(MARK_ACCEPTED, nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
+    look_up = apply(ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.REFUSAL))
+    refusal = to_agent(Punt.BACKEND_REFUSAL)
+    for eth_type in IP_TYPES:
+        yield flow(Table.HANDSHAKE, 100, match(eth_type=eth_type, **SYN_ACK), accepted)
+        yield flow(Table.HANDSHAKE, 100, match(eth_type=eth_type, **_RST_ACK), look_up)
+        yield flow(Table.HANDSHAKE, 50, match(eth_type=eth_type), RESTORED)
+        published = match(eth_type=eth_type, **_RST_ACK, ct_mark=(BALANCED, BALANCED | _ACCEPTED))
+        yield flow(Table.LEAVE, 500, published, refusal)
+    refused = match(**in_state(State.REPLY | State.SOURCE_TRANSLATED), ct_mark=(0, _ACCEPTED))
+    yield flow(Table.REFUSAL, 100, refused, refusal)
