@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
+from tests.trace.declared import check
 
 from plait.apps.catalogue import APPS
 from plait.compile import Compiler, Touched, compile_all
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.model.entities import Endpoint, LiveHost, Network, Port, Transport
 from plait.model.view.lens import Lens

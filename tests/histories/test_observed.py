@@ -3,9 +3,9 @@
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
+from tests.trace.declared import check
 
 from plait.apps.taps import DROPS
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.model.observation import Filter, LiveProbe, Observation, Selector, Verdict
 from plait.model.policy import Protocol

@@ -5,6 +5,7 @@ from itertools import product
 
 import pytest
 from msgspec.structs import replace
+from tests.trace.declared import check
 from tests.trace.scenes.routed_scene import A2, B2, A, B, Routed, gateway_mac
 from tests.trace.scenes.scene import TUNNELS, known, switch
 from tests.trace.scenes.service_scene import ADDRESS, MAC, Kept
@@ -12,7 +13,6 @@ from tests.trace.scenes.service_scene import ADDRESS, MAC, Kept
 from plait.compile import compile_all
 from plait.flows import packet
 from plait.flows.address_numbers import mac_number
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.trace import Delivered, Dropped, Sent, Trace

@@ -2,12 +2,12 @@
 
 import msgspec
 import pytest
+from tests.trace.declared import check
 from tests.trace.scenes.scene import TUNNELS, A, B, C, R, SceneEndpoint, switch, world
 
 from plait.compile import compile_all
 from plait.flows import packet as packets
 from plait.flows.address_numbers import ALL_NODES_MAC, ipv6_number, mac_number
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.packet import BROADCAST_MAC, PROTO_UDP, Packet
 from plait.flows.pipeline import Table

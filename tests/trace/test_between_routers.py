@@ -3,12 +3,12 @@
 from ipaddress import ip_address
 
 import pytest
+from tests.trace.declared import check
 from tests.trace.scenes.routed_scene import A2, B2, VNI, A, B, M, Routed, compiled, gateway_mac, routes
 from tests.trace.scenes.scene import ME, TUNNELS, VTEPS, switch
 
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.pipeline import Table

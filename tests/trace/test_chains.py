@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 from tests.support.stored import stored_with
+from tests.trace.declared import check
 
 from plait.compile import Compiler, compile_all
 from plait.diagnose.path import Conditions, Path, SimulatedHost, trace_path
@@ -28,7 +29,6 @@ from plait.features.chains.model import (
 )
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored

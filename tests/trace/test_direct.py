@@ -6,6 +6,7 @@ from itertools import permutations
 import pytest
 from msgspec.structs import replace
 from tests.support.stored import stored_with
+from tests.trace.declared import check
 from tests.trace.scenes.direct_scene import (
     CLUSTER,
     HOSTS,
@@ -23,7 +24,6 @@ from tests.trace.scenes.direct_scene import (
 from plait.diagnose.path import Delivery, Path, SimulatedHost, address_of
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.pipeline import Table

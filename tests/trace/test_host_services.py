@@ -3,13 +3,13 @@
 from collections.abc import Callable
 
 import pytest
+from tests.trace.declared import check
 from tests.trace.scenes.scene import A, C, D, SceneEndpoint, switch, world
 
 from plait.compile import compile_all
 from plait.flows import packet as packets
 from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
 from plait.flows.alias import alias_v4, alias_v6
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.punt import Punt

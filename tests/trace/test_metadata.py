@@ -2,6 +2,7 @@
 
 import msgspec
 import pytest
+from tests.trace.declared import check
 from tests.trace.scenes.scene import A, B, C, D, SceneEndpoint, known, switch, world
 
 from plait.compile import compile_all
@@ -9,7 +10,6 @@ from plait.features.metadata.view import MetadataAddresses
 from plait.flows import packet as packets
 from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
 from plait.flows.alias import LINK_LOCAL, alias_v4, alias_v6
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered, Dropped, End, Switch

@@ -2,6 +2,7 @@
 
 import pytest
 from msgspec.structs import replace
+from tests.trace.declared import check
 from tests.trace.scenes.scene import (
     GROUPS,
     TUNNELS,
@@ -22,7 +23,6 @@ from plait.compile import Compiler, compile_all
 from plait.features.mirrors.model import Copied, Mirror, Mirroring, Tapped
 from plait.flows import packet
 from plait.flows.address_numbers import ipv4_number, mac_number, multicast_mac
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.trace import Delivered, Sent

@@ -9,12 +9,12 @@ from typing import TypeVar
 import pytest
 from msgspec.structs import replace
 from tests.support.traffic import crafted
+from tests.trace.declared import check
 from tests.trace.scenes.scene import ME, TUNNELS, VTEPS
 from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch
 
 from plait.compile import Compiler, compile_all
 from plait.flows.address_numbers import ipv4_number
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.registers import OUT_PORT

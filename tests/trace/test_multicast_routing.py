@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 import pytest
 from msgspec.structs import replace
+from tests.trace.declared import check
 from tests.trace.scenes import routed_scene as scene
 from tests.trace.scenes.routed_scene import A2, B2, F2, X2, A, B, F, M, Routed, X
 from tests.trace.scenes.scene import TUNNELS, known, switch
@@ -11,7 +12,6 @@ from tests.trace.scenes.scene import TUNNELS, known, switch
 from plait.compile import compile_all
 from plait.flows import packet
 from plait.flows.address_numbers import mac_number, multicast_mac
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.trace import Delivered, Punted, Sent, Switch
 from plait.model.entities import Network, Transport

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 import msgspec
 import pytest
+from tests.trace.declared import check
 from tests.trace.scenes import outside_scene as outside
 from tests.trace.scenes.scene import (
     ENDPOINTS,
@@ -22,7 +23,6 @@ from tests.trace.scenes.scene import (
 
 from plait.compile import Compiler, compile_all
 from plait.flows.address_numbers import mac_number, multicast_mac
-from plait.flows.declared import check
 from plait.flows.flow import Flow, MeterKey
 from plait.flows.packet import Packet, arp_request, echo_request, udp
 from plait.flows.pipeline import Table

@@ -4,13 +4,13 @@ import random
 from collections import Counter
 
 from tests.support.tiers import sized
+from tests.trace.declared import check
 from tests.trace.random_worlds.oracle import Oracle
 from tests.trace.random_worlds.tries import Flows, random_tries
 from tests.trace.random_worlds.worlds import random_world
 
 from plait.diagnose.path import SimulatedHost
 from plait.flows import packet as packets
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.punt import Punt
 from plait.flows.trace import Punted, Switch

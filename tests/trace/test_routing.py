@@ -3,6 +3,7 @@
 from ipaddress import ip_address
 
 import pytest
+from tests.trace.declared import check
 from tests.trace.scenes.routed_scene import (
     A2,
     B2,
@@ -26,7 +27,6 @@ from plait.compile import Compiler
 from plait.flows import packet as packets
 from plait.flows import reasons
 from plait.flows.address_numbers import ipv6_number, link_local_number, mac_number, multicast_mac
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.pipeline import Table

@@ -5,6 +5,7 @@ from ipaddress import ip_address
 
 import msgspec
 import pytest
+from tests.trace.declared import check
 from tests.trace.scenes.routed_scene import A2, B2, A, B, F, M, N, Routed, X, gateway_mac
 from tests.trace.scenes.scene import switch, unattended
 from tests.trace.scenes.service_scene import (
@@ -23,7 +24,6 @@ from plait.apps.balance import second_choice
 from plait.compile import compile_all
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.pipeline import Table

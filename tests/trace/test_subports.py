@@ -2,13 +2,13 @@
 
 import msgspec
 import pytest
+from tests.trace.declared import check
 from tests.trace.scenes import scene
 from tests.trace.scenes.scene import A, C, T
 
 from plait.compile import Compiler, compile_all
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.trace import Delivered, Sent, Trace

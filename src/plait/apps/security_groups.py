@@ -33,7 +33,7 @@ from plait.flows.policy_match import (
     DEFAULT_PRIORITY,
     FIRST,
     NOT_FIRST,
-    Side,
+    RuleSide,
     from_or_to,
     priority_of,
     sides,
@@ -69,7 +69,7 @@ def rule(lens: Lens, id: str) -> Iterator[Flow]:
                     yield from _decide(lens, rule, slot, side, policy)
 
 
-def _decide(lens: Lens, rule: Rule, slot: Slot, side: Side, policy: Policy) -> Iterator[Flow]:
+def _decide(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: Policy) -> Iterator[Flow]:
     what = traffic(slot, side)
     if what is None:
         return
@@ -221,7 +221,7 @@ def to_log(lens: Lens, groups: Iterable[str], note: str) -> bytes:
 
 
 def verdicts(
-    side: Side, action: Action, *, to_agent: bytes, knows_first: bool
+    side: RuleSide, action: Action, *, to_agent: bytes, knows_first: bool
 ) -> Iterator[tuple[Fields, bytes]]:
     """Yield matches and their instructions.
 

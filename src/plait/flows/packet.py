@@ -1,6 +1,10 @@
-"""Packets as matches see them, fields by their OpenFlow names: the input of the trace."""
+"""Packets as matches see them, fields by their OpenFlow names: the input of the trace.
+
+Actions address bits of fields; wide registers are made of narrow ones.
+"""
 
 from collections.abc import Mapping
+from functools import lru_cache
 
 import msgspec
 
@@ -9,6 +13,8 @@ from plait.wire.internet import (
     ARP_REQUEST,
     ECHO_REPLY,
     ECHO_REPLY_V6,
+    ECHO_REQUEST,
+    ECHO_REQUEST_V6,
     ETH_ARP,
     ETH_IPV4,
     ETH_IPV6,
@@ -20,12 +26,11 @@ from plait.wire.internet import (
     PROTO_TCP,
     PROTO_UDP,
 )
+from plait.wire.openflow.nicira import Bits
 from plait.wire.openflow.oxm import match
 from plait.wire.openflow.text import match_text
 
 BROADCAST_MAC = 0xFFFFFFFFFFFF
-ICMP_ECHO_REQUEST = 8
-ICMPV6_ECHO_REQUEST = 128
 _SOLICITED_NODE = 0xFF02 << 112 | 0x1FF << 24
 _ND_HOP_LIMIT = 255
 _USUAL_HOP_LIMIT = 64
@@ -40,8 +45,8 @@ _PROTOCOLS = {
     PROTO_ICMPV6: "icmpv6",
 }
 _REPLIES = {
-    "icmpv4_type": {ICMP_ECHO_REQUEST: ECHO_REPLY},
-    "icmpv6_type": {ICMPV6_ECHO_REQUEST: ECHO_REPLY_V6},
+    "icmpv4_type": {ECHO_REQUEST: ECHO_REPLY},
+    "icmpv6_type": {ECHO_REQUEST_V6: ECHO_REPLY_V6},
 }
 _PING_BYTES = {ETH_IPV4: 84, ETH_IPV6: 104}
 
@@ -125,9 +130,9 @@ def echo_request(
 ) -> Packet:
     """A ping."""
     if ":" in target:
-        proto, fields = PROTO_ICMPV6, {"icmpv6_type": ICMPV6_ECHO_REQUEST}
+        proto, fields = PROTO_ICMPV6, {"icmpv6_type": ECHO_REQUEST_V6}
     else:
-        proto, fields = PROTO_ICMP, {"icmpv4_type": ICMP_ECHO_REQUEST}
+        proto, fields = PROTO_ICMP, {"icmpv4_type": ECHO_REQUEST}
     return ip(source_mac, target_mac, source, target, proto=proto, fields=fields, size_bytes=size_bytes)
 
 
@@ -181,3 +186,40 @@ def exact_text(packet: Packet, **where: int) -> str:
         .replace("tp_dst", f"{protocol}_dst")
         .replace("icmp_", f"{protocol}_")
     )
+
+
+def read(fields: Mapping[str, int], bits: Bits) -> int:
+    """Some bits of a field; `xreg` and `xxreg` are read from the registers that they are made of."""
+    parts = _registers(bits.field)
+    value = 0
+    for part in parts:
+        value = value << 32 | fields.get(part, 0)
+    if not parts:
+        value = fields.get(bits.field, 0)
+    return value >> bits.ofs & (1 << bits.bits) - 1
+
+
+def write(fields: dict[str, int], bits: Bits, value: int) -> None:
+    """Replace some bits of a field."""
+    mask = (1 << bits.bits) - 1
+    parts = _registers(bits.field)
+    whole = read(fields, Bits(bits.field, 0, 32 * len(parts) or 128))
+    whole = whole & ~(mask << bits.ofs) | (value & mask) << bits.ofs
+    for part in reversed(parts):
+        fields[part] = whole & 0xFFFFFFFF
+        whole >>= 32
+    if not parts:
+        fields[bits.field] = whole
+
+
+def whole(name: str) -> Bits:
+    """All bits of a field; of one that is no wide register at least as many as it has."""
+    return Bits(name, 0, 32 * len(_registers(name)) or 128)
+
+
+@lru_cache(maxsize=256)
+def _registers(name: str) -> tuple[str, ...]:
+    """The 32-bit registers of an `xreg` or `xxreg`, the highest first; none for any other field."""
+    count = 4 if name.startswith("xxreg") else 2 if name.startswith("xreg") else 0
+    first = int(name.lstrip("xreg")) * count if count else 0
+    return tuple(f"reg{first + i}" for i in range(count))

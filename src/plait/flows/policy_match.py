@@ -38,7 +38,7 @@ ADMIT = {Table.EGRESS_RULES: goto(Table.EGRESS_ADMIT), Table.INGRESS_RULES: goto
 """The instructions that admit a packet, by the table that decides."""
 
 
-class Side(msgspec.Struct, frozen=True):
+class RuleSide(msgspec.Struct, frozen=True):
     """Where a rule is looked up: a table, and a direction of a connection."""
 
     table: Table
@@ -50,12 +50,12 @@ class Side(msgspec.Struct, frozen=True):
 
 
 _SIDES = {
-    Direction.EGRESS: (Side(Table.EGRESS_RULES, True), Side(Table.INGRESS_RULES, False)),
-    Direction.INGRESS: (Side(Table.INGRESS_RULES, True), Side(Table.EGRESS_RULES, False)),
+    Direction.EGRESS: (RuleSide(Table.EGRESS_RULES, True), RuleSide(Table.INGRESS_RULES, False)),
+    Direction.INGRESS: (RuleSide(Table.INGRESS_RULES, True), RuleSide(Table.EGRESS_RULES, False)),
 }
 
 
-def sides(direction: Direction) -> tuple[Side, Side]:
+def sides(direction: Direction) -> tuple[RuleSide, RuleSide]:
     """The two places where rules of a direction are looked up: onward and back."""
     return _SIDES[direction]
 
@@ -65,7 +65,7 @@ def priority_of(rank: int) -> int:
     return _FIRST_RULE_PRIORITY + rank
 
 
-def traffic(slot: Slot, side: Side) -> Fields | None:
+def traffic(slot: Slot, side: RuleSide) -> Fields | None:
     """Return a piece of traffic as `side` sees it; None for the reply to ICMP that has none."""
     fields: Fields = {"eth_type": ETH_TYPES[slot.family]}
     match slot.protocol:
@@ -79,7 +79,7 @@ def traffic(slot: Slot, side: Side) -> Fields | None:
     return fields
 
 
-def _icmp(slot: Slot, side: Side, fields: Fields) -> Fields | None:
+def _icmp(slot: Slot, side: RuleSide, fields: Fields) -> Fields | None:
     name = "icmpv4" if slot.family == 4 else "icmpv6"
     fields["ip_proto"] = PROTO_ICMP if slot.family == 4 else PROTO_ICMPV6
     if slot.icmp_type is None:

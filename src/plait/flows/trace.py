@@ -22,11 +22,10 @@ from typing import Final
 import msgspec
 
 from plait.flows import reasons
-from plait.flows.bits import read, whole, write
 from plait.flows.connection import FIRST, State
 from plait.flows.flow import Flow, Group
 from plait.flows.lookup import FlowTable
-from plait.flows.packet import Packet
+from plait.flows.packet import Packet, read, whole, write
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.tracker import FixedState, Seen, Tracker
@@ -169,13 +168,13 @@ class Switch:
         *,
         unfollowed: Container[int] = (),
     ) -> None:
-        self._unfollowed = unfollowed
         by_table: dict[int, list[Flow]] = {}
         for flow in flows:
             by_table.setdefault(flow.table, []).append(flow)
-        self._tables = {table: FlowTable(rows) for table, rows in by_table.items()}
-        self._groups = {group.id: group for group in groups}
-        self._tunnels = frozenset(tunnels)
+        self.tables = {table: FlowTable(rows) for table, rows in by_table.items()}
+        self.groups = {group.id: group for group in groups}
+        self.tunnels = frozenset(tunnels)
+        self.unfollowed = unfollowed
 
     def trace(
         self,
@@ -194,13 +193,10 @@ class Switch:
         a `tracker` reports what it remembers instead, and translates. `link`: which of several links it
         takes, modulo how many there are.
         """
-        connections = FixedState(state) if tracker is None else tracker
-        walk = _Walk(
-            self._tables, self._groups, self._tunnels, packet.size_bytes, connections, link, self._unfollowed
-        )
+        walk = _Walk(self, packet.size_bytes, FixedState(state) if tracker is None else tracker, link)
         fields = {**_as_matched(packet.fields), "in_port": in_port}
         fields |= {name: value for name, value in (("tun_id", tun_id), ("tun_src", tun_src)) if value}
-        walk.go(fields, recirculations=1 if in_port in self._tunnels else 0)
+        walk.go(fields, recirculations=1 if in_port in self.tunnels else 0)
         return Trace(
             tuple(walk.steps), tuple(walk.ends), tuple(walk.tracked), tuple(walk.links), walk.recirculations
         )
@@ -213,19 +209,9 @@ class _Walk:
     """One packet in the pipeline: fields and registers change as it goes."""
 
     def __init__(
-        self,
-        tables: Mapping[int, FlowTable],
-        groups: Mapping[int, Group],
-        tunnels: frozenset[int],
-        size_bytes: int | None,
-        tracker: FixedState | Tracker,
-        link: int,
-        unfollowed: Container[int],
+        self, switch: Switch, size_bytes: int | None, tracker: FixedState | Tracker, link: int
     ) -> None:
-        self._unfollowed = unfollowed
-        self._tables = tables
-        self._groups = groups
-        self._tunnels = tunnels
+        self._switch = switch
         self._size_bytes = size_bytes
         self._tracker = tracker
         self._link = link
@@ -254,7 +240,7 @@ class _Walk:
         """Find the flow of a table and run its instructions."""
         if self._depth > DEPTH_MAX or len(self.steps) >= STEPS_MAX:
             raise NotSimulated(f"table {table} is reached again and again: the flows form a loop")
-        flows = self._tables.get(table)
+        flows = self._switch.tables.get(table)
         flow = None if flows is None else flows.lookup(fields)
         self.steps.append(Step(table, flow))
         before = self._onward()
@@ -293,7 +279,9 @@ class _Walk:
                     self._output(read(fields, source), table, fields)
                 case parsed.Group(number):
                     self._group(number, table, fields)
-                case parsed.Resubmit() if action.table == Table.SHARE or action.table in self._unfollowed:
+                case parsed.Resubmit() if (
+                    action.table == Table.SHARE or action.table in self._switch.unfollowed
+                ):
                     pass
                 case parsed.Resubmit():
                     self._resubmit(action, table, fields)
@@ -373,14 +361,14 @@ class _Walk:
                 self.ends.append(Punted(b"", packet))
             case _ if port == fields["in_port"]:
                 self.ends.append(Dropped(table, "it would leave by the port that it came in by"))
-            case _ if port in self._tunnels:
+            case _ if port in self._switch.tunnels:
                 vtep, vtep_v6 = fields.get("tun_dst", 0), fields.get("tun_ipv6_dst", 0)
                 self.ends.append(Sent(port, fields.get("tun_id", 0), vtep or vtep_v6, not vtep, packet))
             case _:
                 self.ends.append(Delivered(port, packet))
 
     def _group(self, number: int, table: int, fields: dict[str, int]) -> None:
-        group = self._groups.get(number)
+        group = self._switch.groups.get(number)
         buckets = () if group is None else _buckets(group.buckets)
         if group is None or not buckets:
             self.ends.append(Dropped(table, f"group {number} has no buckets"))

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from functools import cache
 
 import msgspec
+from tests.trace.declared import check
 
 from plait.compile import Compiler, compile_all
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.trace import End, Sent, Switch, Trace

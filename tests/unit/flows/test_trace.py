@@ -4,9 +4,8 @@ from collections.abc import Iterable
 
 import pytest
 
-from plait.flows.bits import read, write
 from plait.flows.flow import Flow, Group, flow
-from plait.flows.packet import Packet
+from plait.flows.packet import Packet, read, write
 from plait.flows.trace import (
     Answered,
     Delivered,

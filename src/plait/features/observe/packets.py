@@ -8,8 +8,8 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from plait.apps.taps import Tap
-from plait.flows import bits
 from plait.flows.address_numbers import mac_number, packed
+from plait.flows.packet import read, whole
 from plait.flows.pipeline import Table
 from plait.flows.registers import CAUSE, NETWORK, OUT_PORT, ROUTER, TAP
 from plait.intent.lookup.names import record_key
@@ -46,7 +46,7 @@ class Tapped(NamedTuple):
 
     @property
     def cause(self) -> int:
-        return bits.read(self.fields, bits.whole(CAUSE.field))
+        return read(self.fields, whole(CAUSE.field))
 
 
 class Endpoints:

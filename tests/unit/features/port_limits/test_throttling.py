@@ -1,6 +1,7 @@
 """Which ports are exceeded_limits, with which flows and meters, and for how long."""
 
 import pytest
+from tests.trace.declared import check
 
 from plait.agent.engine import Engine
 from plait.agent.last_view import from_disk, to_disk
@@ -14,7 +15,6 @@ from plait.features.port_limits.throttling import (
     ThrottledPorts,
     exceeded_limits,
 )
-from plait.flows.declared import check
 from plait.flows.flow import Flow
 from plait.flows.punt import NAMES_METER, POOL_OF, Punt
 from plait.model.entities import FixedAddress, Network, Port
