@@ -8,10 +8,9 @@ from typing import NamedTuple
 import pytest
 from tests.support.traffic import crafted
 
-from plait.features.fastpath.bpf.guard import Guard
+from plait.features.fastpath.bpf.guard import Guard, Rates, Shares
 from plait.features.fastpath.bpf.libbpf import LIBRARY
 from plait.features.fastpath.bpf.programs import Programs
-from plait.features.fastpath.bpf.shares import Rates, Shares
 from plait.wire.internet import ETH_IPV4, ETH_IPV6, PROTO_TCP, PROTO_UDP
 
 DEVICE = 1
@@ -234,7 +233,7 @@ def test_flows_that_ran_before_the_programs_came_cost_nothing(
 ) -> None:
     own, peer, _ = ends
     running = [crafted.udp(own, peer, bytes(8), sport=30_000 + number) for number in range(MANY)]
-    monkeypatch.setattr("plait.features.fastpath.bpf.shares.LENIENT_S", 3600)
+    monkeypatch.setattr("plait.features.fastpath.bpf.guard.LENIENT_S", 3600)
     for is_running in (True, False):
         programs.shares.release(DEVICE)
         programs.shares.bound(DEVICE, OWN, "project", is_running=is_running)

@@ -19,8 +19,7 @@ from typing import TypeVar
 import pytest
 
 from plait.agent.engine import Engine
-from plait.features.metadata.agent import MAX_BODY_BYTES, MAX_OF_GUEST, MetadataServer
-from plait.features.metadata.guests import Guests
+from plait.features.metadata.agent import MAX_BODY_BYTES, MAX_OF_GUEST, Guests, MetadataServer
 from plait.features.metadata.model import Metadata
 from plait.features.metadata.nova import MAX_ANSWER_BYTES, Nova
 from plait.flows.alias import LINK_LOCAL, alias_v4, alias_v6

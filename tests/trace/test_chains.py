@@ -16,7 +16,7 @@ from tests.trace.declared import check
 
 from plait.compile import Compiler, compile_all
 from plait.diagnose.path import Conditions, Path, SimulatedHost, trace_path
-from plait.features.chains.members import SIDE_MACS
+from plait.features.chains.flows import SIDE_MACS
 from plait.features.chains.model import (
     Chain,
     Function,

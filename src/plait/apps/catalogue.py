@@ -53,9 +53,7 @@ OPEN_QUESTIONS = App(124, "open questions", "question", load("on_demand.flows:qu
 SPARING = (App(123, "asked endpoints", "station", load("on_demand.flows:endpoint")), OPEN_QUESTIONS)
 """Their flows spare packets a question that is answered, and count them. They follow from no intent."""
 
-DIRECT_CONNECTIONS = App(
-    135, "direct connections", "direct connection", load("direct.connection_flows:connection")
-)
+DIRECT_CONNECTIONS = App(135, "direct connections", "direct connection", load("direct.flows:connection"))
 """Its flows count the packets by which idle connections are found."""
 
 APPS: tuple[App, ...] = (
@@ -122,7 +120,7 @@ APPS: tuple[App, ...] = (
     App(131, "direct hosts", "host", load("direct.flows:host")),
     App(132, "direct networks", "network", load("direct.flows:network")),
     App(133, "direct endpoints", "station", load("direct.flows:endpoint")),
-    App(134, "hosts with numbered connections", "host", load("direct.connection_flows:host")),
+    App(134, "hosts with numbered connections", "host", load("direct.flows:numbered_host")),
     DIRECT_CONNECTIONS,
     App(170, "restraints", "station", load("port_limits.flows:endpoint"), is_local=True),
     App(171, "meters of logs", "switch", security_groups.log_meters),

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from tests.lab.routing.conftest import Routed, gateways, wait_reaches
 
-from plait.features.chains.members import PROBE_ADDRESSES
+from plait.features.chains.flows import PROBE_ADDRESSES
 from plait.features.chains.model import Chain, Function, PortRange
 from plait.features.chains.states import MemberState, read_states
 from plait.flows.pipeline import Table

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from plait.features.observe import inquiry
-from plait.features.observe.names import selector
+from plait.features.observe.inquiry import selector
 from plait.intent import NotFound
 from plait.model.checks import Invalid
 from plait.model.codec import encode

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from plait.diagnose.extension import Detour, Diagnosis
 from plait.diagnose.live.summaries import RecordLens, Summary, identity
 from plait.features import Placed
-from plait.features.chains.members import SIDE_MACS
+from plait.features.chains.flows import SIDE_MACS
 from plait.features.chains.model import STEPS_OF_PORT, Chain, Function, MemberHealth, Step
 from plait.features.chains.records import FUNCTION, function_healths, port_keys
 from plait.features.chains.states import FunctionCondition, condition_of, states_of

@@ -2,7 +2,7 @@
 
     L2              sender in a group of one end, receiver in one of the other, and the port --> CHAIN
     CHAIN           a member of the next function, by a hash of both addresses --> RESTORE, or TRANSPORT
-    PORT_SECURITY   back from a member (`members.py`) --> CHAIN; from the last one --> CHAIN_END
+    PORT_SECURITY   back from a member --> CHAIN; from the last one --> CHAIN_END
     CHAIN_END       the receiver, by its address --> L2
 
 Rule 1: no host remembers a connection. The hash is symmetric, and all hosts know the same members, so
@@ -14,18 +14,37 @@ Rule 3: later fragments have no ports, so all fragments between the two ends tak
 Between hosts the packet is an ordinary frame of the member's network. A fixed source MAC marks it, and the
 member's port takes no other frames, so a sender can't address a later function. Ports in chains stay off the
 fast path, which would learn a path past an application's bridge.
+
+The two ports of a function's member on this host, while the function is in a chain.
+
+    L2              a frame of the chain from another host --> the port; any other unicast is dropped
+    PORT_SECURITY   from the port's own address --> on, as from every endpoint
+                    a probe --> the agent
+                    from any other address --> on in the chain
+
+The port that a packet leaves by identifies chain, step and direction, so functions need no header of ours.
+
+Packets are marked by their MACs between hosts, and by the register STEP on a host:
+
+STEP bits 8 - 31   the host's number of the chain
+     bits 1 - 7    the function that the packet goes to next; 0 in CHAIN_END
+     bit 0         it is an answer, and passes the functions backwards
+
+Values without a chain's number are reasons to drop the packet (`ChainRefusal`).
 """
 
 from collections.abc import Iterator
+from enum import IntEnum
 from itertools import product
+from typing import Final
 
-from plait.features.chains import members
-from plait.features.chains.members import CHAINED_MAC, Direction, step_mark
-from plait.features.chains.model import MAX_POSITION, Chain, Function, Member, OnFailure
+from plait.apps.tracking import receiver
+from plait.features.chains.model import MAX_POSITION, Chain, Function, Member, MemberHealth, Mode, OnFailure
 from plait.features.chains.view import (
     chains_of,
     function_of,
     has_members_here,
+    meter_of_probes,
     networks_of_functions,
     number_of,
 )
@@ -33,18 +52,45 @@ from plait.features.on_demand.flows import asked_network, asking
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Meter, flow
-from plait.flows.matches import FRAGMENT, IP_TYPES, Fields
+from plait.flows.matches import FRAGMENT, IP_TYPES, UNICAST, Fields
 from plait.flows.pipeline import ChainRefusal, Table
+from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import FIRST_CHOICE, NETWORK, POLICY, SECOND_CHOICE, STEP
 from plait.model.slots import port_prefixes
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
+from plait.wire.internet import ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import apply, conjunction, goto, instructions, multipath, set_field
 from plait.wire.openflow.oxm import match
 
 _LOWEST_PRIORITY = 1000
 """In L2: above all flows to endpoints."""
 _TO_CHAIN = goto(Table.CHAIN)
+_PROBES_PER_S = 1000
+"""Three times as many as all members of a function return at the shortest interval."""
+
+
+CHAINED_MAC: Final = mac_number("02:70:6c:63:00:00")
+"""The source of frames that are sent to a member's port, which takes no others."""
+SIDE_MACS: Final = mac_number("02:70:6c:63:00:01"), mac_number("02:70:6c:63:00:02")
+"""The sources of requests and of answers as functions see them: a bridge learns each at one port only."""
+
+PROBE_ADDRESSES: Final = {4: ("198.18.0.1", "198.18.0.2"), 6: ("2001:2::1", "2001:2::2")}
+"""The sources of probes and of their answers. These ranges are for tests of devices (RFC 2544, RFC 5180)."""
+PROBE_PORT: Final = 7
+
+
+class Direction(IntEnum):
+    """The path of a packet through its chain."""
+
+    REQUEST = 0
+    ANSWER = 1
+
+    def way_through(self, member: Member) -> tuple[str, str]:
+        """Return the ports by which the packet enters and leaves a member."""
+        return (
+            (member.ingress, member.egress) if self is Direction.REQUEST else (member.egress, member.ingress)
+        )
 
 
 def chain(lens: Lens, id: str) -> Iterator[Flow | Meter]:
@@ -121,7 +167,7 @@ class _Course:
         joined, apart = (
             _conjunction(self._number, self._direction, is_joined=each) for each in (True, False)
         )
-        yield from members.refused(priority, match(conj_id=apart), ChainRefusal.NOT_JOINED)
+        yield from _refused(priority, match(conj_id=apart), ChainRefusal.NOT_JOINED)
         clauses = conjunction(apart, 2, 2)
         # A chain whose functions are all bypassed takes no packets.
         if (first := self._next(0)) is not None:
@@ -135,7 +181,7 @@ class _Course:
     def from_members(self) -> Iterator[Flow | Meter]:
         """Yield the flows for packets that pass members on this host."""
         for step, function in enumerate(self._functions):
-            if function is None or not (here := members.members_here(self._lens, function)):
+            if function is None or not (here := _members_here(self._lens, function)):
                 continue
             if (following := self._next(step + 1)) is None:
                 actions, table = STEP.set(step_mark(self._number, self._direction)), Table.CHAIN_END
@@ -143,7 +189,7 @@ class _Course:
                 (actions, choices), table = self._into(following), Table.CHAIN
                 yield from choices
             for member in here:
-                yield from members.passage(self._lens, function, member, self._direction, (actions, table))
+                yield from _passage(self._lens, function, member, self._direction, (actions, table))
 
     def _next(self, first: int) -> int | None:
         """Return the first step from `first` on that is not bypassed."""
@@ -155,7 +201,7 @@ class _Course:
     def _living(self, function: Function) -> list[tuple[Member, bytes]]:
         """Return the members that take packets, each with the instructions that send packets there."""
         ways = ((each, self._way_to(function, each)) for each in function.members)
-        living = [(each, way) for each, way in ways if way and members.is_living(self._lens, function, each)]
+        living = [(each, way) for each, way in ways if way and _is_living(self._lens, function, each)]
         return self._lens.attended(living, lambda each: each[0].ports[0])
 
     def _into(self, step: int) -> tuple[bytes, list[Flow]]:
@@ -185,7 +231,7 @@ class _Course:
         if entrance is None or network is None:
             return b""
         if entrance.ofport is not None:
-            return members.way_in(function, entrance, network.vni, self._direction)
+            return _way_in(function, entrance, network.vni, self._direction)
         host = self._lens.host(entrance.host or "")
         if host is None:
             return b""
@@ -219,3 +265,96 @@ def _traffic(chain: Chain, direction: Direction) -> Iterator[Fields]:
             for prefix in port_prefixes(each.first, each.last):
                 ports = {} if prefix is None else {f"{each.protocol}_{end}": prefix}
                 yield {"eth_type": eth_type, "ip_proto": each.protocol.number, **ports}
+
+
+def step_mark(chain: int, direction: Direction, step: int = 0) -> int:
+    """Return the value of STEP."""
+    return chain << 8 | step << 1 | direction
+
+
+def macs_into(mode: Mode, direction: Direction, port_mac: str) -> tuple[int, int]:
+    """Return source and destination of the frames that a member receives at the port with `port_mac`."""
+    return SIDE_MACS[direction], mac_number(port_mac) if mode is Mode.ROUTER else SIDE_MACS[1 - direction]
+
+
+def _members_here(lens: Lens, function: Function) -> list[Member]:
+    """Return the members that have a port plugged in on this host."""
+    return [each for each in function.members if any(_here(lens, port) for port in each.ports)]
+
+
+def _is_living(lens: Lens, function: Function, member: Member) -> bool:
+    """Whether both ports of a member are up on one host, and its probes have not failed."""
+    ingress, egress = map(lens.endpoint, member.ports)
+    if ingress is None or egress is None or ingress.host != egress.host:
+        return False
+    id = f"{function.chain}/{function.id}/{member.ingress}"
+    health = None if function.probe_ms is None else lens.get(MemberHealth, id)
+    return health is None or health.is_alive
+
+
+def _way_in(function: Function, entrance: ResolvedEndpoint, vni: int, direction: Direction) -> bytes:
+    """Return the instructions that hand a packet to a member's port on this host, past the port's groups."""
+    assert entrance.ofport is not None
+    source, destination = macs_into(function.mode, direction, entrance.mac)
+    macs = set_field("eth_src", source) + set_field("eth_dst", destination)
+    return instructions(apply(NETWORK.set(vni), macs, receiver(entrance.ofport)), goto(Table.RESTORE))
+
+
+def _refused(priority: int, matched: bytes, reason: ChainRefusal) -> Iterator[Flow]:
+    """Yield a flow of L2, and the flow of CHAIN that drops its packets and so names the reason."""
+    yield flow(Table.L2, priority, matched, instructions(apply(STEP.set(reason)), goto(Table.CHAIN)))
+    yield flow(Table.CHAIN, 100, match(**STEP.is_(reason)), b"")
+
+
+def _passage(
+    lens: Lens, function: Function, member: Member, direction: Direction, onward: tuple[bytes, Table]
+) -> Iterator[Flow | Meter]:
+    """Yield the flows into a member and out of it; `onward`: the actions and the table behind it."""
+    entrance, exit = (_here(lens, port) for port in direction.way_through(member))
+    if entrance is not None and (network := lens.network(entrance.network)) is not None:
+        to_port = {**NETWORK.is_(network.vni), "eth_dst": mac_number(entrance.mac)}
+        chained = match(**to_port, eth_src=CHAINED_MAC)
+        yield flow(Table.L2, 210, chained, _way_in(function, entrance, network.vni, direction))
+        # A sender could otherwise skip the functions before this one.
+        yield from _refused(200, match(**to_port), ChainRefusal.NOT_CHAINED)
+    if exit is not None:
+        yield from _out_of(exit, direction, *onward)
+        yield from _probes(lens, function, exit, direction)
+
+
+def _out_of(exit: ResolvedEndpoint, direction: Direction, actions: bytes, table: Table) -> Iterator[Flow]:
+    """The policy is cleared, so that no packet enters a chain a second time."""
+    assert exit.ofport is not None
+    onward = apply(POLICY.set(0), set_field("eth_src", SIDE_MACS[direction]), actions)
+    for eth_type in IP_TYPES:
+        passed = match(in_port=exit.ofport, eth_type=eth_type, **UNICAST)
+        yield flow(Table.PORT_SECURITY, _exit_priority(exit), passed, instructions(onward, goto(table)))
+    for address in () if exit.security else exit.ips:
+        own = match(in_port=exit.ofport, **prefix_match(address, "src"))
+        yield flow(Table.PORT_SECURITY, _exit_priority(exit) + 1, own, goto(Table.RESOLVE))
+
+
+def _probes(
+    lens: Lens, function: Function, exit: ResolvedEndpoint, direction: Direction
+) -> Iterator[Flow | Meter]:
+    """Each function has a meter of its own, so that no other's flood makes it seem dead."""
+    assert exit.ofport is not None
+    number = None if function.probe_ms is None else lens.meter_number(meter_of_probes(function.id))
+    if number is None:
+        return
+    meter = packets_per_s(number, _PROBES_PER_S)
+    yield meter
+    to_agent = apply(punt(Punt.PROBE, ETHERNET_HEADER_BYTES, meter=meter))
+    for sources in PROBE_ADDRESSES.values():
+        probe = match(in_port=exit.ofport, **prefix_match(sources[direction], "src"))
+        yield flow(Table.PORT_SECURITY, _exit_priority(exit) + 2, probe, to_agent)
+
+
+def _exit_priority(exit: ResolvedEndpoint) -> int:
+    """Between a port's own addresses and its address pairs, or above the flow that admits everything."""
+    return 96 if exit.security else 305
+
+
+def _here(lens: Lens, port: str) -> ResolvedEndpoint | None:
+    endpoint = lens.endpoint(port)
+    return endpoint if endpoint is not None and endpoint.ofport is not None else None

@@ -6,7 +6,6 @@ neither can be deleted under it. One commit writes all of them.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from itertools import count
 from typing import Any, TypedDict, Unpack
 
@@ -23,19 +22,27 @@ from plait.features.chains.model import (
     PortRange,
 )
 from plait.features.chains.records import CHAIN, FUNCTION, function_changed, health_prefix, positions_prefix
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all, updated
+from plait.intent.commit.transactions import (
+    Failed,
+    Plan,
+    carry_out,
+    plan_change,
+    plan_creation,
+    plan_deletion,
+    remove_all,
+)
 from plait.intent.errors import IntentError, InUse, Taken
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.abilities import refuse_older_agents
 from plait.intent.lookup.uses import uses_of_all
+from plait.intent.objects import NamedObjects
 from plait.model.checks import Invalid
-from plait.model.codec import decode, encode
+from plait.model.codec import encode
 from plait.model.entities import Network, Port
 from plait.model.policy import Group
 from plait.store import keys
-from plait.store.api import Compare, Delete, KeyAt, Put, Store, Write
-from plait.store.kinds import records_of
-from plait.store.reads import read_all
+from plait.store.api import Compare, Delete, KeyAt, Put, Store
+from plait.store.reads import read_objects
 
 Pairs = Sequence[tuple[str, str]]
 """Ingress and egress port of each member, by name or id."""
@@ -50,28 +57,21 @@ class Settings(TypedDict, total=False):
     controller: str | None
 
 
-@dataclass(frozen=True, slots=True)
-class Functions:
+class Functions(NamedObjects[Function]):
     """The functions of one project."""
 
-    store: Store
-    project: str
+    kind = Function
 
     async def create(self, name: str, members: Pairs = (), **settings: Unpack[Settings]) -> Function:
         """A new function. Raises NotFound (port), Taken (name, port), IntentError, Invalid."""
 
         async def make(failed: Failed) -> Plan[Function]:
-            await names.refuse_taken(self.store, Function, self.project, name, failed)
+            await self._refuse_taken(name, failed)
             empty = Function(id=names.new_id(), name=name, project=self.project, **settings)
             function, unchanged = await self._with_members(empty, members)
-            compares, writes = born(records_of(function))
-            return Plan(function, (*compares, *unchanged), tuple(writes))
+            return plan_creation(function, *unchanged)
 
         return await carry_out(self.store, make, f"function {name!r}")
-
-    async def get(self, ref: str) -> Function:
-        """By name or id. Raises NotFound."""
-        return (await names.resolve(self.store, Function, self.project, ref))[0]
 
     async def list(self) -> list[Function]:
         """All of the project, by name."""
@@ -83,9 +83,9 @@ class Functions:
         """Change the given fields; `members` replace all. Raises as `create`."""
 
         async def make(failed: Failed) -> Plan[Function]:
-            before, revision = await names.resolve(self.store, Function, self.project, ref)
+            before, revision = await self._resolve(Function, ref)
             changes: dict[str, Any] = {"name": before.name if name is None else name, **settings}
-            await names.refuse_taken(self.store, Function, self.project, changes["name"], failed)
+            await self._refuse_taken(changes["name"], failed)
             pairs = [each.ports for each in before.members] if members is None else members
             after, unchanged = await self._with_members(replace(before, **changes), pairs)
             compares, writes = function_changed(before, after, revision)
@@ -97,12 +97,11 @@ class Functions:
         """Remove a function that is in no chain; its ports stay. Raises NotFound, InUse."""
 
         async def make(failed: Failed) -> Plan[Function]:
-            function, revision = await names.resolve(self.store, Function, self.project, ref)
+            function, revision = await self._resolve(Function, ref)
             await _refuse_chained(
                 self.store, function, "remove it with 'plait chain set', or delete the chain"
             )
-            at = KeyAt(FUNCTION.key(function.id), revision)
-            return Plan(function, (at,), tuple(gone(records_of(function))))
+            return plan_deletion(function, revision)
 
         return await carry_out(self.store, make, f"function {ref!r}")
 
@@ -140,8 +139,7 @@ class Functions:
         return [each.unchanged for each in uses.values()]
 
     async def _refuse_physical(self, networks: Sequence[str]) -> None:
-        found = await read_all(self.store, sorted({keys.network(id) for id in networks}))
-        for network in (decode(Network, item.value) for item in found.values()):
+        for network in await read_objects(self.store, Network, sorted(map(keys.network, networks))):
             if network.physical is not None:
                 raise IntentError(
                     f"network {network.name!r} is external, so it can't have a function",
@@ -191,6 +189,7 @@ def _in_slots(before: Sequence[Member], pairs: Pairs) -> tuple[Member, ...]:
 
 POSITION_STEP = 10
 """A new chain leaves free positions before its own."""
+_ChainPlan = Plan[tuple[Chain, Sequence[str]]]
 
 
 class Course(TypedDict, total=False):
@@ -202,12 +201,10 @@ class Course(TypedDict, total=False):
     ports: Sequence[PortRange]
 
 
-@dataclass(frozen=True, slots=True)
-class Chains:
+class Chains(NamedObjects[Chain]):
     """The chains of one project."""
 
-    store: Store
-    project: str
+    kind = Chain
 
     async def create(self, name: str, *, position: int | None = None, **course: Unpack[Course]) -> Chain:
         """A new chain, by default behind all others.
@@ -216,8 +213,8 @@ class Chains:
         """
         await refuse_older_agents(self.store, CHAINS, "steer packets through chains")
 
-        async def make(failed: Failed) -> Plan[tuple[Chain, Sequence[str]]]:
-            await names.refuse_taken(self.store, Chain, self.project, name, failed)
+        async def make(failed: Failed) -> _ChainPlan:
+            await self._refuse_taken(name, failed)
             chain = Chain(
                 id=names.new_id(),
                 name=name,
@@ -225,13 +222,9 @@ class Chains:
                 position=await self._position(position),
                 **{"sources": (), "targets": (), "functions": (), **await self._by_ids(course)},
             )
-            return await self._plan(None, chain, *born(records_of(chain)))
+            return await self._plan(None, chain, plan_creation(chain))
 
         return (await carry_out(self.store, make, f"chain {name!r}"))[0]
-
-    async def get(self, ref: str) -> Chain:
-        """By name or id. Raises NotFound."""
-        return (await names.resolve(self.store, Chain, self.project, ref))[0]
 
     async def list(self) -> list[Chain]:
         """All of the project, by name."""
@@ -240,12 +233,11 @@ class Chains:
     async def set(self, ref: str, *, name: str | None = None, **course: Unpack[Course]) -> Chain:
         """Change the given fields; a list replaces the whole old list. Raises as `create`."""
 
-        async def make(failed: Failed) -> Plan[tuple[Chain, Sequence[str]]]:
-            before, revision = await names.resolve(self.store, Chain, self.project, ref)
+        async def make(failed: Failed) -> _ChainPlan:
+            before, revision = await self._resolve(Chain, ref)
             after = replace(before, name=before.name if name is None else name, **await self._by_ids(course))
-            await names.refuse_taken(self.store, Chain, self.project, after.name, failed)
-            own = updated(before, after, revision)
-            return await self._plan(before, after, *own)
+            await self._refuse_taken(after.name, failed)
+            return await self._plan(before, after, plan_change(before, after, revision))
 
         chain, healths = await carry_out(self.store, make, f"chain {ref!r}")
         await remove_all(self.store, healths)
@@ -254,10 +246,9 @@ class Chains:
     async def delete(self, ref: str) -> Chain:
         """Remove a chain; its packets take their usual path again. Raises NotFound."""
 
-        async def make(failed: Failed) -> Plan[tuple[Chain, Sequence[str]]]:
-            chain, revision = await names.resolve(self.store, Chain, self.project, ref)
-            at = KeyAt(CHAIN.key(chain.id), revision)
-            return await self._plan(chain, None, [at], gone(records_of(chain)))
+        async def make(failed: Failed) -> _ChainPlan:
+            chain, revision = await self._resolve(Chain, ref)
+            return await self._plan(chain, None, plan_deletion(chain, revision))
 
         chain, healths = await carry_out(self.store, make, f"chain {ref!r}")
         await remove_all(self.store, healths)
@@ -288,16 +279,12 @@ class Chains:
             )
         return max(taken, default=0) + POSITION_STEP if wanted is None else wanted
 
-    async def _plan(
-        self, before: Chain | None, after: Chain | None, compares: Sequence[Compare], writes: Sequence[Write]
-    ) -> Plan[tuple[Chain, Sequence[str]]]:
-        """Add the groups and functions that join or leave to the chain's own compares and writes.
+    async def _plan(self, before: Chain | None, after: Chain | None, own: Plan[Chain]) -> _ChainPlan:
+        """Add the groups and functions that join or leave to the chain's `own` plan.
 
         The result has the keys of the health of members that leave: they may be too many for this commit.
         """
-        chain = after or before
-        assert chain is not None
-        compares, writes = [*compares], [*writes]
+        chain, compares, writes = own.result, [*own.compares], [*own.writes]
         groups, functions = (after.groups, {*after.functions}) if after else (frozenset(), set())
         moved = sorted(groups.symmetric_difference(before.groups if before else ()))
         for group, revision in await names.resolve_all(self.store, Group, self.project, moved):

@@ -23,7 +23,7 @@ from plait.agent.part import Part
 from plait.agent.punts.dispatch import Onward, Punted, PuntService
 from plait.agent.report.own_records import OwnRecords
 from plait.agent.switch.access import SwitchLink
-from plait.features.chains.members import PROBE_ADDRESSES, PROBE_PORT, Direction, macs_into
+from plait.features.chains.flows import PROBE_ADDRESSES, PROBE_PORT, Direction, macs_into
 from plait.features.chains.model import Function, Member, MemberHealth, Step
 from plait.features.chains.records import HEALTH, STEP, function_healths
 from plait.features.chains.view import STEP_KEY, members_may_differ

@@ -6,9 +6,21 @@ Other hosts take the MAC from this host's record and never resolve it. So it is 
 because a switch that has aged it out would flood endpoints' packets to all its ports.
 
 The ranges have a MAC of their own, because frames to the host's MAC reach its kernel.
+
+Connections with numbers: their first packets, the messages to other hosts, and their place in the view.
+
+    packets and messages from the switch --> numbering.py --> DirectConnection --> flows
+                                                   +--> messages and packets, once these are in force
+
+Messages travel as packets of the switch, so the agent opens no socket.
 """
 
-from collections.abc import Iterator, Mapping
+import asyncio
+import secrets
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from time import monotonic
+from typing import Literal
 
 import structlog
 from msgspec.structs import replace
@@ -18,16 +30,38 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
-from plait.features.direct.connections import NumberedConnections
-from plait.features.direct.flows import Here, here_of
+from plait.apps.catalogue import DIRECT_CONNECTIONS
+from plait.compile import cookie, cookies_of
+from plait.features.direct.flows import Here, here_of, rewrites_of
+from plait.features.direct.numbering import (
+    SWEEP_S,
+    Accept,
+    DirectConnections,
+    Forward,
+    Offer,
+    Refuse,
+    Store,
+    Tell,
+    decode_message,
+    encode_message,
+)
+from plait.flows.actions import tunnel_to
+from plait.flows.address_numbers import packed
+from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
-from plait.model.entities import LiveHost
+from plait.flows.registers import NETWORK
+from plait.model.direct import MESSAGE_PORT, ConnectionEnds, DirectConnection
+from plait.model.entities import LiveHost, Network
 from plait.model.segments import DirectLink
 from plait.model.view.direct import conflicts
 from plait.model.view.lens import Lens
-from plait.model.view.records import Change, DirectHere
-from plait.tasks import wait_at_most
-from plait.wire.openflow.actions import output
+from plait.model.view.records import Change, DirectHere, Key, ResolvedEndpoint
+from plait.tasks import wait_at_most, wait_until
+from plait.wire.conversation import decode_conversation
+from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
+from plait.wire.errors import MalformedMessage
+from plait.wire.openflow.actions import output, resubmit
+from plait.wire.openflow.multipart import FlowStats
 from plait.wire.resolution import Sender, decode_answer, encode_question
 
 log = structlog.get_logger("plait.direct")
@@ -35,6 +69,11 @@ log = structlog.get_logger("plait.direct")
 REFRESH_S = 30.0
 """Switches forget a MAC after 300 s (IEEE 802.1D); a gateway with another MAC is found after this time."""
 RETRY_S = 1.0
+MAX_HELD = 4096
+"""Packets and messages that wait for the switch; further ones are dropped."""
+
+Dump = Callable[[int, int], Awaitable[list[FlowStats] | None]]
+"""Returns the flows with a cookie, under a mask; None without a switch."""
 
 
 def parts(driver: Driver) -> Iterator[Part]:
@@ -116,3 +155,190 @@ class LinkPresence(Part):
         if silent:
             return f"gateway {silent[0]} does not answer on {link.physical!r}: check option direct_gateways"
         return ""
+
+
+class NumberedConnections(Part):
+    """This host's numbered connections. If `is_wanted` is False, the host has no link and keeps none."""
+
+    def __init__(self, engine: Engine, send: Send, dump: Dump, *, is_wanted: bool) -> None:
+        self._engine = engine
+        self._send = send
+        self._dump = dump
+        self._is_wanted = is_wanted
+        self._connections = DirectConnections(engine.view.host, secrets.randbits(16))
+        self._held: list[Tell | Forward] = []
+        self._wake = asyncio.Event()
+        recalled = list(engine.view.all(DirectConnection))
+        if is_wanted:
+            for each in recalled:
+                self._connections.recall(each)
+        elif recalled:
+            engine.change(Change(DirectConnection, each.id, None) for each in recalled)
+
+    def punts(self) -> Mapping[Punt, PuntService]:
+        """Return the services, which all raise MalformedMessage."""
+        return {
+            Punt.DIRECT_OPENING: self._take_opening,
+            Punt.DIRECT_NUMBER: self._take_numbered,
+            Punt.DIRECT_MESSAGE: self._take_message,
+            Punt.DIRECT_CLOSING: lambda punted: self._connections.close(_note(punted)),
+        }
+
+    def confirmed(self) -> None:
+        """Resume the waiting packets, because the switch has confirmed flows."""
+        if self._held:
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Run for ever, if this host has a link."""
+        if self._is_wanted:
+            await self._engine.gate.opened()
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._serve(), name="direct connections numbered")
+                tasks.create_task(self._sweep(), name="direct connections swept")
+
+    # -- from the switch
+
+    def _take_opening(self, punted: Punted) -> None:
+        version, protocol, (source, target) = _headers(punted.frame)
+        sender, receiver = self._engine.view.port_at(punted.ofport), self._receiver(punted)
+        if sender is not None and receiver is not None and receiver.host is not None:
+            ends = ConnectionEnds(version, protocol, sender, source, receiver.id, target)
+            self._connections.send(receiver.host, ends, punted.frame, monotonic())
+            self._wake.set()
+
+    def _receiver(self, punted: Punted) -> ResolvedEndpoint | None:
+        """Return the endpoint of another host that has a packet's destination MAC in its network."""
+        view = self._engine.view
+        for each in view.members("direct macs", punted.frame[:6].hex(":")).values():
+            if (
+                isinstance(each, ResolvedEndpoint)
+                and (network := view.get(Network, each.network))
+                and network.vni == punted.vni
+            ):
+                return each
+        return None
+
+    def _take_numbered(self, punted: Punted) -> None:
+        self._connections.arrive(_note(punted), *_headers(punted.frame), punted.frame)
+        self._wake.set()
+
+    def _take_message(self, punted: Punted) -> None:
+        host, datagram = _note(punted), decode_datagram(punted.frame)
+        match decode_message(datagram.payload):
+            case Offer() as offer:
+                self._take_offer(host, offer, datagram)
+            case Accept(offer):
+                self._connections.receive_accept(host, offer)
+            case Refuse(number):
+                self._connections.receive_refuse(host, number)
+        self._wake.set()
+
+    def _take_offer(self, host: str, offer: Offer, datagram: Datagram) -> None:
+        """Ignore an offer whose endpoints the view has elsewhere. A repeated offer may match."""
+        view, version = self._engine.view, 4 if len(datagram.source) == 4 else 6
+        client, server, link = (
+            view.endpoint(offer.client),
+            view.endpoint(offer.server),
+            view.direct_links.get(host),
+        )
+        theirs = None if link is None else link.range(version)
+        if client is None or client.host != host or server is None or server.ofport is None or theirs is None:
+            return
+        self._connections.receive_offer(
+            host, version, offer, port=datagram.source_port, is_behind_nat=bool(theirs.nat)
+        )
+
+    # -- to the view and the switch
+
+    async def _serve(self) -> None:
+        while True:
+            await wait_until(self._wake, self._connections.next_deadline())
+            self._wake.clear()
+            self._connections.tick(monotonic())
+            outputs = self._connections.take_output()
+            if stored := [each for each in outputs if isinstance(each, Store)]:
+                self._engine.change(Change(DirectConnection, *each) for each in stored)
+            self._held += (each for each in outputs if not isinstance(each, Store))
+            await self._release()
+
+    async def _release(self) -> None:
+        held, self._held = self._held[:MAX_HELD], []
+        ready: list[Tell | Forward] = []
+        for each in held:
+            id = each.after if isinstance(each, Tell) else each.connection.id
+            is_ready = id is None or self._engine.is_in_force(Key("direct connection", id))
+            (ready if is_ready else self._held).append(each)
+        for each in ready:
+            await (self._tell(each) if isinstance(each, Tell) else self._forward(each))
+
+    async def _tell(self, tell: Tell) -> None:
+        lens = Lens(self._engine.view)
+        here, far = here_of(lens), lens.direct_link(tell.host)
+        if here is None or far is None:
+            return
+        own, theirs, mac = (
+            here.link.range(tell.version),
+            far.range(tell.version),
+            here.direct.next_mac(far, tell.version),
+        )
+        if own is None or theirs is None or mac is None:
+            return
+        macs = (bytes.fromhex(each.replace(":", "")) for each in (here.link.mac, mac))
+        datagram = Datagram(
+            next(macs),
+            next(macs),
+            packed(own.own),
+            packed(theirs.public),
+            MESSAGE_PORT,
+            tell.port or MESSAGE_PORT,
+            encode_message(tell.message),
+        )
+        await self._send(encode_datagram(datagram), output(here.uplink))
+
+    async def _forward(self, forward: Forward) -> None:
+        """Apply its flow's actions to a packet, which has already passed all earlier tables."""
+        view, connection = self._engine.view, forward.connection
+        rewrites, host = rewrites_of(Lens(view), connection), view.get(LiveHost, connection.host)
+        if rewrites is None or host is None:
+            return
+        if forward.is_inbound:
+            actions = rewrites.inbound.actions + resubmit(Table.DIRECT_JOINED)
+        elif connection.is_tunnelled:
+            actions = NETWORK.set(rewrites.far_vni) + tunnel_to(host.vtep) + resubmit(Table.TRANSPORT)
+        else:
+            actions = rewrites.outbound.actions
+        await self._send(forward.frame, actions)
+
+    async def _sweep(self) -> None:
+        while True:
+            await asyncio.sleep(SWEEP_S)
+            if (
+                self._connections
+                and (flows := await self._dump(*cookies_of(DIRECT_CONNECTIONS.number))) is not None
+            ):
+                self._connections.sweep(self._counts(flows))
+                self._wake.set()
+
+    def _counts(self, flows: list[FlowStats]) -> dict[str, tuple[int, int]]:
+        """Return the packets that each connection has sent and received."""
+        packets: Counter[tuple[int, int]] = Counter()
+        for each in flows:
+            packets[each.cookie, each.table] += each.n_packets
+        ids = (each.id for each in self._engine.view.all(DirectConnection))
+        cookies = {id: cookie(DIRECT_CONNECTIONS.number, Key("direct connection", id)) for id in ids}
+        return {id: (packets[of, Table.DIRECT], packets[of, Table.DIRECT_FROM]) for id, of in cookies.items()}
+
+
+def _note(punted: Punted) -> str:
+    """Return the host or the connection that the flow has named."""
+    return punted.note.decode(errors="replace")
+
+
+def _headers(frame: bytes) -> tuple[int, Literal["tcp", "udp"], tuple[int, int]]:
+    """Return family, protocol, and source and destination port. Raises MalformedMessage."""
+    found = decode_conversation(frame)
+    if found.protocol not in ("tcp", "udp") or found.source_port is None or found.destination_port is None:
+        raise MalformedMessage("packet", 0, "it has no TCP or UDP ports")
+    protocol: Literal["tcp", "udp"] = "tcp" if found.protocol == "tcp" else "udp"
+    return 6 if ":" in found.source else 4, protocol, (found.source_port, found.destination_port)

@@ -10,18 +10,27 @@ hosts, the one with the lower name has the even numbers.
 Rule 2: a packet that can't get a number takes the tunnel.
 Rule 3: a host refuses packets with a number that it does not know, and the other host then forgets it.
 Rule 4: time enters as `now` (monotonic seconds).
+
+Messages by which two hosts agree on the number of a connection that takes no tunnel.
+
+Each is one UDP datagram with an array of MessagePack: its tag, then its fields.
 """
 
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Annotated, Literal, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
-from plait.features.direct.messages import Accept, Message, Offer, Refuse
 from plait.model.direct import CONNECTION_NUMBERS, ConnectionEnds, DirectConnection, connection_id
+from plait.wire.errors import MalformedMessage
 
+MAX_MESSAGE_BYTES = 256
+
+_Port = Annotated[int, msgspec.Meta(ge=0, le=0xFFFF)]
+_Id = Annotated[str, msgspec.Meta(max_length=63)]
 MAX_CONNECTIONS = 16_384
 MAX_OF_PORT = 2_048
 """Connections that one endpoint has opened: a scan leaves numbers for the others."""
@@ -35,6 +44,49 @@ IDLE_SWEEPS = {"tcp": 124, "udp": 5}
 """As long as a NAT keeps an idle connection (RFC 5382, REQ-5; RFC 4787, REQ-5)."""
 CLOSED_SWEEPS = 1
 """The same for a TCP connection that was closed, or never answered."""
+
+
+class Offer(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """The sender's host gives `number` to a connection between two endpoints, named by their ports' ids."""
+
+    number: _Port
+    protocol: Literal["tcp", "udp"]
+    client: _Id
+    client_port: _Port
+    server: _Id
+    server_port: _Port
+
+
+class Accept(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """The sender's switch is ready for the packets of an offer."""
+
+    offer: Offer
+
+
+class Refuse(msgspec.Struct, frozen=True, array_like=True, tag=3):
+    """The sender has no connection with `number`, or no capacity for one."""
+
+    number: _Port
+
+
+Message = Offer | Accept | Refuse
+
+_decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
+
+
+def encode_message(message: Message) -> bytes:
+    """Return the payload of the datagram."""
+    return msgspec.msgpack.encode(message)
+
+
+def decode_message(payload: bytes) -> Message:
+    """Decode the payload of a datagram. Raises MalformedMessage."""
+    if len(payload) > MAX_MESSAGE_BYTES:
+        raise MalformedMessage("direct message", MAX_MESSAGE_BYTES, f"{len(payload)} bytes are too many")
+    try:
+        return _decoder.decode(payload)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        raise MalformedMessage("direct message", 0, "it is neither an offer nor an answer to one") from None
 
 
 class Store(NamedTuple):

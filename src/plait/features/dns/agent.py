@@ -1,21 +1,41 @@
-"""The parts that answer DNS queries, with settings from the options and the host's resolv.conf(5)."""
+"""The parts that answer DNS queries, with settings from the options and the host's resolv.conf(5).
 
-from collections.abc import Mapping
+DNS for the endpoints of a host without an agent. The switch punts their queries, as it does DHCP.
+
+query by UDP --PacketIn--> the resolver --ours--> answer --PacketOut--> the endpoint
+                                        --not ours--> the controller's own upstream servers
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any
+from random import SystemRandom
+from time import monotonic
+from typing import Any, cast
 
 from plait.agent.driver import Driver
+from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.part import Addition, Part
+from plait.agent.punts.dispatch import Punted, PuntService
+from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.host_services import HostServicesPlace
-from plait.features.dns.feed import NameLookups
-from plait.features.dns.in_process import InProcessResolver
+from plait.features.dns.feed import EntryFeed, NameLookups
 from plait.features.dns.launcher import socket_of
+from plait.features.dns.outputs import Outputs
+from plait.features.dns.resolver.held_queries import Ask, LookupResult
 from plait.features.dns.resolver.protocol import Report
-from plait.features.dns.resolver.resolver import Settings
+from plait.features.dns.resolver.resolver import Resolver, Settings
 from plait.features.dns.supervisor import ResolverSupervisor, end_resolver
 from plait.features.on_demand.inquiries import Inquiries
+from plait.flows.punt import Punt
 from plait.net import host_dns
+from plait.tasks import until_one_ends
+from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
+from plait.wire.openflow.actions import output
+
+_Asker = tuple[int, Datagram]
+"""The port that a query came by, and the query."""
 
 
 def parts(driver: Driver) -> list[Part]:
@@ -71,3 +91,90 @@ def settings_of(config: Config) -> Settings:
     if config.dns_upstreams:
         return Settings(zone, config.dns_ttl_s, config.dns_upstreams)
     return Settings(zone, config.dns_ttl_s, *host_dns.of_host())
+
+
+class InProcessResolver(Part):
+    """One host's resolver. Entries are derived only after the first query, because many hosts have none.
+
+    `ask` returns when the view has the endpoints that the resolver asks for, or False.
+    """
+
+    def __init__(
+        self, engine: Engine, switch: SwitchLink, settings: Settings, ask: Callable[[Ask], Awaitable[bool]]
+    ) -> None:
+        self._ask = ask
+        self._switch = switch
+        self._resolver = Resolver(SystemRandom().getrandbits)
+        self._resolver.configure(settings, monotonic())
+        self._engine = engine
+        self._entries: EntryFeed | None = None
+        self._is_stale = asyncio.Event()
+        self._asked: asyncio.Queue[Ask] = asyncio.Queue()
+        self._resolver.asking.is_connected = True
+        self._outputs = Outputs(self._resolver, self._reply, self._asked.put_nowait)
+        # Bounded by the resolver's limit of queries under way.
+        self._late: asyncio.Queue[tuple[_Asker, bytes]] = asyncio.Queue()
+
+    def punts(self) -> Mapping[Punt, PuntService]:
+        return {Punt.NAME: self.answer}
+
+    @property
+    def report(self) -> Report:
+        counts = self._resolver.counts
+        return Report(answered=counts.answered, forwarded=counts.forwarded, dropped=counts.dropped)
+
+    def answer(self, punted: Punted) -> bytes | None:
+        """Return the answer if it is ready; `run` sends the others. Raises MalformedMessage."""
+        query = decode_datagram(punted.frame)
+        self._catch_up()
+        asker: _Asker = punted.ofport, query
+        answer = self._resolver.ask(punted.ofport, query.payload, token=asker, now=monotonic(), by_tcp=False)
+        self._outputs.turn()
+        return _frame(query, answer) if isinstance(answer, bytes) else None
+
+    async def run(self) -> None:
+        """Run for ever."""
+        try:
+            await until_one_ends(self._send_late(), self._follow(), self._look_up_all())
+        finally:
+            self._outputs.end()
+
+    async def _send_late(self) -> None:
+        while True:
+            (ofport, query), answer = await self._late.get()
+            await self._switch.put_out(_frame(query, answer), output(ofport))
+
+    async def _follow(self) -> None:
+        """Derive entries between queries, too, so that stale ones don't pile up."""
+        while True:
+            await self._is_stale.wait()
+            await self._engine.switch_idle()
+            self._is_stale.clear()
+            self._catch_up()
+            self._outputs.turn()
+
+    async def _look_up_all(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                tasks.create_task(self._look_up(await self._asked.get()), name="question of the resolver")
+
+    async def _look_up(self, ask: Ask) -> None:
+        is_whole = await self._ask(ask)
+        self._catch_up()
+        self._resolver.answered(LookupResult(ask.number, is_whole), monotonic())
+        self._outputs.turn()
+
+    def _catch_up(self) -> None:
+        if self._entries is None:
+            self._entries = EntryFeed(self._engine, self._is_stale.set)
+            self._entries.mark_all_stale()
+        while self._entries.is_stale:
+            self._resolver.apply(self._entries.changes())
+
+    def _reply(self, token: object, answer: bytes) -> None:
+        self._late.put_nowait((cast("_Asker", token), answer))
+
+
+def _frame(query: Datagram, answer: bytes) -> bytes:
+    macs, addresses = (query.destination_mac, query.source_mac), (query.destination, query.source)
+    return encode_datagram(Datagram(*macs, *addresses, query.destination_port, query.source_port, answer))

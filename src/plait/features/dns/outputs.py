@@ -1,4 +1,9 @@
-"""Carry out the resolver's outputs: queries to upstream servers, late answers, and its timer."""
+"""Carry out the resolver's outputs: queries to upstream servers, late answers, and its timer.
+
+Each query has its own socket, and so its own source port: a forger has to guess the port besides the id, and
+the kernel drops packets from any other address. The sockets are opened in the host's own namespace, not in
+that of endpoints.
+"""
 
 import asyncio
 import math
@@ -6,7 +11,7 @@ import socket
 from collections.abc import Callable
 from time import monotonic
 
-from plait.features.dns.resolver.forwarding import GIVEN_UP_AFTER_S, Forwarding
+from plait.features.dns.resolver.forwarding import GIVEN_UP_AFTER_S
 from plait.features.dns.resolver.held_queries import Ask
 from plait.features.dns.resolver.resolver import Resolver
 from plait.features.dns.resolver.upstream import Close, Open, Reply
@@ -22,7 +27,9 @@ class Outputs:
         self._resolver = resolver
         self._ask = ask
         self._reply = reply
-        self._upstream_sockets = UpstreamSockets(resolver.forwarding, self.turn)
+        self._forwarding = resolver.forwarding
+        self._sockets: dict[int, socket.socket] = {}
+        self._tasks: dict[int, asyncio.Task[None]] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._due = math.inf
 
@@ -37,9 +44,9 @@ class Outputs:
         for output in self._resolver.take_output():
             match output:
                 case Open():
-                    self._upstream_sockets.open(output)
+                    self._open(output)
                 case Close(attempt):
-                    self._upstream_sockets.close(attempt)
+                    self._close(attempt)
                 case Reply(token, data):
                     self._reply(token, data)
         for ask in self._resolver.asking.take_output():
@@ -53,28 +60,16 @@ class Outputs:
     def end(self) -> None:
         """Abandon all queries in progress."""
         self._cancel_timer()
-        self._upstream_sockets.end()
+        for attempt in [*self._sockets, *self._tasks]:
+            self._close(attempt)
 
     def _cancel_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
 
+    # -- upstream servers
 
-class UpstreamSockets:
-    """The sockets of open queries. `on_turn` is called after each answer, which may cause more work.
-
-    Each query has its own socket, and so its own source port: a forger has to guess the port besides the id,
-    and the kernel drops packets from any other address. The sockets are opened in the host's own namespace,
-    not in that of endpoints.
-    """
-
-    def __init__(self, forwarding: Forwarding, on_turn: Callable[[], None]) -> None:
-        self._forwarding = forwarding
-        self._on_turn = on_turn
-        self._sockets: dict[int, socket.socket] = {}
-        self._tasks: dict[int, asyncio.Task[None]] = {}
-
-    def open(self, wanted: Open) -> None:
+    def _open(self, wanted: Open) -> None:
         """Send a query. `forwarding` gets the answer or the failure."""
         if wanted.by_tcp:
             self._tasks[wanted.attempt] = asyncio.create_task(self._ask_by_tcp(wanted))
@@ -91,7 +86,7 @@ class UpstreamSockets:
         except OSError:
             self._report_failure_soon(wanted.attempt)
 
-    def close(self, attempt: int) -> None:
+    def _close(self, attempt: int) -> None:
         """Close an attempt's socket: no answer is expected any more."""
         if (opened := self._sockets.pop(attempt, None)) is not None:
             asyncio.get_running_loop().remove_reader(opened)
@@ -99,19 +94,14 @@ class UpstreamSockets:
         if (task := self._tasks.pop(attempt, None)) is not None:
             task.cancel()
 
-    def end(self) -> None:
-        """Close all sockets."""
-        for attempt in [*self._sockets, *self._tasks]:
-            self.close(attempt)
-
     def _report_failure_soon(self, attempt: int) -> None:
         # Later, because the caller of `open` has not finished yet.
         asyncio.get_running_loop().call_soon(self._report_failure, attempt)
 
     def _report_failure(self, attempt: int) -> None:
         self._forwarding.failed(attempt, monotonic())
-        self.close(attempt)
-        self._on_turn()
+        self._close(attempt)
+        self.turn()
 
     def _take(self, attempt: int) -> None:
         try:
@@ -123,7 +113,7 @@ class UpstreamSockets:
             self._report_failure(attempt)
             return
         self._forwarding.received(attempt, data, monotonic())
-        self._on_turn()
+        self.turn()
 
     async def _ask_by_tcp(self, wanted: Open) -> None:
         data = None
@@ -137,7 +127,7 @@ class UpstreamSockets:
             self._forwarding.received(wanted.attempt, data, monotonic())
             # Only one message is expected, so if it was not the answer, none will come.
             self._forwarding.failed(wanted.attempt, monotonic())
-        self._on_turn()
+        self.turn()
 
 
 async def _exchange(wanted: Open) -> bytes:

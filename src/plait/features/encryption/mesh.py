@@ -29,7 +29,6 @@ from plait.agent.driver import Driver
 from plait.agent.part import Part
 from plait.agent.switch.database import SwitchTrouble
 from plait.features.encryption.contacts import Contacts, Relays
-from plait.features.encryption.detours import Detours, Installed
 from plait.features.encryption.kernel import mesh_detour, mesh_guards, mesh_path, wireguard
 from plait.features.encryption.kernel.mesh_guards import Guards
 from plait.features.encryption.kernel.mesh_path import UNUSABLE, MeshPath
@@ -44,7 +43,7 @@ from plait.features.encryption.membership import (
 )
 from plait.features.encryption.peers import difference, endpoints, others, peers
 from plait.features.encryption.questions import Questions
-from plait.features.encryption.rotation import Rotation
+from plait.features.encryption.rotation import Detours, Installed, Rotation
 from plait.intent.cluster.mesh import join_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
@@ -191,7 +190,7 @@ class Mesh(Part):
         )
         is_new = await to_its_end(make)
         if not is_new and self._existing is None:
-            self._existing = await to_its_end(self._at_device(partial(self._take_over, path)))
+            self._existing = await self._at_device(partial(self._take_over, path))
             is_new = self._existing is None and await to_its_end(make)
         self.kind = wireguard.kind(path.device)
         if is_new:
@@ -207,10 +206,10 @@ class Mesh(Part):
             await self._vswitch.lead_out(mesh_path.BRIDGE, path.link, is_new=is_new)
         await to_its_end(partial(mesh_path.lead_in, path, mtu_bytes))
 
-    def _at_device(self, work: Callable[[], T]) -> Callable[[], T]:
-        """Return the same work, done where the device is."""
+    async def _at_device(self, work: Callable[[], T]) -> T:
+        """Do blocking work where the device is."""
         assert self._path is not None
-        return partial(mesh_path.of_device, self._path, work)
+        return await to_its_end(partial(mesh_path.of_device, self._path, work))
 
     def _take_over(self, path: MeshPath) -> frozenset[str] | None:
         """Return the peers of the last agent's device; None if it had other options, and is removed."""
@@ -245,12 +244,12 @@ class Mesh(Part):
         wanted = peers(self._here, self.members)
         if self._device_key != self._here.public_key:
             key = self._settings.key_file.read_text()
-            await to_its_end(self._at_device(partial(wireguard.set_device, path.device, key=key)))
+            await self._at_device(partial(wireguard.set_device, path.device, key=key))
             self._device_key = followed[0].public_key
         found = difference(self._on_device, wanted, self._existing)
         if found.changes:
             work = partial(wireguard.set_peers, path.device, found.changes, anew=found.anew)
-            await to_its_end(self._at_device(work))
+            await self._at_device(work)
             log.info("peers of the mesh changed", changed=len(found.changes), now=len(wanted))
         self._on_device, self._existing, self._followed = wanted, frozenset(wanted), followed
         self._remember()
@@ -456,7 +455,7 @@ class Mesh(Part):
         if self._path is None:
             return None
         try:
-            return await to_its_end(self._at_device(partial(wireguard.state, self._path.device)))
+            return await self._at_device(partial(wireguard.state, self._path.device))
         except UNUSABLE:
             return None
 
@@ -465,7 +464,7 @@ class Mesh(Part):
         if self._path is not None:
             with suppress(*UNUSABLE):
                 work = partial(wireguard.set_peers, self._path.device, {key: peer}, anew=(key,))
-                await to_its_end(self._at_device(work))
+                await self._at_device(work)
 
     def see_at(self, seen: str) -> None:
         """Take note of the endpoint at which another host sees this one."""

@@ -6,17 +6,31 @@
 Rule 1: wait for each living host that answers in the mesh, because its packets would be lost. A request with
 `force` waits for `FORCED_AFTER_S`, and not at all for agents without detours.
 Rule 2: packets flow in every state, so each step may take any time.
+
+This host's ends of all handovers (`handover.py`), carried out on the detour (`kernel/mesh_detour.py`).
+
+Rule 3: each round begins with the kernel's state, so the next agent goes on where a killed one was.
+Rule 4: a peer that does not answer on the detour is removed, and its pair begins again: it may have booted.
 """
 
 import asyncio
-from collections.abc import Set
+import secrets
+import socket
+from collections.abc import Mapping, Set
 from contextlib import aclosing
+from dataclasses import dataclass
+from functools import partial
 from time import monotonic, time
 from typing import TYPE_CHECKING
 
 from plait.agent.engine import Engine
-from plait.features.encryption.detours import Installed
-from plait.features.encryption.kernel.mesh_path import UNUSABLE
+from plait.features.encryption import handover
+from plait.features.encryption.handover import End, Phase, Reply, Stance
+from plait.features.encryption.kernel import mesh_detour, mesh_path, wireguard
+from plait.features.encryption.kernel.mesh_path import UNUSABLE, MeshPath
+from plait.features.encryption.kernel.wireguard import DeviceState, Peer
+from plait.features.encryption.peers import PeerLiveness
+from plait.features.encryption.questions import DETOUR, Questions
 from plait.intent.errors import some
 from plait.model.entities import LiveHost
 from plait.model.mesh import (
@@ -24,7 +38,9 @@ from plait.model.mesh import (
     KEY_LASTS_S,
     QUESTIONS_PORT,
     KeyRequest,
+    MeshHost,
 )
+from plait.net.threads import to_its_end
 from plait.reach.refusals import Refusals
 from plait.store import keys
 from plait.store.api import Store
@@ -39,6 +55,17 @@ FIRST_PAUSE_S, LAST_PAUSE_S = 0.25, 3.0
 IDLE_S = 60.0
 FORCED_AFTER_S = 20.0
 """Also the time after which `plait status` names the hosts that a rotation waits for."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Installed:
+    """The main device, and the records whose keys it has; `members` by address."""
+
+    path: MeshPath
+    port: int
+    mtu_bytes: int
+    here: MeshHost
+    members: Mapping[str, MeshHost]
 
 
 class Rotation:
@@ -128,3 +155,133 @@ class Rotation:
             return awaited if is_late else []
         self._mesh.replace_key(key)
         return []
+
+
+class Detours:
+    """Hosts are known by their addresses in the mesh. `main_lock` is held while the main device changes.
+
+    `key`: the detour's public key while it is open. `stances`: of the pairs in a handover; None until
+    the first round. `held`: the hosts that let this one change its key, and which key.
+    """
+
+    def __init__(self, questions: Questions, main_lock: asyncio.Lock) -> None:
+        self._main_lock = main_lock
+        self.key = ""
+        self.stances: dict[str, Stance] | None = None
+        self.held: dict[str, str] = {}
+        self._questions = questions
+        self._ends: dict[str, End] = {}
+        self._replies: dict[str, Reply] = {}
+        self._liveness = PeerLiveness()
+        questions.answers[DETOUR] = self._answer
+
+    @property
+    def diverted(self) -> Set[str]:
+        """The hosts to which packets take the detour."""
+        return {address for address, end in self._ends.items() if end.is_diverted}
+
+    async def take_round(self, installed: Installed, living: Set[str], *, is_wanted: bool) -> None:
+        """Take a step for each pair, and ask the other ends. Raises as `mesh_detour`.
+
+        `living`: names of hosts. `is_wanted`: this host needs the device even without a pair.
+        """
+        here, members, path = installed.here, installed.members, installed.path
+        alive = {address for address, there in members.items() if there.name in living}
+        needed = {address for address in alive if handover.is_needed(here, members[address])}
+        replies, self._replies = self._replies, {}
+        is_left_open = self.stances is None and await to_its_end(partial(mesh_detour.is_open, path))
+        if not (is_wanted or needed or self.key or is_left_open):
+            self.stances = {}
+            return
+        ensure = partial(
+            mesh_detour.ensure_open, path, mesh_port=installed.port, mtu_bytes=installed.mtu_bytes
+        )
+        device = await to_its_end(ensure)
+        routed = await to_its_end(partial(mesh_detour.diverted, path))
+        actual = self._answering(device, routed)
+        ends = {
+            address: handover.step(here, members[address], actual.get(address, End()), replies.get(address))
+            for address in needed | (actual.keys() & alive)
+        }
+        ends = {address: end for address, end in ends.items() if end.peer_key or address in needed}
+        async with self._main_lock:
+            await to_its_end(partial(_install, installed, ends, device=device, routed=routed))
+        self.key, self._ends = device.public_key, ends
+        self.stances = {
+            address: handover.stance_of(here, members[address], end, detour_key=self.key)
+            for address, end in ends.items()
+        }
+        if ends or is_wanted:
+            await self._ask_all(installed, self.stances)
+        else:
+            await to_its_end(partial(mesh_detour.close, path))
+            self.key = ""
+
+    def _answering(self, device: DeviceState, routed: Set[str]) -> dict[str, End]:
+        """Return the ends that the kernel has, without those of silent peers."""
+        self._liveness.observe(device.peers, monotonic())
+        silent = set(self._liveness.silent(monotonic()))
+        peers = ((key, peer.address) for key, peer in device.peers.items() if key not in silent)
+        return {address: End(key, address in routed) for key, address in peers}
+
+    async def _ask_all(self, installed: Installed, stances: Mapping[str, Stance]) -> None:
+        path, here = installed.path, installed.here
+        with mesh_detour.sender(path, path.device) as main, mesh_detour.sender(path, path.detour) as detour:
+            async with asyncio.TaskGroup() as tasks:
+                for address, own in stances.items():
+                    sockets = (detour, main) if own.phase.is_diverted else (main, detour)
+                    tasks.create_task(
+                        self._ask(address, own.phase, sockets=sockets, leads=here.address < address)
+                    )
+        # An answer that was lost takes nothing back: among many hosts no round may get all of them.
+        unanswered = self.diverted - self._replies.keys()
+        self.held = {address: key for address, key in self.held.items() if address in unanswered}
+        for address, reply in self._replies.items():
+            if handover.is_held(here, reply):
+                self.held[address] = here.public_key
+
+    async def _ask(
+        self, address: str, phase: Phase, *, sockets: tuple[socket.socket, socket.socket], leads: bool
+    ) -> None:
+        """Ask by the device that packets take, then probe the other one if it is time."""
+        taken, other = sockets
+        stance, probed = await self._stance_at(address, taken), None
+        if handover.may_probe(phase, stance, leads=leads):
+            probed = await self._stance_at(address, other)
+        if (latest := probed or stance) is not None:
+            self._replies[address] = Reply(stance=latest, asked_in=phase, has_passed=probed is not None)
+
+    async def _stance_at(self, address: str, by: socket.socket) -> Stance | None:
+        # The random word keeps a late answer from counting for another question.
+        answer = await self._questions.ask(address, DETOUR, secrets.token_hex(4), by=by)
+        return None if answer is None else handover.parse_stance(answer)
+
+    async def _answer(self, sender: str, rest: str) -> str | None:
+        return None if self.stances is None else str(self.stances.get(sender, Stance()))
+
+
+def _install(installed: Installed, ends: Mapping[str, End], *, device: DeviceState, routed: Set[str]) -> None:
+    """Give the detour these ends.
+
+    The device that carries a pair's packets has found a path through NATs or a relay. The other device gets
+    its endpoint.
+    """
+    path = installed.path
+    diverted = {address for address, end in ends.items() if end.is_diverted}
+    mesh_detour.divert(path, added=diverted - routed, removed=routed - diverted)
+    main = mesh_path.of_device(path, partial(wireguard.state, path.device)).peers
+    peers: dict[str, Peer | None] = dict.fromkeys(device.peers.keys() - {e.peer_key for e in ends.values()})
+    endpoints = {}
+    for address, end in ends.items():
+        key = installed.members[address].public_key
+        on_main, on_detour = main.get(key), device.peers.get(end.peer_key)
+        if not end.peer_key or on_main is None or (on_detour and on_detour.endpoint == on_main.endpoint):
+            continue
+        if on_detour is not None and on_detour.address != address:
+            continue  # A host has named the key of another one, which keeps it.
+        if end.is_diverted and on_detour is not None and on_detour.endpoint is not None:
+            endpoints[key] = on_detour.endpoint
+        else:
+            peers[end.peer_key] = Peer(address, on_main.endpoint)
+    mesh_path.of_device(path, partial(wireguard.set_peers, path.detour, peers))
+    mesh_path.of_device(path, partial(wireguard.set_endpoints, path.device, endpoints))

@@ -11,7 +11,7 @@ Rule 2: where the kernel has no such programs, all packets pass the switch, and 
 import asyncio
 import socket
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any
 
@@ -176,9 +176,11 @@ class FastPath(Part):
     def _forget(self, *, grace_ms: float = GRACE_MS) -> None:
         if self.links.programs is not None:
             learns = self._ignores_sequences and not self._is_behind
-            with _logged():
+            try:
                 self.links.programs.forget(learns=learns, grace_ms=grace_ms if learns else 0)
                 self.openings.flows_changed()
+            except OSError as error:  # The kernel is out of memory. Entries expire with their lease anyway.
+                log.error("the fast path can't be changed", reason=str(error))
 
     # -- reporting
 
@@ -222,15 +224,6 @@ class FastPath(Part):
             for way in ([] if programs is None else await asyncio.to_thread(lambda: list(programs.ways())))
         ]
         return {"host": self._engine.view.host, "state": self.state, "ways": ways}
-
-
-@contextmanager
-def _logged() -> Iterator[None]:
-    """Log a kernel error, which means that it is out of memory. Entries expire with their lease anyway."""
-    try:
-        yield
-    except OSError as error:
-        log.error("the fast path can't be changed", reason=str(error))
 
 
 async def count_decisions(

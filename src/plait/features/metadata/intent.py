@@ -10,13 +10,13 @@ import msgspec
 
 from plait.features.metadata.model import Metadata, MetadataSettings
 from plait.features.metadata.records import METADATA
-from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
+from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change, updated
 from plait.intent.errors import NotFound
 from plait.intent.objects import InProject
-from plait.model.codec import decode, encode
+from plait.model.codec import encode
 from plait.model.entities import Port
-from plait.store.api import ABSENT, Delete, KeyAt, Put, Revision
-from plait.store.reads import read_item
+from plait.store.api import Delete, Put
+from plait.store.reads import read_object
 
 
 class GuestMetadata(InProject):
@@ -25,7 +25,7 @@ class GuestMetadata(InProject):
     async def get(self, ref: str) -> Metadata:
         """Return the metadata of a port. Raises NotFound if the port has none, or does not exist."""
         port, _ = await self._resolve(Port, ref)
-        found, _ = await self._read(port)
+        found, _ = await read_object(self.store, Metadata, METADATA.key(port.id))
         if found is None:
             raise NotFound(f"port {ref!r} has no metadata", f"'plait metadata set {ref}' gives it some")
         return found
@@ -35,12 +35,11 @@ class GuestMetadata(InProject):
 
         async def make(failed: Failed) -> Plan[Metadata]:
             port, revision = await self._resolve(Port, ref)
-            before, at = await self._read(port)
+            before, unchanged = await read_object(self.store, Metadata, METADATA.key(port.id))
             after = msgspec.structs.replace(before or Metadata(port=port.id), **settings)
             marked = msgspec.structs.replace(port, has_metadata=True)
             compares, writes = updated(port, marked, revision)
-            record = METADATA.key(port.id)
-            return Plan(after, (*compares, KeyAt(record, at)), (*writes, Put(record, encode(after))))
+            return Plan(after, (*compares, unchanged), (*writes, Put(unchanged.key, encode(after))))
 
         return await carry_out(self.store, make, f"metadata of port {ref!r}")
 
@@ -50,13 +49,6 @@ class GuestMetadata(InProject):
         async def make(failed: Failed) -> Plan[Port]:
             port, revision = await self._resolve(Port, ref)
             after = msgspec.structs.replace(port, has_metadata=False)
-            compares, writes = updated(port, after, revision)
-            return Plan(after, compares, (*writes, Delete(METADATA.key(port.id))))
+            return plan_change(port, after, revision, writes=[Delete(METADATA.key(port.id))])
 
         return await carry_out(self.store, make, f"metadata of port {ref!r}")
-
-    async def _read(self, port: Port) -> tuple[Metadata | None, Revision]:
-        """Return a port's metadata and its record's revision."""
-        key = METADATA.key(port.id)
-        item = await read_item(self.store, key)
-        return (None, ABSENT) if item is None else (decode(Metadata, item.value), item.revision)

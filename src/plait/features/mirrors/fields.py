@@ -9,11 +9,10 @@ from plait.fields import table
 from plait.fields.table import Flag, option, row_of
 from plait.intent import Intent
 from plait.intent.lookup import names
-from plait.model.codec import decode
 from plait.model.collectors import collector
 from plait.model.entities import Port
 from plait.store import keys
-from plait.store.reads import read_all
+from plait.store.reads import read_objects
 
 
 def _collector(text: str) -> str:
@@ -106,8 +105,8 @@ async def mirror_rows(intent: Intent, mirrors: Sequence[Mirror]) -> list[MirrorR
     tapped = {each for mirror in mirrors for each in mirror.tapped}
     whole = (each.network for each in tapped if not each.port)
     called = await names.network_names(intent.store, whole, project=intent.project)
-    found = await read_all(intent.store, [keys.port(each.network, each.port) for each in tapped if each.port])
-    called |= {port.id: port.name for port in (decode(Port, item.value) for item in found.values())}
+    ports = (keys.port(each.network, each.port) for each in tapped if each.port)
+    called |= {port.id: port.name for port in await read_objects(intent.store, Port, ports)}
     return [
         row_of(MirrorRow, MirrorFields, mirror)
         | {

@@ -5,25 +5,31 @@ A mirror is a use of each of them (`intent/lookup/uses.py`): a deleted one leave
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
 from plait.features.mirrors.model import MIRRORS, Copied, Mirror, Tapped
 from plait.features.mirrors.records import MIRROR
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, updated
+from plait.intent.commit.transactions import (
+    Failed,
+    Plan,
+    carry_out,
+    plan_change,
+    plan_creation,
+    plan_deletion,
+)
 from plait.intent.commit.vnis import VniChoice
 from plait.intent.errors import Full
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.abilities import refuse_older_agents
 from plait.intent.lookup.uses import uses_of_all
+from plait.intent.objects import NamedObjects, given
 from plait.model import collectors
 from plait.model.entities import Network, Port
 from plait.model.numbers import Space
 from plait.store import keys
-from plait.store.api import Compare, KeyAt, Revision, Store
-from plait.store.kinds import records_of
+from plait.store.api import Compare, KeyAt, Revision
 
 MAX_MIRRORS = 4
 """The mirrors that name one port, or one network, as a source or target."""
@@ -31,12 +37,11 @@ MAX_MIRRORS = 4
 _Found = dict[Tapped, tuple[Port | Network, Revision]]
 
 
-@dataclass(frozen=True, slots=True)
-class Mirrors:
+@dataclass(frozen=True)
+class Mirrors(NamedObjects[Mirror]):
     """The mirrors of one project."""
 
-    store: Store
-    project: str
+    kind = Mirror
     vnis: Space
 
     async def create(
@@ -60,7 +65,7 @@ class Mirrors:
         choice = VniChoice(self.store, self.vnis, vni)
 
         async def make(failed: Failed) -> Plan[Mirror]:
-            await names.refuse_taken(self.store, Mirror, self.project, name, failed)
+            await self._refuse_taken(name, failed)
             sources, target = await self._find(ports, networks), await self._find([] if to is None else [to])
             mirror = Mirror(
                 id=names.new_id(),
@@ -73,14 +78,9 @@ class Mirrors:
                 collector=url,
                 enabled=enabled,
             )
-            compares, writes = born(records_of(mirror))
-            return Plan(mirror, (*compares, *await self._room(sources | target)), (*writes, *choice.cursor()))
+            return plan_creation(mirror, *await self._capacity(sources | target), writes=choice.cursor())
 
         return await carry_out(self.store, make, f"mirror {name}")
-
-    async def get(self, ref: str) -> Mirror:
-        """By name or id. Raises NotFound."""
-        return (await names.resolve(self.store, Mirror, self.project, ref))[0]
 
     async def list(self) -> list[Mirror]:
         """All of the project, by name."""
@@ -102,13 +102,12 @@ class Mirrors:
 
         Raises NotFound, Taken, Full, Invalid.
         """
-        given = {"name": name, "direction": direction, "enabled": enabled}
-        fields: dict[str, Any] = {field: value for field, value in given.items() if value is not UNSET}
+        fields = given({"name": name, "direction": direction, "enabled": enabled})
         if to is not UNSET or collector is not UNSET:
             fields["collector"] = None if collector is UNSET else _canonical(collector)
 
         async def make(failed: Failed) -> Plan[Mirror]:
-            before, revision = await names.resolve(self.store, Mirror, self.project, ref)
+            before, revision = await self._resolve(Mirror, ref)
             sources = await self._find(() if ports is UNSET else ports, () if networks is UNSET else networks)
             target = await self._find([to] if isinstance(to, str) else [])
             kept = (each for each in before.sources if (ports if each.port else networks) is UNSET)
@@ -118,10 +117,9 @@ class Mirrors:
                 target=next(iter(target), None) if "collector" in fields else before.target,
                 **fields,
             )
-            await names.refuse_taken(self.store, Mirror, self.project, after.name, failed)
-            compares, writes = updated(before, after, revision)
+            await self._refuse_taken(after.name, failed)
             new = {each: found for each, found in (sources | target).items() if each not in before.tapped}
-            return Plan(after, (*compares, *await self._room(new)), tuple(writes))
+            return plan_change(before, after, revision, *await self._capacity(new))
 
         return await carry_out(self.store, make, f"mirror {ref!r}")
 
@@ -129,9 +127,7 @@ class Mirrors:
         """Remove a mirror. Raises NotFound."""
 
         async def make(failed: Failed) -> Plan[Mirror]:
-            mirror, revision = await names.resolve(self.store, Mirror, self.project, ref)
-            unchanged = KeyAt(MIRROR.key(mirror.id), revision)
-            return Plan(mirror, (unchanged,), tuple(gone(records_of(mirror))))
+            return plan_deletion(*await self._resolve(Mirror, ref))
 
         return await carry_out(self.store, make, f"mirror {ref!r}")
 
@@ -144,7 +140,7 @@ class Mirrors:
             found[Tapped(network.id)] = network, revision
         return found
 
-    async def _room(self, new: _Found) -> Sequence[Compare]:
+    async def _capacity(self, new: _Found) -> Sequence[Compare]:
         """Return compares that hold while these exist, and can take one more mirror. Raises Full."""
         uses = await uses_of_all(self.store, [each.id for each in new]) if new else {}
         compares: list[Compare] = []

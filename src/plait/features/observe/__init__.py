@@ -1,8 +1,7 @@
 """`plait observe` and `plait trace --live`: questions about real packets, which hosts answer.
 
-commands:   operations.py  `plait observe`; rows.py and text.py have the answers of both commands
-            inquiry.py     a question under a lease, the hosts' reports, and the hosts that give none
-            names.py       the ends that a user names as ids, and the ids in reports as names
+commands:   operations.py  `plait observe`; rows.py has the answers of both commands
+            inquiry.py     a question under a lease, the hosts' reports, and the names of the ids in both
             live.py        the path of one real packet and of its answer
 each host:  agent.py       questions from the store into the view, and reports back into the store
             watch.py       the state of one observation: its causes, samples, drops and next report

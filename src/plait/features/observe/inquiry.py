@@ -4,22 +4,31 @@
 
 Rule 1: the lease is renewed only while reports are read, so the hosts stop for an observer that hangs, too.
 Rule 2: a host that gives no report is named, with the reason; it never counts as one that saw nothing.
+
+Names as ids and back: the ports, security groups, networks and prefixes that a user or a report names.
 """
 
 import asyncio
+import re
 import secrets
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
+from ipaddress import ip_network
 from time import monotonic
+from typing import Any
 
 from msgspec.structs import replace
 
 from plait.intent.cluster.host_states import HostState, host_states
+from plait.intent.errors import Ambiguous, IntentError, NotFound
 from plait.intent.errors import Full as NoRoom
-from plait.intent.errors import IntentError
+from plait.intent.lookup import names
+from plait.intent.policy.labels import labels
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
+from plait.model.entities import Network, Port
 from plait.model.observation import (
     LEASE_S,
     MAX_OBSERVATIONS,
@@ -33,17 +42,24 @@ from plait.model.observation import (
     Observation,
     Report,
     Sample,
+    Selector,
     Stage,
 )
+from plait.model.policy import Group
 from plait.store import keys
-from plait.store.api import Committed, LeaseId, LeaseLost, PrefixUnchanged, Put, Store
+from plait.store.api import Committed, LeaseId, LeaseLost, PrefixUnchanged, Put, Reader, Store
 from plait.store.follow import Changes, Followed, Full, follow
 from plait.store.lease import LeaseKeeper
+from plait.store.reads import read_all
 
 PATIENCE_S = 8.0
 """The time that a host has to carry out a stage."""
 REPORTS_PER_S, SAMPLES_PER_S = 50, 500
 """Bounds for all hosts together: the store keeps each report in its history."""
+_KINDS: dict[str, Any] = {each.kind: each for each in (Port, Group, Network)}
+_LIKE_ADDRESS = re.compile(r"\[?([0-9]+\.[0-9.]*|[0-9a-f]*:[0-9a-f.]*:[0-9a-f:.]*)(%\w*)?\]?(/\w*)?", re.I)
+
+_REMEMBERED = 50_000
 
 
 class Inquiry:
@@ -211,3 +227,64 @@ def _project_of(record: bytes) -> str | None:
     with suppress(Invalid):
         return decode(Observation, record).project
     return None
+
+
+async def selector(store: Reader, project: str, texts: Iterable[str]) -> Selector:
+    """Return the selector of any of `texts`. `port:`, `group:` or `network:` before a name states its kind.
+
+    Raises NotFound, Ambiguous, Invalid.
+    """
+    found = sorted({await _resolve(store, project, text.strip()) for text in texts})
+    ports, groups, networks, prefixes = (
+        tuple(value for each, value in found if each == kind) for kind in (*_KINDS, "prefix")
+    )
+    return Selector(ports=ports, groups=groups, networks=networks, prefixes=prefixes)
+
+
+async def _resolve(store: Reader, project: str, text: str) -> tuple[str, str]:
+    """Return the kind, and the id or prefix."""
+    if stated := re.fullmatch(rf"({'|'.join(_KINDS)})[:/](.*)", text, re.I | re.ASCII):
+        kind = stated[1].lower()
+        return kind, (await names.resolve(store, _KINDS[kind], project, stated[2].strip()))[0].id
+    if _LIKE_ADDRESS.fullmatch(text):
+        address = spelling.address(text)
+        _, slash, length = text.partition("/")
+        return "prefix", str(checks.prefix(f"{address}/{length}") if slash else ip_network(address))
+    found: dict[str, str] = {}
+    for kind in _KINDS:
+        with suppress(NotFound, Invalid):
+            found[kind] = (await names.resolve(store, _KINDS[kind], project, text))[0].id
+    if not found:
+        way_out = "name one that 'plait port list', 'group list' or 'network list' shows, or an address"
+        raise NotFound(f"project {project!r} has no port, security group or network {text!r}", way_out)
+    if len(found) > 1:
+        choices = " or ".join(f"{kind}:{text}" for kind in found)
+        raise Ambiguous(f"{text!r} is a {' and a '.join(found)}", f"write {choices}")
+    return found.popitem()
+
+
+class Names:
+    """`ports` and `groups`: names by id. Each is read once, so it outlasts its port or group.
+
+    Ports of other projects have no name.
+    """
+
+    def __init__(self, store: Reader, project: str) -> None:
+        self._store = store
+        self._project = project
+        self.ports: dict[str, str | None] = {}
+        self.groups: dict[str, str] = {}
+
+    async def read(self, samples: Sequence[Sample], causes: Iterable[Cause] = ()) -> None:
+        """Read the names that these need. Raises StoreError."""
+        groups = {each.group for each in (*causes, *(sample.cause for sample in samples)) if each.group}
+        self.groups |= await labels(self._store, groups - self.groups.keys())
+        if len(self.ports) > _REMEMBERED:
+            self.ports.clear()
+        ports = {end.port for each in samples for end in (each.source, each.destination) if end.port}
+        ports -= self.ports.keys()
+        found = await read_all(self._store, [key for id in ports if (key := names.record_key(Port, id))])
+        records = (decode(Port, item.value) for item in found.values())
+        self.ports |= dict.fromkeys(ports) | {
+            port.id: port.name for port in records if port.project == self._project
+        }

@@ -12,8 +12,7 @@ import msgspec
 
 from plait.diagnose.path import address_of
 from plait.diagnose.tracing import MAC_OUTSIDE, Probe, TraceVerdict
-from plait.features.observe.inquiry import inquire
-from plait.features.observe.names import Names
+from plait.features.observe.inquiry import Names, inquire
 from plait.intent.errors import IntentError
 from plait.model.observation import Hop, LiveProbe, Reason, Sample, Stage, Verdict
 from plait.store.api import Store

@@ -9,18 +9,19 @@ from typing import Any
 import click
 
 from plait.api.resource import ApiExtension, P, Resource
-from plait.features.observe.inquiry import Inquiry, inquire
-from plait.features.observe.names import Names, selector
+from plait.features.observe.inquiry import Inquiry, Names, inquire, selector
 from plait.features.observe.rows import (
     DropsRow,
     FlowRow,
     HostsRow,
     ObserveAnswer,
+    drops_line,
     drops_row,
+    flow_line,
     flow_row,
     hosts_row,
+    silent_lines,
 )
-from plait.features.observe.text import drops_line, flow_line, silent_lines
 from plait.intent.errors import counted, some
 from plait.model import spelling
 from plait.model.observation import Filter, Stage, Verdict

@@ -5,7 +5,7 @@ features/dns  the resolver asks ------------+--> inquiries.py -+
 networks.py   needed without any packet ----+                  +--> locations.py  where they live --> the view
 agent.py      the switch has flows for it --+
 
-idle.py expires unused endpoints
+agent.py also expires unused endpoints
 
 The records `Asking` and `Question` are in `model/`, because the view and the reach feed read them.
 """

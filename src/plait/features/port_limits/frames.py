@@ -26,8 +26,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Addition, Part, Turn
 from plait.agent.switch.datapath import SwitchSockets
 from plait.features.fastpath.bpf import guard, veth
-from plait.features.fastpath.bpf.guard import LEASE_S, Guard
-from plait.features.fastpath.bpf.shares import Rates, Shares
+from plait.features.fastpath.bpf.guard import LEASE_S, Guard, Rates, Shares
 from plait.features.fastpath.links import FastPathLinks
 from plait.model.entities import LiveHost, Port
 from plait.model.view.records import Key, ResolvedEndpoint

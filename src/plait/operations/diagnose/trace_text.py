@@ -10,8 +10,7 @@ from ipaddress import IPv4Address
 from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
 
 from plait import features
-from plait.features.observe.rows import LiveRow, live_row
-from plait.features.observe.text import live_lines, live_reason
+from plait.features.observe.rows import LiveRow, live_lines, live_reason, live_row
 from plait.intent.errors import some
 from plait.model.entities import TransportChoice
 from plait.operations.results import Headline

@@ -9,8 +9,8 @@ from tests.trace.scenes.direct_scene import link_of, with_host
 
 from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Punted
-from plait.features.direct.connections import NumberedConnections
-from plait.features.direct.messages import Accept, Message, Offer, decode_message, encode_message
+from plait.features.direct.agent import NumberedConnections
+from plait.features.direct.numbering import Accept, Message, Offer, decode_message, encode_message
 from plait.flows.address_numbers import packed
 from plait.flows.punt import Punt
 from plait.model.direct import MESSAGE_PORT, DirectConnection

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from plait.features.direct.messages import Accept, Message, Offer, Refuse, decode_message, encode_message
+from plait.features.direct.numbering import Accept, Message, Offer, Refuse, decode_message, encode_message
 from plait.wire.errors import MalformedMessage
 
 OFFER = Offer(50000, "tcp", "c" * 63, 65535, "s" * 63, 0)

@@ -4,15 +4,17 @@ from typing import Literal
 
 import pytest
 
-from plait.features.direct.messages import Accept, Offer, Refuse
 from plait.features.direct.numbering import (
     IDLE_SWEEPS,
     MAX_OF_PORT,
     MAX_WAITING,
     PATIENCE_S,
     REPEAT_S,
+    Accept,
     DirectConnections,
     Forward,
+    Offer,
+    Refuse,
     Store,
     Tell,
 )

@@ -14,10 +14,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from plait.features.dns.resolver import forwarding
-from plait.features.dns.resolver.cache import Cache, CachedAnswer
 from plait.features.dns.resolver.forwarding import GIVEN_UP_AFTER_S, STAND_IN_TTL_S, Forwarding
 from plait.features.dns.resolver.server_checks import ROUND_EVERY_S
-from plait.features.dns.resolver.upstream import Close, Open, Reply
+from plait.features.dns.resolver.upstream import Cache, CachedAnswer, Close, Open, Reply
 from plait.wire.dns import decode_query, labels_of
 from plait.wire.resolv_conf import ServerOptions
 

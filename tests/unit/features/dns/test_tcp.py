@@ -11,11 +11,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from plait.features.dns import tcp
+from plait.features.dns import servers
 from plait.features.dns.resolver.entries import Client, EntryChange, NamedEndpoint, NamedNetwork
 from plait.features.dns.resolver.resolver import Resolver, Settings
 from plait.features.dns.resolver.upstream import Reply
-from plait.features.dns.tcp import Connection, TcpServer
+from plait.features.dns.servers import TcpServer
 from plait.flows.alias import alias_v4
 
 PORT = 7
@@ -95,7 +95,7 @@ class Door:
             forwarding.failed(id, 0.0)
         for output in self.resolver.take_output():
             if isinstance(output, Reply):
-                self.streams.reply(cast(Connection, output.token), output.data)
+                servers.reply(output.token, output.data)
 
     async def converse(self, chunks: list[bytes], address: str = str(alias_v4(PORT, 0))) -> Peer:
         reader, peer = asyncio.StreamReader(), Peer(address)
@@ -144,7 +144,7 @@ def test_any_bytes_end_a_connection_and_no_more(chunks: list[bytes]) -> None:
 
 async def test_a_client_has_a_few_connections_and_a_stranger_none() -> None:
     door = Door()
-    readers = [asyncio.StreamReader() for _ in range(tcp.MAX_OF_CLIENT)]
+    readers = [asyncio.StreamReader() for _ in range(servers.MAX_OF_CLIENT)]
     tasks = [
         asyncio.create_task(door.streams._converse(each, cast(Any, Peer(str(alias_v4(PORT, 0))))))
         for each in readers
@@ -160,7 +160,7 @@ async def test_a_client_has_a_few_connections_and_a_stranger_none() -> None:
 
 async def test_serving_ends_while_a_client_stays_connected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Python 3.12.1 and newer wait for clients where a server is left as a context, or by `serve_forever`."""
-    monkeypatch.setattr(tcp, "port_of", lambda address: PORT)
+    monkeypatch.setattr(servers, "port_of", lambda address: PORT)
     opened = socket.create_server(("127.0.0.1", 0))
     serving = asyncio.create_task(Door().streams.serve(opened))
     reader, writer = await asyncio.open_connection(*opened.getsockname())

@@ -2,5 +2,5 @@
 
 a host's view --from_view.py--> entries --protocol.py--> name_index.py
 query --> resolver.py --> answering.py --ours--> answer
-                                       --not ours--> forwarding.py --> upstream.py, cache.py
+                                       --not ours--> forwarding.py --> upstream.py
 """

@@ -22,12 +22,13 @@ from itertools import count
 
 import msgspec
 
-from plait.features.dns.resolver.cache import Cache, CachedAnswer, reply, with_ttl_limit
 from plait.features.dns.resolver.server_checks import Loops, SilentServers
 from plait.features.dns.resolver.upstream import (
     AnswerCheck,
     Attempt,
     Bits,
+    Cache,
+    CachedAnswer,
     Outbox,
     Output,
     QueryKey,
@@ -35,6 +36,8 @@ from plait.features.dns.resolver.upstream import (
     check_answer,
     failure,
     parse_answer,
+    reply,
+    with_ttl_limit,
 )
 from plait.wire.dns import RCODE, RD, Code, Query, refusal
 from plait.wire.resolv_conf import Server, ServerOptions

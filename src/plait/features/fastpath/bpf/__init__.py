@@ -5,10 +5,8 @@ shares.bpf.h    their part that rate-limits an endpoint's frames, also without t
 fastpath.bpf.o  both, compiled by scripts/fastpath for Linux 5.12 and newer
 libbpf          loads programs, attaches them to devices, and reads and writes their maps
 programs        these programs and their maps, as the agent uses them
-entries         entries of their maps
-shares          the maps with endpoints' and projects' rate limits
-guard           the programs for rate limits alone, in either datapath
-introduction    a connection's SYN, rebuilt for the switch
+entries         entries of their maps, and a connection's SYN, rebuilt from them for the switch
+guard           the maps with rate limits, and the programs for these alone, in either datapath
 veth            the pairs of devices between an endpoint's device and the switch, and the cutter
 
     container eth0 ==== device --from_endpoint--> fk... ==== fs... -- Open vSwitch

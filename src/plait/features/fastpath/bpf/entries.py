@@ -1,8 +1,13 @@
-"""Entries of the programs' maps, packed as fastpath.bpf.c has them."""
+"""Entries of the programs' maps, packed as fastpath.bpf.c has them.
+
+SYNs of connections that opened on the fast path, rebuilt for the switch's connection tracker.
+"""
 
 import sys
 from struct import Struct
 from typing import NamedTuple, Self
+
+from plait.wire.datagram import Datagram, encode_datagram, encode_opening
 
 WIRE = 1 << 31
 """The bit in `Flow.at` of a VNI; without it, `at` is a device."""
@@ -15,6 +20,10 @@ _MAPPED = bytes(10) + b"\xff\xff"
 _FLOW, _WAY = Struct("=I16s16s2s2sI"), Struct("=QQQQQ44sIIIIIBBBBB3x64s")
 _BEGINNING = Struct("=QQQQQ")  # the fields of a `FlowActions` up to its MAC
 _OPENING, _KIND, _TOTAL = Struct("=QIBB2x"), Struct("=QI4x"), Struct("=QQI4x")
+_VXLAN = b"\x08\0\0\0"
+"""The flags of a header with a VNI (RFC 7348, section 5)."""
+_LOWER_PORT = 0xBFFF
+"""The bits that a UDP source port keeps which must not look as if the packet had gone past the switch."""
 
 
 class Flow(NamedTuple):
@@ -123,3 +132,41 @@ SIZES = {
     "totals": _TOTAL.size,
 }
 """The bytes of the maps' values."""
+
+
+def opening_frame(flow: Flow, way: FlowActions, back: FlowActions | None, tunnel_port: int) -> bytes | None:
+    """Return the SYN of a connection as it came in, at a device or in a tunnel.
+
+    `way` is that of the flow and `back` that of its answers, which must be known for a tunnel.
+    `tunnel_port`: the UDP port at which tunnels arrive here.
+    """
+    link = way.headers[OUTER_BYTES:]
+    syn = encode_opening(
+        Datagram(
+            source_mac=link[6:12],
+            destination_mac=link[:6],
+            source=unmapped(flow.source),
+            destination=unmapped(flow.destination),
+            source_port=int.from_bytes(flow.source_port, "big"),
+            destination_port=int.from_bytes(flow.destination_port, "big"),
+            payload=b"",
+        )
+    )
+    if not flow.at & WIRE:
+        return syn
+    return None if back is None else _tunnelled(syn, flow.at & ~WIRE, back.headers, tunnel_port)
+
+
+def _tunnelled(frame: bytes, vni: int, back: bytes, port: int) -> bytes:
+    """Return a frame in a tunnel, in the reverse direction of the headers `back`."""
+    return encode_datagram(
+        Datagram(
+            source_mac=back[:6],
+            destination_mac=back[6:12],
+            source=back[30:34],
+            destination=back[26:30],
+            source_port=int.from_bytes(back[34:36], "big") & _LOWER_PORT,
+            destination_port=port,
+            payload=_VXLAN + (vni << 8).to_bytes(4, "big") + frame,
+        )
+    )

@@ -22,10 +22,10 @@ from plait.features.fastpath.bpf.entries import (
     Flow,
     Opening,
     Total,
+    opening_frame,
     unmapped,
 )
 from plait.features.fastpath.bpf.guard import Guard
-from plait.features.fastpath.bpf.introduction import opening_frame
 from plait.features.fastpath.bpf.libbpf import OBJECT, BpfObject, Direction, Map, left_maps
 
 LEASE_MS = 20_000
