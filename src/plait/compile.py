@@ -13,7 +13,6 @@ and the reason is kept in `failures`. Other apps and other owners are not touche
 Rule 5: while the view has observations, more apps run, and flows that decide get a tap (`apps/taps.py`).
 """
 
-from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from hashlib import blake2b
@@ -27,6 +26,7 @@ from plait.apps.taps import Tap, tapped
 from plait.flows.clauses import together
 from plait.flows.flow import Flow, Group, Meter, MeterKey
 from plait.model.view.lens import Lens
+from plait.model.view.readers import Readers
 from plait.model.view.records import Attachment, Key, Observed
 from plait.model.view.view import View
 
@@ -106,8 +106,7 @@ class Compiler:
         self._groups: dict[int, GroupEntry] = {}
         self._meters: dict[MeterKey, MeterEntry] = {}
         self._made: dict[Key, tuple[EntryKey, ...]] = {}
-        self._reads: dict[Key, frozenset[Key]] = {}
-        self._readers: defaultdict[Key, set[Key]] = defaultdict(set)
+        self._readers: Readers[Key] = Readers()
         self._rivals: dict[EntryKey, dict[Key, Entry]] = {}
         self._shared_reads: dict[frozenset[Key], frozenset[Key]] = {}
         self._failures: dict[Key, str] = {}
@@ -135,7 +134,7 @@ class Compiler:
 
     def readers(self, key: Key) -> Iterable[Key]:
         """The owners whose flows follow from `key`."""
-        return self._readers.get(key, ())
+        return self._readers.at(key)
 
     def conflicts(self) -> dict[EntryKey, tuple[Key, ...]]:
         """Flows, groups and meters that several owners claim and only the first has."""
@@ -154,7 +153,7 @@ class Compiler:
     def owners(self) -> list[Key]:
         """Return every present or former owner: `update_all` runs these."""
         owners = dict.fromkeys(self._view.owners())
-        return [*owners, *(self._reads.keys() | self._made.keys()) - owners.keys()]
+        return [*owners, *{*self._readers, *self._made} - owners.keys()]
 
     def affected(self, dirty: Iterable[Key]) -> set[Key]:
         """The owners that `update` runs."""
@@ -166,8 +165,7 @@ class Compiler:
                 owners.update(concerned(self._view))
             elif key.kind == "port" and self._view.count(Observed):
                 owners.add(Key("station", key.id))  # A disabled port has no endpoint, but its drops count.
-            if key in self._readers:
-                owners |= self._readers[key]
+            owners.update(self._readers.at(key))
         return owners
 
     def run(self, owners: Iterable[Key]) -> Touched:
@@ -209,7 +207,12 @@ class Compiler:
             self._made.pop(owner, None)
         # A removed owner is dirty itself when it returns. Remembering its reads would cost memory for ever.
         is_gone = not produced and not self._view.is_owner(owner)
-        self._remember_reads(owner, set() if is_gone else lens.reads)
+        lens.reads.discard(owner)
+        reads = frozenset(() if is_gone else lens.reads)
+        # Thousands of endpoints read the same few things: they share one set.
+        if len(self._shared_reads) > _MAX_SHARED_READS:
+            self._shared_reads.clear()
+        self._readers.remember(owner, self._shared_reads.setdefault(reads, reads))
 
     # -- one key, one owner
 
@@ -266,29 +269,6 @@ class Compiler:
                 self._meters[key] = entry
             else:
                 del self._meters[key]
-
-    # -- readers of keys
-
-    def _remember_reads(self, owner: Key, read: set[Key]) -> None:
-        read.discard(owner)
-        before = self._reads.get(owner, frozenset())
-        if read == before:
-            return
-        for key in before - read:
-            readers = self._readers[key]
-            readers.discard(owner)
-            if not readers:
-                del self._readers[key]
-        for key in read - before:
-            self._readers[key].add(owner)
-        if not read:
-            del self._reads[owner]
-            return
-        # Thousands of endpoints read the same few things: they share one set.
-        if len(self._shared_reads) > _MAX_SHARED_READS:
-            self._shared_reads.clear()
-        fresh = frozenset(read)
-        self._reads[owner] = self._shared_reads.setdefault(fresh, fresh)
 
 
 def _entries(

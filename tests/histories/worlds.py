@@ -6,7 +6,7 @@ import msgspec
 from hypothesis import strategies as st
 
 from plait.features.metadata.view import MetadataAddresses
-from plait.features.mirrors.model import Copied, Mirroring, Tapped
+from plait.features.mirrors.model import MirrorDirection, MirrorEnd, Mirroring
 from plait.flows.zones import LAST_PORT
 from plait.model.entities import (
     AddressPair,
@@ -310,9 +310,9 @@ def _mirroring(draw: st.DrawFn) -> tuple[str, Mirroring | None]:
         network=network,
         mirror=f"m{number}",
         vni=900 + number,
-        sources=tuple(Tapped(network, each) for each in sorted(sources)),
-        direction=draw(st.sampled_from(Copied)),
-        target=Tapped(draw(_networks), target),
+        sources=tuple(MirrorEnd(network, each) for each in sorted(sources)),
+        direction=draw(st.sampled_from(MirrorDirection)),
+        target=MirrorEnd(draw(_networks), target),
     )
     return mirroring.id, draw(_maybe(st.just(mirroring)))
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import pytest
 from tests.support.traffic import crafted
 
-from plait.features.fastpath.bpf.guard import Guard, Rates, Shares
+from plait.features.fastpath.bpf.guard import Guard, RateLimitMaps, Rates
 from plait.features.fastpath.bpf.libbpf import LIBRARY
 from plait.features.fastpath.bpf.programs import Programs
 from plait.wire.internet import ETH_IPV4, ETH_IPV6, PROTO_TCP, PROTO_UDP
@@ -48,7 +48,7 @@ class Loaded(NamedTuple):
     receives: str
 
     @property
-    def shares(self) -> Shares:
+    def shares(self) -> RateLimitMaps:
         return self.guard.shares
 
 

@@ -14,7 +14,7 @@ from tests.net.conftest import run, wait_for
 
 from plait.agent.report.small_mtus import narrow_route
 from plait.features.encryption.kernel import mesh_path
-from plait.features.encryption.kernel.mesh_guards import Guards
+from plait.features.encryption.kernel.mesh_guards import MeshGuards
 from plait.features.encryption.kernel.mesh_path import MeshPath
 from plait.model.entities import LiveHost
 from plait.model.mesh import NEW_NETWORK
@@ -32,7 +32,7 @@ def sh(commands: str) -> str:
 
 
 @pytest.fixture(autouse=True)
-def guards() -> Iterator[Guards]:
+def guards() -> Iterator[MeshGuards]:
     """A host in the mesh with both guards, and a default route by which packets could leave."""
     run("ip", "netns", "add", HOST)
     try:
@@ -41,7 +41,7 @@ def guards() -> Iterator[Guards]:
                 ip link add $each up type veth peer name x$each; ip link set x$each up
             done
             ip address add 192.0.2.1/24 dev eth0; ip route add default via 192.0.2.254""")
-        made = Guards(WAY)
+        made = MeshGuards(WAY)
         inside(HOST, lambda: (made.ensure_route(), made.ensure_table(), mesh_path.lead_in(WAY, 1420)))
         yield made
     finally:
@@ -60,7 +60,7 @@ def is_sent(source: str, destination: str) -> bool:
     return inside(HOST, send)
 
 
-def test_either_guard_alone_stops_tunnels_while_the_device_is_down(guards: Guards) -> None:
+def test_either_guard_alone_stops_tunnels_while_the_device_is_down(guards: MeshGuards) -> None:
     assert is_sent(WAY.address, PEER)
     sh(f"ip link set {WAY.device} down; ip route del unreachable {WAY.network}")
     assert not is_sent(WAY.address, PEER)
@@ -70,7 +70,7 @@ def test_either_guard_alone_stops_tunnels_while_the_device_is_down(guards: Guard
     assert not is_sent(WAY.address, PEER)
 
 
-def test_either_guard_alone_admits_packets_of_the_mesh_device_only(guards: Guards) -> None:
+def test_either_guard_alone_admits_packets_of_the_mesh_device_only(guards: MeshGuards) -> None:
     """Each sender has a namespace behind one device. Its datagrams travel in fragments."""
     senders = {"eth0": "192.0.2.2", WAY.device: PEER}
 
@@ -104,7 +104,7 @@ def test_either_guard_alone_admits_packets_of_the_mesh_device_only(guards: Guard
             run("ip", "netns", "del", f"{HOST}-{device}")
 
 
-def test_a_host_that_leaves_removes_its_own_policy_only(guards: Guards) -> None:
+def test_a_host_that_leaves_removes_its_own_policy_only(guards: MeshGuards) -> None:
     sh("ip xfrm policy add dst 192.0.2.1 dir in action block")
     before = sh("ip xfrm policy")
     inside(HOST, guards.ensure_policy)
@@ -119,7 +119,7 @@ def test_a_vpn_with_addresses_in_the_prefix_keeps_its_connections() -> None:
 
 
 def test_a_host_whose_table_can_not_be_restored_gives_up_its_address(
-    guards: Guards, tmp_path: Path, monkeypatch
+    guards: MeshGuards, tmp_path: Path, monkeypatch
 ) -> None:
     sh("nft flush ruleset")
     (tmp_path / "nft").write_text("#!/bin/sh\necho 'Operation not supported' >&2; exit 1\n")

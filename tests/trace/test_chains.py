@@ -20,9 +20,9 @@ from plait.features.chains.flows import SIDE_MACS
 from plait.features.chains.model import (
     Chain,
     Function,
+    FunctionMode,
     Member,
     MemberHealth,
-    Mode,
     OnFailure,
     PortRange,
     Step,
@@ -76,7 +76,7 @@ def function(name: str, count: int, **fields: Any) -> Function:
     )
 
 
-WALL, IDS = function("wall", 3, mode=Mode.ROUTER), function("ids", 1, on_failure=OnFailure.BYPASS)
+WALL, IDS = function("wall", 3, mode=FunctionMode.ROUTER), function("ids", 1, on_failure=OnFailure.BYPASS)
 INSPECT = Chain(
     id="inspect",
     name="inspect",

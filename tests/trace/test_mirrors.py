@@ -20,7 +20,7 @@ from tests.trace.scenes.scene import (
 )
 
 from plait.compile import Compiler, compile_all
-from plait.features.mirrors.model import Copied, Mirror, Mirroring, Tapped
+from plait.features.mirrors.model import Mirror, MirrorDirection, MirrorEnd, Mirroring
 from plait.flows import packet
 from plait.flows.address_numbers import ipv4_number, mac_number, multicast_mac
 from plait.flows.flow import Flow
@@ -40,13 +40,13 @@ IDS = SceneEndpoint("ids", "blue", 9, ofport=9)
 """In another network than the sources."""
 
 
-def tapped(endpoint: SceneEndpoint) -> Tapped:
-    return Tapped(endpoint.network, endpoint.name)
+def tapped(endpoint: SceneEndpoint) -> MirrorEnd:
+    return MirrorEnd(endpoint.network, endpoint.name)
 
 
 def mirror(*sources: SceneEndpoint | str, to: SceneEndpoint | None = IDS, **more: object) -> list[Change]:
     """Return the changes that a host gets for a mirror; a text is a whole network."""
-    named = tuple(Tapped(each) if isinstance(each, str) else tapped(each) for each in sources)
+    named = tuple(MirrorEnd(each) if isinstance(each, str) else tapped(each) for each in sources)
     made = Mirror(id="m", name="m", vni=VNI, sources=named, target=to and tapped(to))
     return [Change(Mirroring, each.id, each) for each in replace(made, **more).mirrorings()]
 
@@ -83,12 +83,12 @@ def ways(of: Compiler, sent: packet.Packet, in_port: int | None, tun_id: int = 0
 
 
 @pytest.mark.parametrize("family", [4, 6])
-@pytest.mark.parametrize("direction", Copied)
-def test_a_mirror_copies_its_direction(direction: Copied, family: int) -> None:
+@pytest.mark.parametrize("direction", MirrorDirection)
+def test_a_mirror_copies_its_direction(direction: MirrorDirection, family: int) -> None:
     flows = compiled(*mirror(A, direction=direction))
     sent, received = ways(flows, datagram(A, B, family), 1), ways(flows, datagram(B, A, family), 2)
-    assert sent == [IDS.ofport] * (direction is not Copied.INGRESS) + [B.ofport]
-    assert received == [IDS.ofport] * (direction is not Copied.EGRESS) + [A.ofport]
+    assert sent == [IDS.ofport] * (direction is not MirrorDirection.INGRESS) + [B.ofport]
+    assert received == [IDS.ofport] * (direction is not MirrorDirection.EGRESS) + [A.ofport]
 
 
 def test_a_packet_that_port_security_drops_is_copied() -> None:
@@ -128,12 +128,12 @@ def test_a_port_of_another_project_is_no_target() -> None:
 
 
 def test_a_port_that_a_mirror_names_twice_is_copied_once() -> None:
-    flows = compiled(*mirror(A, "red", direction=Copied.EGRESS))
+    flows = compiled(*mirror(A, "red", direction=MirrorDirection.EGRESS))
     assert ways(flows, datagram(A, B), A.ofport) == [IDS.ofport, B.ofport]
 
 
 def test_multicast_is_copied_where_it_is_received_and_not_at_its_sender() -> None:
-    flows = compiled(*mirror(B, direction=Copied.INGRESS))
+    flows = compiled(*mirror(B, direction=MirrorDirection.INGRESS))
     for sender, count in ((A, 1), (B, 0)):
         sent = packet.udp(mac_number(sender.mac), multicast_mac(GROUPS[0]), sender.ip, GROUPS[0], 53)
         assert ways(flows, sent, sender.ofport).count(IDS.ofport) == count

@@ -14,7 +14,7 @@ from tests.trace.scenes.outside_scene import (
     of,
 )
 
-from plait.apps.uplink import neighbour_of
+from plait.apps.physical import neighbour_of
 from plait.flows import packet as packets
 from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
 from plait.flows.flow import Flow

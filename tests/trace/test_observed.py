@@ -9,8 +9,8 @@ from tests.trace.random_worlds.tries import Flows, random_tries
 from tests.trace.random_worlds.worlds import random_world
 
 from plait.diagnose.path import SimulatedHost
-from plait.features.observe.packets import Endpoints
-from plait.features.observe.watch import Watch
+from plait.features.observe.packets import EndpointIndex
+from plait.features.observe.watch import HostObservation
 from plait.flows.connection import FIRST
 from plait.flows.pipeline import Table
 from plait.model.observation import Filter, Observation, Selector
@@ -31,7 +31,9 @@ class ObservedFlows(Flows):
         view = self.stored.view(host)
         for number, filter in enumerate((Filter(), Filter(source=Selector(ports=self.named)))):
             asked = Observation(id=f"o{number}", number=number, project="default", filter=filter)
-            view.apply([Change(Observed, asked.id, Watch(asked, view, Endpoints(view)).record())])
+            view.apply(
+                [Change(Observed, asked.id, HostObservation(asked, view, EndpointIndex(view)).record())]
+            )
         return SimulatedHost(view)
 
 

@@ -21,11 +21,9 @@ from plait.apps import (
     security_groups,
     service_connections,
     snat,
-    subports,
     switch,
     tracking,
     transport,
-    uplink,
 )
 from plait.features import FeatureKey, load
 from plait.model.view.records import KeyKind
@@ -84,9 +82,9 @@ APPS: tuple[App, ...] = (
     App(73, "next hops outside", "router", egress.next_hops),
     App(72, "shared floating", "floating", floating_ips.shared_floating),
     App(31, "published", "publication", published.publication),
-    App(26, "uplink", "neighbour", uplink.neighbour),
-    App(60, "answers from outside", "network", uplink.network),
-    App(76, "withheld addresses", "withheld", uplink.withheld),
+    App(26, "uplink", "neighbour", physical.neighbour),
+    App(60, "answers from outside", "network", physical.announcements),
+    App(76, "withheld addresses", "withheld", physical.withheld),
     App(68, "physical network", "network", physical.network),
     App(69, "endpoints on physical networks", "station", physical.endpoint, is_local=True),
     App(71, "routers on physical networks", "interface", physical.interface),
@@ -108,7 +106,7 @@ APPS: tuple[App, ...] = (
     App(160, "tunnel probes", "switch", transport.probes),
     App(63, "routers elsewhere", "router", route.remote_routers),
     App(64, "remote prefixes", "remote prefix", route.remote_prefix),
-    App(75, "subports", "station", subports.endpoint, is_local=True),
+    App(75, "subports", "station", port_security.subport, is_local=True),
     App(150, "chains", _CHAIN, load("chains.flows:chain")),
     App(151, "ends of chains", "station", load("chains.flows:endpoint")),
     App(120, "ask", "switch", load("on_demand.flows:switch")),

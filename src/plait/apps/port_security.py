@@ -5,6 +5,16 @@ address, and its address pairs. It may also ask for an address before it has one
 address. All other packets are dropped, counted by port, and shown to the agent, which learns the addresses
 that the endpoint made itself (docs/design/guests.md). A port without security (a router, a bridge) may send
 anything, and its ARP and ND requests are answered as for every port.
+
+Frames of a subport between its parent's device, where they have a tag, and its own place in the switch.
+
+CLASSIFY    from the parent's device, with the subport's tag --> without it, into the subport's trunk end
+            out of the trunk end --> with the tag, to the parent's device
+
+Packets that enter by the trunk end come out of the subport, and go on as from others (`flows/trunk.py`).
+
+Flows that set `in_port` would need no patch ports, but `output:in_port` and the agent's own packets would
+then need a second output path. A helper bridge would need a second set of flows.
 """
 
 import ipaddress
@@ -35,6 +45,7 @@ from plait.flows.matches import (
 from plait.flows.pipeline import COUNTED_PRIORITY, Table
 from plait.flows.punt import Punt, meter_of_asker, punt
 from plait.flows.registers import NAT_ZONE, NETWORK
+from plait.flows.trunk import TAGGED, trunk_end
 from plait.flows.zones import nat_zone
 from plait.model.qos import Way
 from plait.model.view.lens import Lens
@@ -46,7 +57,7 @@ from plait.wire.internet import (
     ETHERNET_HEADER_BYTES,
     MLD_V2_REPORT,
 )
-from plait.wire.openflow.actions import apply, goto, instructions, set_field
+from plait.wire.openflow.actions import apply, goto, instructions, output, pop_vlan, push_vlan, set_field
 from plait.wire.openflow.oxm import Value, match
 
 _TO_SECURITY = goto(Table.PORT_SECURITY)
@@ -202,3 +213,19 @@ def _admit_pairs_of_v6(endpoint: ResolvedEndpoint, port: int) -> Iterator[Flow]:
         if prefix.endswith("/128"):
             announced = {"ipv6_dst": ALL_NODES, "nd_target": ipv6_number(prefix.removesuffix("/128"))}
             yield _admit(port, mac_number(pair_mac), 210, **ADVERTISEMENT, **announced)
+
+
+def subport(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield both directions of a subport of this host, while its parent has one."""
+    subport = lens.endpoint(id)
+    if subport is None or subport.ofport is None:
+        return
+    port = lens.port(id)
+    parent = None if port is None or port.parent is None else lens.endpoint(port.parent)
+    if port is None or port.vlan is None or parent is None or parent.ofport is None:
+        return
+    tag, end = TAGGED | port.vlan, trunk_end(subport.ofport)
+    from_parent = match(in_port=parent.ofport, vlan_vid=tag)
+    yield flow(Table.CLASSIFY, 100, from_parent, apply(pop_vlan(), output(end)))
+    tagged = apply(push_vlan(), set_field("vlan_vid", tag), output(parent.ofport))
+    yield flow(Table.CLASSIFY, 100, match(in_port=end), tagged)

@@ -130,7 +130,7 @@ def member(lens: Lens, id: str) -> Iterator[Flow]:
         return
     for domain in lens.scopes(endpoint.network):
         for address in endpoint.ips:
-            yield from _clauses(sets, address, DOMAIN.is_(domain))
+            yield from _clauses(sets, address, {**DOMAIN.is_(domain)})
     network = lens.network(endpoint.network)
     if network is not None and any(group.startswith(_GROUPS_OF_THE_LINK) for group in endpoint.multicast):
         mac = mac_number(endpoint.mac)

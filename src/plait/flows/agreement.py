@@ -4,12 +4,12 @@ A step is (table, priority, cookie): enough to tell flows apart, whatever number
 """
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from typing import Final
 
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
-from plait.flows.trace import Step, Trace
+from plait.flows.trace import Trace
 
 SwitchStep = tuple[int, int, int]
 
@@ -28,10 +28,5 @@ def expected_steps(
 ) -> tuple[SwitchStep, ...]:
     """Return the steps that `ofproto/trace` should print. Where the packet's size decides, it follows both
     paths: first that of a packet that is too large."""
-    return tuple(_numbered(send(Packet(packet.fields, None)).steps, cookie_of))
-
-
-def _numbered(steps: Iterable[Step], cookie_of: Callable[[Flow], int]) -> Iterator[SwitchStep]:
-    for step in steps:
-        if step.flow is not None:
-            yield step.table, step.flow.priority, cookie_of(step.flow)
+    flows = (step.flow for step in send(Packet(packet.fields, None)).steps if step.flow is not None)
+    return tuple((flow.table, flow.priority, cookie_of(flow)) for flow in flows)

@@ -9,7 +9,7 @@ from tests.lab.chains.conftest import STREAM_PORT, Appliance, Place, is_served
 from tests.support.flowwatch import FlowWatch
 from tests.support.traffic.datagrams import ask
 
-from plait.features.chains.model import Mode, OnFailure
+from plait.features.chains.model import FunctionMode, OnFailure
 from plait.lab.answering import TCP_PORT, UDP_PORT, connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.streams import TcpStream
@@ -27,7 +27,7 @@ def both_ways(client: Endpoint, address: str) -> set[tuple[str, str]]:
 
 def test_requests_and_answers_pass_a_router_and_a_bridge_on_other_hosts(place: Place) -> None:
     router, bridge = place.appliance("h2").firewall(), place.appliance("h1").bridge()
-    place.chain(place.function(router.ports, mode=Mode.ROUTER), place.function(bridge.ports))
+    place.chain(place.function(router.ports, mode=FunctionMode.ROUTER), place.function(bridge.ports))
     place.wait_served()
     for client, address in place.pairs():
         for datagram in (b"whole", b"in fragments" * 300):
@@ -70,7 +70,7 @@ def test_a_stream_stays_in_its_function_and_outlives_a_restart_of_the_agent(plac
 @pytest.mark.slow
 def test_members_share_the_load_and_the_living_ones_take_over(place: Place) -> None:
     walls = [place.appliance(host).firewall() for host in ("h1", "h3")]
-    function = place.function(*(each.ports for each in walls), mode=Mode.ROUTER, probe_ms=PROBE_MS)
+    function = place.function(*(each.ports for each in walls), mode=FunctionMode.ROUTER, probe_ms=PROBE_MS)
     place.chain(function)
     place.wait_served()
 

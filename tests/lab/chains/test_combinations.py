@@ -9,7 +9,7 @@ from tests.lab.conftest import MakeContainer
 from tests.lab.nested import Container
 from tests.support.traffic.datagrams import ask
 
-from plait.features.chains.model import Mode
+from plait.features.chains.model import FunctionMode
 from plait.intent import PortSpec
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab import netns
@@ -28,7 +28,7 @@ def test_a_connection_to_a_service_takes_the_chain_of_its_backend(place: Place) 
     place.stack.callback(place.run, lambda intent: intent.services.delete(service.id))
     place.run(lambda intent: intent.backends.add(service.id, place.server.record.port or ""))
     wall, client = place.appliance("h1").firewall(), place.clients[0]
-    place.chain(place.function(wall.ports, mode=Mode.ROUTER))
+    place.chain(place.function(wall.ports, mode=FunctionMode.ROUTER))
     for address, own, backend in zip(service.ips, client.addresses, place.server.addresses, strict=True):
         wait_until(partial(is_served, client, address), f"the service answers at {address}")
         wall.seen()
@@ -64,7 +64,7 @@ def test_a_chain_works_again_after_a_restart_of_its_member_s_switch(place: Place
 
 def test_the_other_member_takes_over_when_a_host_dies(place: Place) -> None:
     doomed, other = (place.appliance(host).firewall() for host in ("h2", "h3"))
-    place.chain(place.function(doomed.ports, other.ports, mode=Mode.ROUTER))
+    place.chain(place.function(doomed.ports, other.ports, mode=FunctionMode.ROUTER))
     place.wait_served()
     clients, host = [place.client("h1") for _ in range(4)], place.lab.host("h2")
     pairs = [(client, address) for client in clients for address in place.server.addresses]

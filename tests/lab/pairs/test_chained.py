@@ -11,7 +11,7 @@ from tests.lab.routing.conftest import wait_reaches
 from tests.support.traffic.datagrams import ask
 from tests.support.traffic.wire import Wire
 
-from plait.features.chains.model import Mode, OnFailure
+from plait.features.chains.model import FunctionMode, OnFailure
 from plait.lab.answering import UDP_PORT, client_socket
 from plait.lab.endpoint import Endpoint
 from plait.lab.waiting import wait_until
@@ -24,7 +24,7 @@ _FORBIDDEN = b"around the chain"
 
 def test_requests_and_answers_pass_a_router_and_a_bridge(place: Place) -> None:
     router, bridge = place.appliance("h2").firewall(), place.appliance("h1").bridge()
-    wall = place.function(router.ports, mode=Mode.ROUTER, probe_ms=PROBE_MS)
+    wall = place.function(router.ports, mode=FunctionMode.ROUTER, probe_ms=PROBE_MS)
     place.chain(wall, place.function(bridge.ports))
     place.wait_served()
     for (client, address), datagram in product(place.pairs(), (b"whole", b"in fragments" * 300)):

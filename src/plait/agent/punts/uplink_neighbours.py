@@ -24,7 +24,7 @@ from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
 from plait.agent.switch.access import SwitchLink
-from plait.apps.uplink import neighbour_of
+from plait.apps.physical import neighbour_of
 from plait.flows.address_numbers import link_local_number, mac_number
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt

@@ -1,4 +1,4 @@
-"""Flush clients' connections to dead or removed backends: see `apps/removed_backends.py`.
+"""Flush clients' connections to dead or removed backends: see `apps/mappings.py`.
 
     a service or a backend's health changed --> find dead and removed backends
     --the switch has removed the flows to them--> flush their connections
@@ -14,7 +14,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.switch.conntrack import Conntrack
-from plait.apps.removed_backends import ServiceState, connections, ended, served
+from plait.apps.mappings import ServiceState, ended, served, udp_connections
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -44,7 +44,7 @@ class RemovedBackends(Part):
         await self._engine.gate.opened()
         self._touched |= {service.id for service in self._engine.view.all(Service)}
         for id in self._touched:
-            self._gone |= connections(Lens(self._engine.view), id, living=False)
+            self._gone |= udp_connections(Lens(self._engine.view), id, living=False)
             self._follow(id)
         reconnect = Reconnect()
         while True:
@@ -98,7 +98,7 @@ class RemovedBackends(Part):
         """Note the connections to backends that have died, and drop those to backends that live again."""
         lens = Lens(self._engine.view)
         for id in self._touched:
-            now = connections(lens, id, living=True)
+            now = udp_connections(lens, id, living=True)
             self._gone |= self._led_to.pop(id, frozenset()) - now
             self._gone -= now
             if now:
@@ -120,4 +120,4 @@ class RemovedBackends(Part):
             text = f"connections to a removed backend stay open ({error.text}): restart their clients"
             self._engine.faults.set("removed backends", text, is_warning=True)
         self._gone -= gone
-        log.info("backends abandoned", connections=len(gone))
+        log.info("backends abandoned", udp_connections=len(gone))

@@ -43,7 +43,7 @@ def _is_in_chain(view: View, port: Port) -> bool:
     return bool(is_steered or view.members(STEPS_OF_PORT, port.id))
 
 
-class Steering(Part):
+class ChainSteering(Part):
     """Keeps the ends and the members of chains off the fast path."""
 
     abilities = (CHAINS,)
@@ -52,7 +52,7 @@ class Steering(Part):
 
 def parts(driver: Driver) -> Iterator[Part]:
     yield from (
-        Steering(),
+        ChainSteering(),
         Applications(driver.engine),
         MemberProbes(driver.engine, driver.store, driver.switch),
     )

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import TypedDict
 
 from plait.features.chains import model
-from plait.features.chains.model import Chain, Function, Mode, OnFailure
+from plait.features.chains.model import Chain, Function, FunctionMode, OnFailure
 from plait.features.chains.records import CHAIN, FUNCTION
 from plait.features.chains.states import CONDITIONS, MemberState, condition_of, read_states
 from plait.fields import table
@@ -37,8 +37,8 @@ class FunctionFields:
         ),
         stored=None,
     )
-    mode: Mode = option(
-        Mode.BRIDGE,
+    mode: FunctionMode = option(
+        FunctionMode.BRIDGE,
         "In router mode, frames are addressed to its ports' MACs.",
         Flag(
             "--mode",

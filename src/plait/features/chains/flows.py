@@ -39,7 +39,15 @@ from itertools import product
 from typing import Final
 
 from plait.apps.tracking import receiver
-from plait.features.chains.model import MAX_POSITION, Chain, Function, Member, MemberHealth, Mode, OnFailure
+from plait.features.chains.model import (
+    MAX_POSITION,
+    Chain,
+    Function,
+    FunctionMode,
+    Member,
+    MemberHealth,
+    OnFailure,
+)
 from plait.features.chains.view import (
     chains_of,
     function_of,
@@ -80,7 +88,7 @@ PROBE_ADDRESSES: Final = {4: ("198.18.0.1", "198.18.0.2"), 6: ("2001:2::1", "200
 PROBE_PORT: Final = 7
 
 
-class Direction(IntEnum):
+class ChainDirection(IntEnum):
     """The path of a packet through its chain."""
 
     REQUEST = 0
@@ -89,7 +97,9 @@ class Direction(IntEnum):
     def way_through(self, member: Member) -> tuple[str, str]:
         """Return the ports by which the packet enters and leaves a member."""
         return (
-            (member.ingress, member.egress) if self is Direction.REQUEST else (member.egress, member.ingress)
+            (member.ingress, member.egress)
+            if self is ChainDirection.REQUEST
+            else (member.egress, member.ingress)
         )
 
 
@@ -98,8 +108,8 @@ def chain(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     chain, number = lens.get(Chain, id), number_of(lens, id)
     if chain is None or number is None:
         return
-    for direction in Direction:
-        course = _Course(lens, chain, number, direction)
+    for direction in ChainDirection:
+        course = _OneDirection(lens, chain, number, direction)
         yield from course.from_senders()
         yield from course.from_members()
 
@@ -111,7 +121,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     network = lens.network(endpoint.network) if endpoint is not None and chains else None
     if endpoint is None or network is None:
         return
-    for chain, direction in product(chains, Direction):
+    for chain, direction in product(chains, ChainDirection):
         number = number_of(lens, chain.id)
         if number is None or set(endpoint.groups).isdisjoint(_ends(chain, direction)[1]):
             continue
@@ -131,7 +141,7 @@ def lookups(lens: Lens, id: str) -> Iterator[Flow]:
         return
     joined = {each for near in networks_of_functions(lens, id) for each in lens.joined(near)}
     for network in filter(None, (asked_network(lens, each) for each in sorted(joined))):
-        for direction, subnet in product(Direction, lens.subnets(network.id)):
+        for direction, subnet in product(ChainDirection, lens.subnets(network.id)):
             returned: Fields = {
                 **STEP.is_(step_mark(number, direction)),
                 **prefix_match(subnet.prefix, "dst"),
@@ -146,15 +156,15 @@ def _to_receiver(endpoint: ResolvedEndpoint, vni: int, mark: int) -> Iterator[Fl
         yield flow(Table.CHAIN_END, 100, asked, instructions(found, goto(Table.L2)))
 
 
-class _Course:
+class _OneDirection:
     """One direction of a chain. `_functions` are in the order of its packets; None: not known."""
 
-    def __init__(self, lens: Lens, chain: Chain, number: int, direction: Direction) -> None:
+    def __init__(self, lens: Lens, chain: Chain, number: int, direction: ChainDirection) -> None:
         self._lens = lens
         self._chain = chain
         self._number = number
         self._direction = direction
-        in_order = chain.functions if direction is Direction.REQUEST else chain.functions[::-1]
+        in_order = chain.functions if direction is ChainDirection.REQUEST else chain.functions[::-1]
         self._functions = [function_of(lens, chain.id, id) for id in in_order]
 
     def from_senders(self) -> Iterator[Flow]:
@@ -241,24 +251,26 @@ class _Course:
         )
 
 
-def _ends(chain: Chain, direction: Direction) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _ends(chain: Chain, direction: ChainDirection) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the groups of the senders and those of the receivers."""
     return (
-        (chain.sources, chain.targets) if direction is Direction.REQUEST else (chain.targets, chain.sources)
+        (chain.sources, chain.targets)
+        if direction is ChainDirection.REQUEST
+        else (chain.targets, chain.sources)
     )
 
 
-def _priority(chain: Chain, direction: Direction) -> int:
+def _priority(chain: Chain, direction: ChainDirection) -> int:
     """A packet that could be both counts as a request."""
-    return _LOWEST_PRIORITY + 2 * (MAX_POSITION - chain.position) + (direction is Direction.REQUEST)
+    return _LOWEST_PRIORITY + 2 * (MAX_POSITION - chain.position) + (direction is ChainDirection.REQUEST)
 
 
-def _conjunction(number: int, direction: Direction, *, is_joined: bool) -> int:
+def _conjunction(number: int, direction: ChainDirection, *, is_joined: bool) -> int:
     return number << 2 | direction << 1 | is_joined
 
 
-def _traffic(chain: Chain, direction: Direction) -> Iterator[Fields]:
-    end = "dst" if direction is Direction.REQUEST else "src"
+def _traffic(chain: Chain, direction: ChainDirection) -> Iterator[Fields]:
+    end = "dst" if direction is ChainDirection.REQUEST else "src"
     for eth_type in IP_TYPES:
         yield {"eth_type": eth_type, **(FRAGMENT if chain.ports else {})}
         for each in chain.ports:
@@ -267,14 +279,16 @@ def _traffic(chain: Chain, direction: Direction) -> Iterator[Fields]:
                 yield {"eth_type": eth_type, "ip_proto": each.protocol.number, **ports}
 
 
-def step_mark(chain: int, direction: Direction, step: int = 0) -> int:
+def step_mark(chain: int, direction: ChainDirection, step: int = 0) -> int:
     """Return the value of STEP."""
     return chain << 8 | step << 1 | direction
 
 
-def macs_into(mode: Mode, direction: Direction, port_mac: str) -> tuple[int, int]:
+def macs_into(mode: FunctionMode, direction: ChainDirection, port_mac: str) -> tuple[int, int]:
     """Return source and destination of the frames that a member receives at the port with `port_mac`."""
-    return SIDE_MACS[direction], mac_number(port_mac) if mode is Mode.ROUTER else SIDE_MACS[1 - direction]
+    return SIDE_MACS[direction], mac_number(port_mac) if mode is FunctionMode.ROUTER else SIDE_MACS[
+        1 - direction
+    ]
 
 
 def _members_here(lens: Lens, function: Function) -> list[Member]:
@@ -292,7 +306,7 @@ def _is_living(lens: Lens, function: Function, member: Member) -> bool:
     return health is None or health.is_alive
 
 
-def _way_in(function: Function, entrance: ResolvedEndpoint, vni: int, direction: Direction) -> bytes:
+def _way_in(function: Function, entrance: ResolvedEndpoint, vni: int, direction: ChainDirection) -> bytes:
     """Return the instructions that hand a packet to a member's port on this host, past the port's groups."""
     assert entrance.ofport is not None
     source, destination = macs_into(function.mode, direction, entrance.mac)
@@ -307,7 +321,7 @@ def _refused(priority: int, matched: bytes, reason: ChainRefusal) -> Iterator[Fl
 
 
 def _passage(
-    lens: Lens, function: Function, member: Member, direction: Direction, onward: tuple[bytes, Table]
+    lens: Lens, function: Function, member: Member, direction: ChainDirection, onward: tuple[bytes, Table]
 ) -> Iterator[Flow | Meter]:
     """Yield the flows into a member and out of it; `onward`: the actions and the table behind it."""
     entrance, exit = (_here(lens, port) for port in direction.way_through(member))
@@ -322,7 +336,9 @@ def _passage(
         yield from _probes(lens, function, exit, direction)
 
 
-def _out_of(exit: ResolvedEndpoint, direction: Direction, actions: bytes, table: Table) -> Iterator[Flow]:
+def _out_of(
+    exit: ResolvedEndpoint, direction: ChainDirection, actions: bytes, table: Table
+) -> Iterator[Flow]:
     """The policy is cleared, so that no packet enters a chain a second time."""
     assert exit.ofport is not None
     onward = apply(POLICY.set(0), set_field("eth_src", SIDE_MACS[direction]), actions)
@@ -335,7 +351,7 @@ def _out_of(exit: ResolvedEndpoint, direction: Direction, actions: bytes, table:
 
 
 def _probes(
-    lens: Lens, function: Function, exit: ResolvedEndpoint, direction: Direction
+    lens: Lens, function: Function, exit: ResolvedEndpoint, direction: ChainDirection
 ) -> Iterator[Flow | Meter]:
     """Each function has a meter of its own, so that no other's flood makes it seem dead."""
     assert exit.ofport is not None

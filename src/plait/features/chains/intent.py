@@ -16,8 +16,8 @@ from plait.features.chains.model import (
     MAX_MEMBERS,
     Chain,
     Function,
+    FunctionMode,
     Member,
-    Mode,
     OnFailure,
     PortRange,
 )
@@ -48,10 +48,10 @@ Pairs = Sequence[tuple[str, str]]
 """Ingress and egress port of each member, by name or id."""
 
 
-class Settings(TypedDict, total=False):
+class FunctionSettings(TypedDict, total=False):
     """The fields of a function that are set as they are given."""
 
-    mode: Mode
+    mode: FunctionMode
     on_failure: OnFailure
     probe_ms: int | None
     controller: str | None
@@ -62,7 +62,7 @@ class Functions(NamedObjects[Function]):
 
     kind = Function
 
-    async def create(self, name: str, members: Pairs = (), **settings: Unpack[Settings]) -> Function:
+    async def create(self, name: str, members: Pairs = (), **settings: Unpack[FunctionSettings]) -> Function:
         """A new function. Raises NotFound (port), Taken (name, port), IntentError, Invalid."""
 
         async def make(failed: Failed) -> Plan[Function]:
@@ -78,7 +78,12 @@ class Functions(NamedObjects[Function]):
         return await listing.things(self.store, Function, FUNCTION.prefix, self.project)
 
     async def set(
-        self, ref: str, *, name: str | None = None, members: Pairs | None = None, **settings: Unpack[Settings]
+        self,
+        ref: str,
+        *,
+        name: str | None = None,
+        members: Pairs | None = None,
+        **settings: Unpack[FunctionSettings],
     ) -> Function:
         """Change the given fields; `members` replace all. Raises as `create`."""
 
@@ -164,7 +169,7 @@ def _check_ports(function: Function, ports: Sequence[Port]) -> None:
                 f"port {port.name!r} has a device, but an application's ports attach to its bridge: choose "
                 "ports that have only a host"
             )
-    if function.controller is not None and function.mode is Mode.ROUTER:
+    if function.controller is not None and function.mode is FunctionMode.ROUTER:
         raise Invalid("an application is a bridge, not a router: leave out --mode or --controller")
 
 
@@ -192,7 +197,7 @@ POSITION_STEP = 10
 _ChainPlan = Plan[tuple[Chain, Sequence[str]]]
 
 
-class Course(TypedDict, total=False):
+class ChainSettings(TypedDict, total=False):
     """The groups and functions of a chain by name or id, and its ports."""
 
     sources: Sequence[str]
@@ -206,7 +211,9 @@ class Chains(NamedObjects[Chain]):
 
     kind = Chain
 
-    async def create(self, name: str, *, position: int | None = None, **course: Unpack[Course]) -> Chain:
+    async def create(
+        self, name: str, *, position: int | None = None, **course: Unpack[ChainSettings]
+    ) -> Chain:
         """A new chain, by default behind all others.
 
         Raises NotFound (group, function), Taken (name, position), InUse (function), IntentError, Invalid.
@@ -230,7 +237,7 @@ class Chains(NamedObjects[Chain]):
         """All of the project, by name."""
         return await listing.things(self.store, Chain, CHAIN.prefix, self.project)
 
-    async def set(self, ref: str, *, name: str | None = None, **course: Unpack[Course]) -> Chain:
+    async def set(self, ref: str, *, name: str | None = None, **course: Unpack[ChainSettings]) -> Chain:
         """Change the given fields; a list replaces the whole old list. Raises as `create`."""
 
         async def make(failed: Failed) -> _ChainPlan:
@@ -254,7 +261,7 @@ class Chains(NamedObjects[Chain]):
         await remove_all(self.store, healths)
         return chain
 
-    async def _by_ids(self, course: Course) -> dict[str, Any]:
+    async def _by_ids(self, course: ChainSettings) -> dict[str, Any]:
         """Return the fields of a chain that are given."""
         fields: dict[str, Any] = {}
         for field, refs in (("sources", course.get("sources")), ("targets", course.get("targets"))):

@@ -40,7 +40,7 @@ _CONTROLLER = re.compile(r"(tcp|ssl):(?:\[([0-9a-fA-F:.]+)\]|([0-9.]+))(?::([0-9
 _OPENFLOW_PORT = 6653
 
 
-class Mode(StrEnum):
+class FunctionMode(StrEnum):
     """The frames that a function expects: a bridge gets frames for other MACs, a router for its own."""
 
     BRIDGE = "bridge"
@@ -87,7 +87,7 @@ class Function(ProjectObject, frozen=True, kw_only=True, gc=False):
     id: str
     name: str
     project: str = DEFAULT_PROJECT
-    mode: Mode = Mode.BRIDGE
+    mode: FunctionMode = FunctionMode.BRIDGE
     members: tuple[Member, ...] = ()
     networks: tuple[str, ...] = ()
     on_failure: OnFailure = OnFailure.DROP

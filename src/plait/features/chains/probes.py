@@ -23,7 +23,7 @@ from plait.agent.part import Part
 from plait.agent.punts.dispatch import Onward, Punted, PuntService
 from plait.agent.report.own_records import OwnRecords
 from plait.agent.switch.access import SwitchLink
-from plait.features.chains.flows import PROBE_ADDRESSES, PROBE_PORT, Direction, macs_into
+from plait.features.chains.flows import PROBE_ADDRESSES, PROBE_PORT, ChainDirection, macs_into
 from plait.features.chains.model import Function, Member, MemberHealth, Step
 from plait.features.chains.records import HEALTH, STEP, function_healths
 from plait.features.chains.view import STEP_KEY, members_may_differ
@@ -45,8 +45,8 @@ FALL, RISE = 3, 2
 """Lost probes in a row after which a member is dead, and answered ones after which it lives again."""
 
 _LOST = {
-    Direction.REQUEST: "probes do not come out of its egress port",
-    Direction.ANSWER: "answers to probes do not come out of its ingress port",
+    ChainDirection.REQUEST: "probes do not come out of its egress port",
+    ChainDirection.ANSWER: "answers to probes do not come out of its ingress port",
 }
 
 
@@ -75,7 +75,7 @@ class MemberProbes(Part):
         self._switch = switch
         self._probed: dict[str, _Probed] = {}
         """By ingress port."""
-        self._awaited: dict[str, Direction] = {}
+        self._awaited: dict[str, ChainDirection] = {}
         """The packet that is inside a member, by its ingress port."""
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
@@ -111,10 +111,10 @@ class MemberProbes(Part):
         direction = None if probed is None else self._awaited.get(probed.member.ingress)
         if probed is None or direction is None or port != direction.way_through(probed.member)[1]:
             return None
-        if direction is Direction.ANSWER:
+        if direction is ChainDirection.ANSWER:
             del self._awaited[port]
             return None
-        return self._send(probed, Direction.ANSWER)
+        return self._send(probed, ChainDirection.ANSWER)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if members_may_differ(self._engine.view, dirty):
@@ -134,7 +134,7 @@ class MemberProbes(Part):
         course = Course(check, 0.0, random.uniform, is_alive=is_alive, reason=reason)
         while True:
             way = self._way(of)
-            probe = None if way is None else self._send(self._probed[port], Direction.REQUEST)
+            probe = None if way is None else self._send(self._probed[port], ChainDirection.REQUEST)
             if probe is not None:
                 await self._switch.put_out(probe.frame, probe.actions)
             await asyncio.sleep(interval_ms / 1000)
@@ -152,7 +152,7 @@ class MemberProbes(Part):
             return None
         return None if (switch := self._switch.connection) is None else (switch, *ofports)
 
-    def _send(self, probed: _Probed, direction: Direction) -> Onward | None:
+    def _send(self, probed: _Probed, direction: ChainDirection) -> Onward | None:
         """Return the probe or its answer, and await it. It is IPv6 if the ingress port has only that."""
         ingress = self._engine.view.endpoint(probed.member.ingress)
         entrance = self._engine.view.endpoint(direction.way_through(probed.member)[0])

@@ -32,16 +32,16 @@ from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
 from plait.apps.catalogue import DIRECT_CONNECTIONS
 from plait.compile import cookie, cookies_of
-from plait.features.direct.flows import Here, here_of, rewrites_of
+from plait.features.direct.flows import DirectUplink, here_of, rewrites_of
 from plait.features.direct.numbering import (
     SWEEP_S,
     Accept,
     DirectConnections,
-    Forward,
+    ForwardPacket,
     Offer,
     Refuse,
-    Store,
-    Tell,
+    SendMessage,
+    StoreConnection,
     decode_message,
     encode_message,
 )
@@ -136,13 +136,13 @@ class LinkPresence(Part):
             self._engine.components.set("direct", problem or "ok")
             await wait_at_most(self._wake, RETRY_S if problem else REFRESH_S)
 
-    async def _announce(self, here: Here) -> None:
+    async def _announce(self, here: DirectUplink) -> None:
         """Resolve the gateway. A request for the host's own address announces it (RFC 5227, section 3)."""
         for each in here.link.ranges:
             question = encode_question(Sender(here.link.mac, each.own), each.gateway or each.own)
             await self._send(question, output(here.uplink))
 
-    def _problem(self, link: DirectLink, here: Here | None) -> str:
+    def _problem(self, link: DirectLink, here: DirectUplink | None) -> str:
         """Return why packets still use tunnels, and the remedy; "" if they don't."""
         view = self._engine.view
         if here is None:
@@ -166,7 +166,7 @@ class NumberedConnections(Part):
         self._dump = dump
         self._is_wanted = is_wanted
         self._connections = DirectConnections(engine.view.host, secrets.randbits(16))
-        self._held: list[Tell | Forward] = []
+        self._held: list[SendMessage | ForwardPacket] = []
         self._wake = asyncio.Event()
         recalled = list(engine.view.all(DirectConnection))
         if is_wanted:
@@ -257,22 +257,22 @@ class NumberedConnections(Part):
             self._wake.clear()
             self._connections.tick(monotonic())
             outputs = self._connections.take_output()
-            if stored := [each for each in outputs if isinstance(each, Store)]:
+            if stored := [each for each in outputs if isinstance(each, StoreConnection)]:
                 self._engine.change(Change(DirectConnection, *each) for each in stored)
-            self._held += (each for each in outputs if not isinstance(each, Store))
+            self._held += (each for each in outputs if not isinstance(each, StoreConnection))
             await self._release()
 
     async def _release(self) -> None:
         held, self._held = self._held[:MAX_HELD], []
-        ready: list[Tell | Forward] = []
+        ready: list[SendMessage | ForwardPacket] = []
         for each in held:
-            id = each.after if isinstance(each, Tell) else each.connection.id
+            id = each.after if isinstance(each, SendMessage) else each.connection.id
             is_ready = id is None or self._engine.is_in_force(Key("direct connection", id))
             (ready if is_ready else self._held).append(each)
         for each in ready:
-            await (self._tell(each) if isinstance(each, Tell) else self._forward(each))
+            await (self._tell(each) if isinstance(each, SendMessage) else self._forward(each))
 
-    async def _tell(self, tell: Tell) -> None:
+    async def _tell(self, tell: SendMessage) -> None:
         lens = Lens(self._engine.view)
         here, far = here_of(lens), lens.direct_link(tell.host)
         if here is None or far is None:
@@ -296,7 +296,7 @@ class NumberedConnections(Part):
         )
         await self._send(encode_datagram(datagram), output(here.uplink))
 
-    async def _forward(self, forward: Forward) -> None:
+    async def _forward(self, forward: ForwardPacket) -> None:
         """Apply its flow's actions to a packet, which has already passed all earlier tables."""
         view, connection = self._engine.view, forward.connection
         rewrites, host = rewrites_of(Lens(view), connection), view.get(LiveHost, connection.host)

@@ -77,7 +77,7 @@ _FIRST_PACKETS: tuple[dict[str, Value], ...] = (
 _ANY_NUMBER = CONNECTION_NUMBERS[0], 0x10000 - len(CONNECTION_NUMBERS)
 
 
-class Here(NamedTuple):
+class DirectUplink(NamedTuple):
     """This host's link, and the switch's port that connects to it."""
 
     direct: DirectHere
@@ -101,13 +101,13 @@ class Here(NamedTuple):
         return macs + output(self.uplink)
 
 
-def here_of(lens: Lens) -> Here | None:
+def here_of(lens: Lens) -> DirectUplink | None:
     """Return this host's part; None if it takes none."""
     direct = lens.direct_here()
     if direct is None or lens.direct_link(lens.here_is()) != direct.link:
         return None
     uplink = lens.uplink_to(direct.link.physical)
-    return None if uplink is None else Here(direct, uplink)
+    return None if uplink is None else DirectUplink(direct, uplink)
 
 
 def switch(lens: Lens, id: str) -> Iterator[Flow]:
@@ -179,7 +179,9 @@ def shared_ranges(link: DirectLink, far: DirectLink) -> Iterator[tuple[DirectRan
     return ((own, theirs) for own in link.ranges if (theirs := far.range(own.version)) is not None)
 
 
-def _own_endpoint(here: Here, network: Network, endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
+def _own_endpoint(
+    here: DirectUplink, network: Network, endpoint: ResolvedEndpoint, ofport: int
+) -> Iterator[Flow]:
     for own in here.link.ranges:
         if (address := direct_address(endpoint, own.version)) is None:
             continue
@@ -200,7 +202,9 @@ def _own_endpoint(here: Here, network: Network, endpoint: ResolvedEndpoint, ofpo
         yield flow(Table.DIRECT_TO, 100, to_it, instructions(restored, goto(Table.DIRECT_JOINED)))
 
 
-def _far_endpoint(lens: Lens, here: Here, network: Network, endpoint: ResolvedEndpoint) -> Iterator[Flow]:
+def _far_endpoint(
+    lens: Lens, here: DirectUplink, network: Network, endpoint: ResolvedEndpoint
+) -> Iterator[Flow]:
     living, far = lens.host(endpoint.host or ""), lens.direct_link(endpoint.host or "")
     mtu_bytes = lens.mtu_bytes(network)
     if living is None or far is None or mtu_bytes is None:
@@ -230,7 +234,7 @@ def _numbered(end: str, within: DirectRange, register: str) -> bytes:
     return set_address(end, within.address(0)) + move(register, field, within.number_bits)
 
 
-def _answer(here: Here, address: str) -> Flow:
+def _answer(here: DirectUplink, address: str) -> Flow:
     """The link's router asks for each address; other hosts know the MAC from this host's record."""
     answer = answer_with(mac_number(here.link.mac))
     return flow(Table.CLASSIFY, 130, match(**here.from_uplink, **request_for(address)), answer)

@@ -89,14 +89,14 @@ def decode_message(payload: bytes) -> Message:
         raise MalformedMessage("direct message", 0, "it is neither an offer nor an answer to one") from None
 
 
-class Store(NamedTuple):
+class StoreConnection(NamedTuple):
     """The view is to have this connection under `id`; None: no connection."""
 
     id: str
     connection: DirectConnection | None
 
 
-class Tell(NamedTuple):
+class SendMessage(NamedTuple):
     """A message for a host, at a UDP port (0: the usual one), once the flows of `after` are in force."""
 
     host: str
@@ -106,7 +106,7 @@ class Tell(NamedTuple):
     after: str | None = None
 
 
-class Forward(NamedTuple):
+class ForwardPacket(NamedTuple):
     """A packet that goes on, once the flows of its connection are in force."""
 
     connection: DirectConnection
@@ -114,7 +114,7 @@ class Forward(NamedTuple):
     is_inbound: bool = False
 
 
-Output = Store | Tell | Forward
+Output = StoreConnection | SendMessage | ForwardPacket
 
 
 @dataclass(slots=True)
@@ -178,9 +178,9 @@ class DirectConnections:
             if len(self._offered[id].frames) < MAX_WAITING_FRAMES:
                 self._offered[id].frames.append(frame)
         elif id in self._known and self._known[id].connection.has_flows:
-            self._output.append(Forward(self._known[id].connection, frame))
+            self._output.append(ForwardPacket(self._known[id].connection, frame))
         elif (number := self._free_number(host, ends.own)) is None:
-            self._output.append(Forward(DirectConnection(host, 0, ends, is_tunnelled=True), frame))
+            self._output.append(ForwardPacket(DirectConnection(host, 0, ends, is_tunnelled=True), frame))
         else:
             connection = DirectConnection(host, number, ends, far_port=number)
             self._index(connection)
@@ -194,7 +194,7 @@ class DirectConnections:
         known = self._known.get(id)
         if known is None:
             if id not in self._offered:
-                self._output.append(Tell(host, version, Refuse(number)))
+                self._output.append(SendMessage(host, version, Refuse(number)))
             return
         ends = known.connection.ends
         if (ends.version, ends.protocol) != (version, protocol) or known.connection.is_tunnelled:
@@ -202,9 +202,9 @@ class DirectConnections:
         if known.awaits_port and known.connection.far_port != source:
             known.awaits_port = False
             known.connection = replace(known.connection, far_port=source)
-            self._output.append(Store(id, known.connection))
+            self._output.append(StoreConnection(id, known.connection))
         if known.connection.far_port == source:
-            self._output.append(Forward(known.connection, frame, is_inbound=True))
+            self._output.append(ForwardPacket(known.connection, frame, is_inbound=True))
 
     def close(self, id: str) -> None:
         """Note a FIN or a reset of a connection."""
@@ -227,13 +227,13 @@ class DirectConnections:
             self._forget(known.connection)
             return
         if known is None and len(self) >= MAX_CONNECTIONS:
-            self._output.append(Tell(host, version, Refuse(offer.number), port))
+            self._output.append(SendMessage(host, version, Refuse(offer.number), port))
             return
         if known is None:
             self._index(connection)
             self._store(connection)
         self._known[connection.id].awaits_port = is_behind_nat
-        self._output.append(Tell(host, version, Accept(offer), port, after=connection.id))
+        self._output.append(SendMessage(host, version, Accept(offer), port, after=connection.id))
 
     def receive_accept(self, host: str, offer: Offer) -> None:
         """Take the answer to an offer."""
@@ -300,7 +300,7 @@ class DirectConnections:
         return None
 
     def _offer(self, connection: DirectConnection) -> None:
-        self._output.append(Tell(connection.host, connection.ends.version, _offer_of(connection)))
+        self._output.append(SendMessage(connection.host, connection.ends.version, _offer_of(connection)))
 
     def _give_up(self, offered: _Offered) -> None:
         self._settle(offered, replace(offered.connection, is_tunnelled=True))
@@ -308,11 +308,11 @@ class DirectConnections:
     def _settle(self, offered: _Offered, connection: DirectConnection) -> None:
         del self._offered[connection.id]
         self._store(connection)
-        self._output += (Forward(connection, frame) for frame in offered.frames)
+        self._output += (ForwardPacket(connection, frame) for frame in offered.frames)
 
     def _store(self, connection: DirectConnection) -> None:
         self._known[connection.id] = _Known(connection)
-        self._output.append(Store(connection.id, connection))
+        self._output.append(StoreConnection(connection.id, connection))
 
     def _index(self, connection: DirectConnection) -> None:
         self._by_ends[connection.host, connection.ends] = connection.id
@@ -327,7 +327,7 @@ class DirectConnections:
             self._of_port[connection.ends.own] -= 1
             if not self._of_port[connection.ends.own]:
                 del self._of_port[connection.ends.own]
-        self._output.append(Store(connection.id, None))
+        self._output.append(StoreConnection(connection.id, None))
 
 
 def _offer_of(connection: DirectConnection) -> Offer:

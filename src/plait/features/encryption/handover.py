@@ -42,7 +42,7 @@ class Phase(StrEnum):
         return self in (Phase.HOLDING, Phase.CLOSING)
 
 
-class Stance(msgspec.Struct, frozen=True):
+class HandoverState(msgspec.Struct, frozen=True):
     """One end's answer to the other: the public key of its detour, and the other's key that may change."""
 
     phase: Phase = Phase.CLOSED
@@ -53,19 +53,19 @@ class Stance(msgspec.Struct, frozen=True):
         return f"{self.phase} {self.detour_key} {self.holds_for}".strip()
 
 
-def parse_stance(text: str) -> Stance | None:
+def parse_stance(text: str) -> HandoverState | None:
     """Return the stance in another host's answer; None if it is malformed."""
     phase, *keys = text.split(" ")
     try:
-        return Stance(Phase(phase), *map(public_key, keys[:2]))
+        return HandoverState(Phase(phase), *map(public_key, keys[:2]))
     except (ValueError, Invalid):
         return None
 
 
-class Reply(msgspec.Struct, frozen=True, kw_only=True):
+class HandoverReply(msgspec.Struct, frozen=True, kw_only=True):
     """The other end's stance in the last round, this end's phase then, and whether a probe has passed."""
 
-    stance: Stance
+    stance: HandoverState
     asked_in: Phase
     has_passed: bool = False
 
@@ -73,7 +73,7 @@ class Reply(msgspec.Struct, frozen=True, kw_only=True):
         return self.has_passed and self.asked_in is phase
 
 
-class End(msgspec.Struct, frozen=True):
+class PairEnd(msgspec.Struct, frozen=True):
     """One end of a pair, as its kernel has it: the peer of the detour ("" for none), and the route."""
 
     peer_key: str = ""
@@ -85,36 +85,36 @@ def is_needed(here: MeshHost, there: MeshHost) -> bool:
     return bool(here.detour_key or there.detour_key) and there.has_detours
 
 
-def step(here: MeshHost, there: MeshHost, end: End, reply: Reply | None) -> End:
+def step(here: MeshHost, there: MeshHost, end: PairEnd, reply: HandoverReply | None) -> PairEnd:
     """Return this end as it has to be now."""
     if is_needed(here, there):
         # The store comes first: the thief of a key that is being replaced could answer, too.
         key = there.detour_key or (reply.stance.detour_key if reply else "") or end.peer_key
         if not key or key != end.peer_key:
-            return End(key)
+            return PairEnd(key)
         is_open = reply is not None and reply.passed_in(Phase.OPENING) and reply.stance.phase.is_needed
-        return End(key, end.is_diverted or is_open)
+        return PairEnd(key, end.is_diverted or is_open)
     if reply is not None and reply.passed_in(Phase.CLOSING):
-        return End(end.peer_key)
-    return End() if reply is not None and reply.asked_in is reply.stance.phase is Phase.CLOSED else end
+        return PairEnd(end.peer_key)
+    return PairEnd() if reply is not None and reply.asked_in is reply.stance.phase is Phase.CLOSED else end
 
 
-def may_probe(phase: Phase, other: Stance | None, *, leads: bool) -> bool:
+def may_probe(phase: Phase, other: HandoverState | None, *, leads: bool) -> bool:
     """Return whether to ask by the device that packets are to take next; `other` None: it is silent."""
     if phase not in (Phase.OPENING, Phase.CLOSING):
         return False
     return other is None or other.phase.is_diverted != phase.is_diverted or (leads and other.phase is phase)
 
 
-def stance_of(here: MeshHost, there: MeshHost, end: End, *, detour_key: str) -> Stance:
+def stance_of(here: MeshHost, there: MeshHost, end: PairEnd, *, detour_key: str) -> HandoverState:
     """Return this end's answer until its next step."""
     if not is_needed(here, there):
-        return Stance(Phase.CLOSING if end.is_diverted else Phase.CLOSED)
+        return HandoverState(Phase.CLOSING if end.is_diverted else Phase.CLOSED)
     if not end.is_diverted:
-        return Stance(Phase.OPENING if end.peer_key else Phase.ASKING, detour_key)
-    return Stance(Phase.HOLDING, detour_key, there.public_key if there.detour_key else "")
+        return HandoverState(Phase.OPENING if end.peer_key else Phase.ASKING, detour_key)
+    return HandoverState(Phase.HOLDING, detour_key, there.public_key if there.detour_key else "")
 
 
-def is_held(here: MeshHost, reply: Reply) -> bool:
+def is_held(here: MeshHost, reply: HandoverReply) -> bool:
     """Return whether this host's key may change, as far as this pair is concerned."""
     return reply.asked_in is Phase.HOLDING and reply.stance.holds_for == here.public_key

@@ -30,7 +30,7 @@ from plait.agent.part import Part
 from plait.agent.switch.database import SwitchTrouble
 from plait.features.encryption.contacts import Contacts, Relays
 from plait.features.encryption.kernel import mesh_detour, mesh_guards, mesh_path, wireguard
-from plait.features.encryption.kernel.mesh_guards import Guards
+from plait.features.encryption.kernel.mesh_guards import MeshGuards
 from plait.features.encryption.kernel.mesh_path import UNUSABLE, MeshPath
 from plait.features.encryption.kernel.wireguard import DeviceState, Peer
 from plait.features.encryption.membership import (
@@ -43,7 +43,7 @@ from plait.features.encryption.membership import (
 )
 from plait.features.encryption.peers import difference, endpoints, others, peers
 from plait.features.encryption.questions import Questions
-from plait.features.encryption.rotation import Detours, Installed, Rotation
+from plait.features.encryption.rotation import Detours, InstalledMesh, Rotation
 from plait.intent.cluster.mesh import join_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
@@ -93,7 +93,7 @@ class Mesh(Part):
         self._refusals = engine.faults.refusals("mesh")
         self._name_problem = ""
         self._path: MeshPath | None = None
-        self._guards: Guards | None = None
+        self._guards: MeshGuards | None = None
         self._vswitch: Vswitch | None = None
         self._arranging = asyncio.Lock()
         self._wake = asyncio.Event()
@@ -131,7 +131,7 @@ class Mesh(Part):
         """Create the tunnels' devices and routes."""
         self._vswitch = vswitch
         self._path = MeshPath(self._settings.digest, self.address, self._settings.network, is_userspace)
-        self._guards, self._filtered_at = Guards(self._path), -inf
+        self._guards, self._filtered_at = MeshGuards(self._path), -inf
         try:
             await self._arrange(self._path)
         except UNUSABLE as error:
@@ -171,7 +171,7 @@ class Mesh(Part):
                 self._filtered_at = -inf
                 raise
 
-    async def _ensure_policy(self, guards: Guards) -> None:
+    async def _ensure_policy(self, guards: MeshGuards) -> None:
         """A kernel without IPsec policies still carries the mesh, with the table as its only filter."""
         try:
             await to_its_end(guards.ensure_policy)
@@ -417,14 +417,16 @@ class Mesh(Part):
     # -- for rotation.py
 
     @property
-    def installed(self) -> Installed | None:
+    def installed(self) -> InstalledMesh | None:
         """The device and the records whose keys it has; None until it has any."""
         if self._path is None or self._followed is None:
             return None
         here, members = self._followed
         by_address = {each.address: each for each in others([here, *members.values()], here.name).values()}
         port = self._settings.port
-        return Installed(path=self._path, port=port, mtu_bytes=self.mtu_bytes, here=here, members=by_address)
+        return InstalledMesh(
+            path=self._path, port=port, mtu_bytes=self.mtu_bytes, here=here, members=by_address
+        )
 
     def announce_detour(self, key: str, detour_key: str) -> None:
         """Publish that the public `key` is to change, unless it has."""

@@ -27,7 +27,7 @@ RELAY_PATIENCE_S = 60.0
 _EMPTY_BYTES = 32
 
 
-class Wanted(msgspec.Struct, frozen=True):
+class DesiredPeer(msgspec.Struct, frozen=True):
     """A peer; `device` is the text by which its device is known.
 
     `is_learned`: its endpoint is only a first guess, which the device replaces by what it sees.
@@ -38,7 +38,7 @@ class Wanted(msgspec.Struct, frozen=True):
     is_learned: bool = False
 
 
-class Difference(msgspec.Struct, frozen=True):
+class PeerDelta(msgspec.Struct, frozen=True):
     """Peers to add, change or (None) remove, by public key; those in `anew` forget what they knew."""
 
     changes: Mapping[str, Peer | None]
@@ -60,10 +60,10 @@ def others(members: Iterable[MeshHost], here: str) -> dict[str, MeshHost]:
     return {key: member for key, member in found.items() if member.name != here}
 
 
-def peers(here: MeshHost, members: Iterable[MeshHost]) -> dict[str, Wanted]:
+def peers(here: MeshHost, members: Iterable[MeshHost]) -> dict[str, DesiredPeer]:
     """Return the peers that this host needs, by public key."""
     return {
-        key: Wanted(
+        key: DesiredPeer(
             Peer(
                 address=member.address,
                 endpoint=next(iter(endpoints(here, member)), None),
@@ -86,8 +86,8 @@ def endpoints(here: MeshHost, there: MeshHost) -> tuple[str, ...]:
 
 
 def difference(
-    before: Mapping[str, Wanted], after: Mapping[str, Wanted], existing: Iterable[str]
-) -> Difference:
+    before: Mapping[str, DesiredPeer], after: Mapping[str, DesiredPeer], existing: Iterable[str]
+) -> PeerDelta:
     """Return what turns the device's peers, `existing`, from those of `before` into those of `after`."""
     there = frozenset(existing)
     changes: dict[str, Peer | None] = dict.fromkeys(sorted(there - after.keys()))
@@ -104,7 +104,7 @@ def difference(
             changes[key] = wanted.peer
             if key in there:
                 anew.add(key)
-    return Difference(changes, frozenset(anew))
+    return PeerDelta(changes, frozenset(anew))
 
 
 def guides(here: MeshHost, members: Iterable[MeshHost]) -> list[MeshHost]:

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 
 from plait.agent.engine import Engine
 from plait.features.encryption import handover
-from plait.features.encryption.handover import End, Phase, Reply, Stance
+from plait.features.encryption.handover import HandoverReply, HandoverState, PairEnd, Phase
 from plait.features.encryption.kernel import mesh_detour, mesh_path, wireguard
 from plait.features.encryption.kernel.mesh_path import UNUSABLE, MeshPath
 from plait.features.encryption.kernel.wireguard import DeviceState, Peer
@@ -58,7 +58,7 @@ FORCED_AFTER_S = 20.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Installed:
+class InstalledMesh:
     """The main device, and the records whose keys it has; `members` by address."""
 
     path: MeshPath
@@ -121,7 +121,7 @@ class Rotation:
             is_busy = problem or self._detours.stances or is_announced
             await wait_at_most(self._wake, pause_s - FIRST_PAUSE_S if is_busy else IDLE_S)
 
-    async def _take_round(self, installed: Installed, living: Set[str]) -> str:
+    async def _take_round(self, installed: InstalledMesh, living: Set[str]) -> str:
         """Return what keeps this host's key from changing; "" if nothing does."""
         here = installed.here
         request = self._request if self._request and self._request.public_key == here.public_key else None
@@ -140,7 +140,7 @@ class Rotation:
             return f"the key waits for {some('host', awaited)}: {way_out}"
         return ""
 
-    def _advance(self, installed: Installed, hosts: Set[str], *, is_forced: bool) -> list[str]:
+    def _advance(self, installed: InstalledMesh, hosts: Set[str], *, is_forced: bool) -> list[str]:
         """Announce the change, or make it; return those of `hosts` that it has waited for too long."""
         key = installed.here.public_key
         self._began_at = {key: self._began_at.get(key, monotonic())}
@@ -167,11 +167,11 @@ class Detours:
     def __init__(self, questions: Questions, main_lock: asyncio.Lock) -> None:
         self._main_lock = main_lock
         self.key = ""
-        self.stances: dict[str, Stance] | None = None
+        self.stances: dict[str, HandoverState] | None = None
         self.held: dict[str, str] = {}
         self._questions = questions
-        self._ends: dict[str, End] = {}
-        self._replies: dict[str, Reply] = {}
+        self._ends: dict[str, PairEnd] = {}
+        self._replies: dict[str, HandoverReply] = {}
         self._liveness = PeerLiveness()
         questions.answers[DETOUR] = self._answer
 
@@ -180,7 +180,7 @@ class Detours:
         """The hosts to which packets take the detour."""
         return {address for address, end in self._ends.items() if end.is_diverted}
 
-    async def take_round(self, installed: Installed, living: Set[str], *, is_wanted: bool) -> None:
+    async def take_round(self, installed: InstalledMesh, living: Set[str], *, is_wanted: bool) -> None:
         """Take a step for each pair, and ask the other ends. Raises as `mesh_detour`.
 
         `living`: names of hosts. `is_wanted`: this host needs the device even without a pair.
@@ -200,7 +200,9 @@ class Detours:
         routed = await to_its_end(partial(mesh_detour.diverted, path))
         actual = self._answering(device, routed)
         ends = {
-            address: handover.step(here, members[address], actual.get(address, End()), replies.get(address))
+            address: handover.step(
+                here, members[address], actual.get(address, PairEnd()), replies.get(address)
+            )
             for address in needed | (actual.keys() & alive)
         }
         ends = {address: end for address, end in ends.items() if end.peer_key or address in needed}
@@ -217,14 +219,14 @@ class Detours:
             await to_its_end(partial(mesh_detour.close, path))
             self.key = ""
 
-    def _answering(self, device: DeviceState, routed: Set[str]) -> dict[str, End]:
+    def _answering(self, device: DeviceState, routed: Set[str]) -> dict[str, PairEnd]:
         """Return the ends that the kernel has, without those of silent peers."""
         self._liveness.observe(device.peers, monotonic())
         silent = set(self._liveness.silent(monotonic()))
         peers = ((key, peer.address) for key, peer in device.peers.items() if key not in silent)
-        return {address: End(key, address in routed) for key, address in peers}
+        return {address: PairEnd(key, address in routed) for key, address in peers}
 
-    async def _ask_all(self, installed: Installed, stances: Mapping[str, Stance]) -> None:
+    async def _ask_all(self, installed: InstalledMesh, stances: Mapping[str, HandoverState]) -> None:
         path, here = installed.path, installed.here
         with mesh_detour.sender(path, path.device) as main, mesh_detour.sender(path, path.detour) as detour:
             async with asyncio.TaskGroup() as tasks:
@@ -249,18 +251,22 @@ class Detours:
         if handover.may_probe(phase, stance, leads=leads):
             probed = await self._stance_at(address, other)
         if (latest := probed or stance) is not None:
-            self._replies[address] = Reply(stance=latest, asked_in=phase, has_passed=probed is not None)
+            self._replies[address] = HandoverReply(
+                stance=latest, asked_in=phase, has_passed=probed is not None
+            )
 
-    async def _stance_at(self, address: str, by: socket.socket) -> Stance | None:
+    async def _stance_at(self, address: str, by: socket.socket) -> HandoverState | None:
         # The random word keeps a late answer from counting for another question.
         answer = await self._questions.ask(address, DETOUR, secrets.token_hex(4), by=by)
         return None if answer is None else handover.parse_stance(answer)
 
     async def _answer(self, sender: str, rest: str) -> str | None:
-        return None if self.stances is None else str(self.stances.get(sender, Stance()))
+        return None if self.stances is None else str(self.stances.get(sender, HandoverState()))
 
 
-def _install(installed: Installed, ends: Mapping[str, End], *, device: DeviceState, routed: Set[str]) -> None:
+def _install(
+    installed: InstalledMesh, ends: Mapping[str, PairEnd], *, device: DeviceState, routed: Set[str]
+) -> None:
     """Give the detour these ends.
 
     The device that carries a pair's packets has found a path through NATs or a relay. The other device gets

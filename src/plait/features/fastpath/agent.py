@@ -26,7 +26,7 @@ from plait.agent.options.switch import FastPathMode
 from plait.agent.part import Addition, Part, Turn
 from plait.agent.switch.datapath import SwitchSockets
 from plait.features.fastpath.bpf import entries, veth
-from plait.features.fastpath.bpf.entries import WIRE, Total, unmapped
+from plait.features.fastpath.bpf.entries import WIRE, ClassTotal, unmapped
 from plait.features.fastpath.bpf.programs import Programs, stop_left
 from plait.features.fastpath.links import FastPathLinks
 from plait.features.fastpath.openings import Openings
@@ -50,7 +50,7 @@ log = structlog.get_logger("plait.fastpath")
 GRACE_MS = 10.0
 """How long flows keep forwarding while they are revalidated, after changes that removed nothing."""
 
-Kinds = Iterable[tuple[entries.Flow, int, Total]]
+Kinds = Iterable[tuple[entries.Flow, int, ClassTotal]]
 _SIZE_BYTES = 60
 """Small enough for every MTU."""
 _Entrance = tuple[int, int, int]

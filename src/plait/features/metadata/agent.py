@@ -24,10 +24,10 @@ from plait.agent.faults import Faults
 from plait.agent.part import Part
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.apps.host_services import aliases
-from plait.features.metadata.documents import Guest, Interface, find
+from plait.features.metadata.documents import Guest, GuestInterface, find
 from plait.features.metadata.flows import HTTP_PORT
 from plait.features.metadata.model import Metadata
-from plait.features.metadata.nova import Instance, Nova
+from plait.features.metadata.nova import Nova, NovaInstance
 from plait.features.metadata.options import MetadataOptions
 from plait.features.metadata.view import METADATA_KEY, MetadataAddresses
 from plait.flows.alias import port_of
@@ -53,7 +53,7 @@ READS_WITHIN_S = 30.0
 _BACKLOG = 256
 
 
-class Asker(msgspec.Struct, frozen=True):
+class Requester(msgspec.Struct, frozen=True):
     """A port, its metadata, and the port's address from which the guest asks."""
 
     port: Port
@@ -70,18 +70,18 @@ class Guests:
         self._arrival = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    async def asking(self, alias: str) -> Asker | None:
+    async def asking(self, alias: str) -> Requester | None:
         """Return the guest with this alias; None if there is no such port, or it has no metadata."""
         with suppress(TimeoutError):
             async with asyncio.timeout(self._arrives_within_s):
                 while (port := self._port(alias)) is not None and port.has_metadata:
                     metadata = self._engine.view.get(Metadata, port.id)
                     if metadata is not None:
-                        return Asker(port, metadata, self._address(port, alias))
+                        return Requester(port, metadata, self._address(port, alias))
                     await self._arrival.wait()
         return None
 
-    def of(self, asker: Asker) -> Guest:
+    def of(self, asker: Requester) -> Guest:
         """Return the metadata that the guest may read."""
         port, metadata = asker.port, asker.metadata
         lens = Lens(self._engine.view)
@@ -105,7 +105,7 @@ class Guests:
         own = () if endpoint is None else aliases(endpoint)
         return next((address for address, each in own if each == alias), next(iter(port.ips), ""))
 
-    def _beside(self, asker: Asker) -> Iterator[Port]:
+    def _beside(self, asker: Requester) -> Iterator[Port]:
         """The other ports that are plugged in for the same guest: those whose metadata names its instance."""
         view = self._engine.view
         if asker.metadata.instance is None:
@@ -123,10 +123,10 @@ class Guests:
             self._arrival = asyncio.Event()
 
 
-def _interface(lens: Lens, port: Port) -> Interface:
+def _interface(lens: Lens, port: Port) -> GuestInterface:
     network = lens.network(port.network)
     if network is None:
-        return Interface(port.id, port.mac, None, ())
+        return GuestInterface(port.id, port.mac, None, ())
     subnets = {subnet.id: subnet for subnet in with_resolvers(lens, network)}
     routers = lens.interfaces_on(network.id)
     addresses = (
@@ -134,10 +134,10 @@ def _interface(lens: Lens, port: Port) -> Interface:
         for fixed in port.addresses
         if (subnet := subnets.get(fixed.subnet)) is not None
     )
-    return Interface(port.id, port.mac, lens.mtu_bytes(network), tuple(addresses))
+    return GuestInterface(port.id, port.mac, lens.mtu_bytes(network), tuple(addresses))
 
 
-class Place(Protocol):
+class ServicesNamespace(Protocol):
     """The namespace of the host's own services. `next_repair` is set when it is recreated or repaired."""
 
     next_repair: asyncio.Event
@@ -151,7 +151,7 @@ class MetadataServer(Part):
     def __init__(
         self,
         guests: Guests,
-        place: Place,
+        place: ServicesNamespace,
         nova: Nova | None,
         *,
         port: int = HTTP_PORT,
@@ -201,7 +201,7 @@ class MetadataServer(Part):
             return HttpResponse(400, b"ask for a path, like /latest/meta-data/")
         metadata = asker.metadata
         if self._nova is not None and metadata.instance is not None and metadata.tenant is not None:
-            instance = Instance(metadata.instance, metadata.tenant, asker.address)
+            instance = NovaInstance(metadata.instance, metadata.tenant, asker.address)
             return await self._nova.ask(request.method, request.target, request.body, instance)
         if request.method not in (b"GET", b"HEAD"):
             return HttpResponse(405, b"metadata can only be read")

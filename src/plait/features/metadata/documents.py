@@ -23,7 +23,7 @@ OPENSTACK_VERSIONS = ("2012-08-10", "2015-10-15", "latest")
 """The first one, and the first with network_data.json."""
 
 
-class Interface(msgspec.Struct, frozen=True):
+class GuestInterface(msgspec.Struct, frozen=True):
     """A port of the guest; `addresses` with their subnets and the gateway that each leads to."""
 
     id: str
@@ -40,7 +40,7 @@ class Guest(msgspec.Struct, frozen=True):
     project: str
     ssh_keys: tuple[str, ...]
     user_data: bytes
-    interfaces: tuple[Interface, ...]
+    interfaces: tuple[GuestInterface, ...]
 
 
 def find(guest: Guest, path: str) -> bytes | None:
@@ -109,7 +109,7 @@ def _openstack(guest: Guest) -> Folder:
     }
 
 
-def _network_data(interfaces: Iterable[Interface]) -> dict[str, Any]:
+def _network_data(interfaces: Iterable[GuestInterface]) -> dict[str, Any]:
     links: list[dict[str, Any]] = []
     networks: list[dict[str, Any]] = []
     servers: dict[str, None] = {}

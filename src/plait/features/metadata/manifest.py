@@ -30,7 +30,7 @@ def _ssh_key(text: str) -> str:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Guest(AnnexFields):
+class MetadataFields(AnnexFields):
     """The metadata that a guest reads when it boots."""
 
     annex, help = Metadata, "Metadata that the guest reads when it boots."
@@ -81,4 +81,4 @@ class Guest(AnnexFields):
         }
 
 
-PORT_FIELD = Guest
+PORT_FIELD = MetadataFields

@@ -27,7 +27,7 @@ MAX_ANSWER_BYTES = 1 << 20
 _FORBIDDEN = 403
 
 
-class Instance(msgspec.Struct, frozen=True):
+class NovaInstance(msgspec.Struct, frozen=True):
     """The asking guest, as Nova knows it: the ids of the instance and its tenant, and its address."""
 
     id: str
@@ -59,7 +59,7 @@ class Nova:
         self._lookups = ThreadPoolExecutor(1, thread_name_prefix="plait-nova")
         on_state(self._state)
 
-    async def ask(self, method: bytes, target: bytes, body: bytes, instance: Instance) -> HttpResponse:
+    async def ask(self, method: bytes, target: bytes, body: bytes, instance: NovaInstance) -> HttpResponse:
         """Return Nova's response to a guest's request, or an error response with the reason."""
         try:
             async with asyncio.timeout(self._answers_within_s):
@@ -82,7 +82,9 @@ class Nova:
             self._note("ok")
         return answer
 
-    async def _exchange(self, method: bytes, target: bytes, body: bytes, instance: Instance) -> HttpResponse:
+    async def _exchange(
+        self, method: bytes, target: bytes, body: bytes, instance: NovaInstance
+    ) -> HttpResponse:
         """Raises OSError, ProtocolError, TooLong."""
         reader, writer = await self._connect()
         try:
@@ -111,7 +113,7 @@ class Nova:
                     raise
         raise OSError(f"{host} has no address")
 
-    def _headers(self, body: bytes, instance: Instance) -> list[tuple[str, str]]:
+    def _headers(self, body: bytes, instance: NovaInstance) -> list[tuple[str, str]]:
         signature = hmac.new(self._secret, instance.id.encode(), hashlib.sha256).hexdigest()
         length = [("Content-Length", str(len(body)))] if body else []
         return [

@@ -1,8 +1,7 @@
 """Metrics for Prometheus. They are collected when a scraper asks, so an agent without one pays nothing.
 
-agent.py       the parts that a driver gets: the HTTP server, and the samples of the whole cluster
+agent.py       the parts that a driver gets: the HTTP server, and the samples of the host and the cluster
 catalogue.py   every metric, with its unit and meaning; document.py prints them as a page
 exposition.py  samples as Prometheus's text
-host.py        the samples of this host and its switch
 operations.py  `plait metrics`
 """

@@ -8,7 +8,7 @@ from plait.features.mirrors.model import MIRRORS
 from plait.features.mirrors.view import MIRROR, is_tapped
 
 
-class Mirrors(Part):
+class MirrorSupport(Part):
     """Keeps sources and targets off the fast path, which would mistake a copy's path for the packet's."""
 
     abilities = (MIRRORS,)
@@ -16,4 +16,4 @@ class Mirrors(Part):
 
 
 def parts(driver: Driver) -> Iterator[Part]:
-    yield Mirrors()
+    yield MirrorSupport()

@@ -3,7 +3,7 @@
 from plait.diagnose.extension import Diagnosis
 from plait.diagnose.live.summaries import RecordLens, Summary, identity, port_key
 from plait.features import Placed
-from plait.features.mirrors.model import Copied, Mirror, Tapped
+from plait.features.mirrors.model import Mirror, MirrorDirection, MirrorEnd
 from plait.intent.lookup.uses import uses_of_all
 from plait.model.entities import Entity, Port
 from plait.store import keys
@@ -26,7 +26,7 @@ class _Mirrors(Diagnosis):
         if not isinstance(record, Mirror):
             return None
 
-        def name(of: Tapped) -> str:
+        def name(of: MirrorEnd) -> str:
             return lens.name(port_key(of.port) if of.port else keys.network(of.network), record.project)
 
         return MirrorSummary(
@@ -39,15 +39,15 @@ class _Mirrors(Diagnosis):
 
     async def trace_notes(self, store: Store, sender: Port, receiver: Port | None) -> list[str]:
         """Return a line for each mirror of the sender's project that copies the packet at either end."""
-        ends = [(sender, Copied.EGRESS, "sends")]
+        ends = [(sender, MirrorDirection.EGRESS, "sends")]
         if receiver is not None and receiver.project == sender.project:
-            ends.append((receiver, Copied.INGRESS, "receives"))
+            ends.append((receiver, MirrorDirection.INGRESS, "receives"))
         uses = await uses_of_all(store, list({id for port, _, _ in ends for id in (port.id, port.network)}))
         return [
             f"mirror {mirror.name!r} copies what {port.name!r} {verb}"
             for port, direction, verb in ends
             for mirror in (*uses[port.id].by(Mirror), *uses[port.network].by(Mirror))
-            if mirror.direction in (direction, Copied.BOTH)
+            if mirror.direction in (direction, MirrorDirection.BOTH)
             and any(part.may_copy(port) for part in mirror.mirrorings())
         ]
 

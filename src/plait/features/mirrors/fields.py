@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypedDict
 
-from plait.features.mirrors.model import Copied, Mirror
+from plait.features.mirrors.model import Mirror, MirrorDirection
 from plait.fields import table
 from plait.fields.table import Flag, option, row_of
 from plait.intent import Intent
@@ -45,8 +45,8 @@ class MirrorFields:
         ),
         refers_to="network",
     )
-    direction: Copied = option(
-        Copied.BOTH,
+    direction: MirrorDirection = option(
+        MirrorDirection.BOTH,
         "Mirror received (ingress), sent (egress) or all packets.",
         Flag(
             "--direction", "Copy what the sources receive (ingress), send (egress), or both [default: both]."

@@ -20,7 +20,7 @@ target's port. A mirror has a VNI, so its copies can't enter a network.
 from collections.abc import Iterator
 
 from plait.apps import PortTap, qos
-from plait.features.mirrors.model import Copied, Mirroring
+from plait.features.mirrors.model import MirrorDirection, Mirroring
 from plait.features.mirrors.view import has_source_here, mirrors_of, parts_of
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
@@ -51,14 +51,14 @@ from plait.wire.openflow.oxm import match
 _AS_NEW = FROM_TUNNEL.set(0) + load("in_port", 0, 16, 0)
 
 
-def copies(lens: Lens, port: str, direction: Copied) -> bytes:
+def copies(lens: Lens, port: str, direction: MirrorDirection) -> bytes:
     """Return the actions that copy a packet of a port of this host, one copy for each of its mirrors."""
-    mirrors = (each for each in mirrors_of(lens, port) if each.direction in (direction, Copied.BOTH))
+    mirrors = (each for each in mirrors_of(lens, port) if each.direction in (direction, MirrorDirection.BOTH))
     return b"".join(clone(NETWORK.set(each.vni), _AS_NEW, resubmit(Table.MIRROR)) for each in mirrors)
 
 
 TAP = PortTap(
-    on_send=lambda lens, port: copies(lens, port, Copied.EGRESS),
+    on_send=lambda lens, port: copies(lens, port, MirrorDirection.EGRESS),
     has_copies=lambda lens, port: bool(mirrors_of(lens, port)),
 )
 
@@ -66,7 +66,11 @@ TAP = PortTap(
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows for a source's ingress; `TAP` has its egress."""
     endpoint = lens.endpoint(id)
-    if endpoint is None or endpoint.ofport is None or not (copied := copies(lens, id, Copied.INGRESS)):
+    if (
+        endpoint is None
+        or endpoint.ofport is None
+        or not (copied := copies(lens, id, MirrorDirection.INGRESS))
+    ):
         return
     to_port = OUT_PORT.is_(endpoint.ofport)
     limit = qos.rate_limit(lens, endpoint, Way.INGRESS)

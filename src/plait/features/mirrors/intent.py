@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from plait.features.mirrors.model import MIRRORS, Copied, Mirror, Tapped
+from plait.features.mirrors.model import MIRRORS, Mirror, MirrorDirection, MirrorEnd
 from plait.features.mirrors.records import MIRROR
 from plait.intent.commit.transactions import (
     Failed,
@@ -34,7 +34,7 @@ from plait.store.api import Compare, KeyAt, Revision
 MAX_MIRRORS = 4
 """The mirrors that name one port, or one network, as a source or target."""
 
-_Found = dict[Tapped, tuple[Port | Network, Revision]]
+_Found = dict[MirrorEnd, tuple[Port | Network, Revision]]
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ class Mirrors(NamedObjects[Mirror]):
         *,
         ports: Sequence[str] = (),
         networks: Sequence[str] = (),
-        direction: Copied = Copied.BOTH,
+        direction: MirrorDirection = MirrorDirection.BOTH,
         to: str | None = None,
         collector: str | None = None,
         vni: int | None = None,
@@ -93,7 +93,7 @@ class Mirrors(NamedObjects[Mirror]):
         name: str | UnsetType = UNSET,
         ports: Sequence[str] | UnsetType = UNSET,
         networks: Sequence[str] | UnsetType = UNSET,
-        direction: Copied | UnsetType = UNSET,
+        direction: MirrorDirection | UnsetType = UNSET,
         to: str | UnsetType | None = UNSET,
         collector: str | UnsetType | None = UNSET,
         enabled: bool | UnsetType = UNSET,
@@ -135,9 +135,9 @@ class Mirrors(NamedObjects[Mirror]):
         """Raises NotFound, Invalid."""
         found: _Found = {}
         for port, revision in await names.resolve_all(self.store, Port, self.project, ports):
-            found[Tapped(port.network, port.id)] = port, revision
+            found[MirrorEnd(port.network, port.id)] = port, revision
         for network, revision in await names.resolve_all(self.store, Network, self.project, networks):
-            found[Tapped(network.id)] = network, revision
+            found[MirrorEnd(network.id)] = network, revision
         return found
 
     async def _capacity(self, new: _Found) -> Sequence[Compare]:

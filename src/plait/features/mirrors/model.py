@@ -33,7 +33,7 @@ MAX_NETWORKS = 8
 """The networks that the sources of one mirror may be in. Each has a record, and all are in one commit."""
 
 
-class Copied(StrEnum):
+class MirrorDirection(StrEnum):
     """The packets that are copied: those that a source receives (`ingress`), sends (`egress`), or both."""
 
     BOTH = "both"
@@ -41,7 +41,7 @@ class Copied(StrEnum):
     EGRESS = "egress"
 
 
-class Tapped(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, order=True):
+class MirrorEnd(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, order=True):
     """A source or target of a mirror: one port of a network, or without `port` all of the project's there."""
 
     network: str
@@ -52,7 +52,7 @@ class Tapped(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, order=Tr
         return self.port or self.network
 
 
-class _Copying(Entity, frozen=True, kw_only=True, gc=False):
+class _MirrorSettings(Entity, frozen=True, kw_only=True, gc=False):
     """The fields of a mirror that agents need. `vni` is of the same space as those of networks.
 
     Copies go to the port `target` or to `collector` (`Collector.url`); with neither, nothing is copied.
@@ -60,9 +60,9 @@ class _Copying(Entity, frozen=True, kw_only=True, gc=False):
 
     vni: int
     project: str = DEFAULT_PROJECT
-    sources: tuple[Tapped, ...] = ()
-    direction: Copied = Copied.BOTH
-    target: Tapped | None = None
+    sources: tuple[MirrorEnd, ...] = ()
+    direction: MirrorDirection = MirrorDirection.BOTH
+    target: MirrorEnd | None = None
     collector: str | None = None
 
     def __post_init__(self) -> None:
@@ -79,7 +79,7 @@ class _Copying(Entity, frozen=True, kw_only=True, gc=False):
             collector(self.collector)
 
 
-class Mirroring(_Copying, frozen=True, kw_only=True, gc=False):
+class Mirroring(_MirrorSettings, frozen=True, kw_only=True, gc=False):
     """A mirror as agents see it on one network: with the sources there, which may be none."""
 
     kind: ClassVar[str] = "mirroring"
@@ -93,7 +93,7 @@ class Mirroring(_Copying, frozen=True, kw_only=True, gc=False):
 
     def may_copy(self, port: Port) -> bool:
         """Return whether a source port is copied: ports of other projects and the target are not."""
-        return port.project == self.project and self.target != Tapped(port.network, port.id)
+        return port.project == self.project and self.target != MirrorEnd(port.network, port.id)
 
     @property
     def tunnel(self) -> Collector | None:
@@ -101,7 +101,7 @@ class Mirroring(_Copying, frozen=True, kw_only=True, gc=False):
         return None if self.collector is None else collector(self.collector, self.vni)
 
 
-class Mirror(_Copying, ProjectObject, frozen=True, kw_only=True, gc=False):
+class Mirror(_MirrorSettings, ProjectObject, frozen=True, kw_only=True, gc=False):
     """A mirror of a project. While it is not `enabled`, it copies nothing."""
 
     kind: ClassVar[str] = "mirror"
@@ -122,7 +122,7 @@ class Mirror(_Copying, ProjectObject, frozen=True, kw_only=True, gc=False):
         super().__post_init__()
 
     @property
-    def tapped(self) -> tuple[Tapped, ...]:
+    def tapped(self) -> tuple[MirrorEnd, ...]:
         """The sources, and the target."""
         return self.sources if self.target is None else (*self.sources, self.target)
 

@@ -1,6 +1,6 @@
 """Observations from the store into the view, and this host's reports back into the store.
 
-    observation/ --> Watch --> the view --> taps and meters --samples, counts--> Watch --> observed/<host>/
+    observation/ --> HostObservation --> the view --> taps and meters --> samples, counts --> observed/<host>/
 
 Rule 1: without an observation there is no flow, no timer and no lease: only the watch of an empty prefix.
 Rule 2: observations end while the store is unavailable, because the death of their observers would go
@@ -20,8 +20,8 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.switch.access import SwitchLink
 from plait.apps.observing import counter
-from plait.features.observe.packets import Endpoints, Tapped, frame_of
-from plait.features.observe.watch import Watch
+from plait.features.observe.packets import EndpointIndex, TappedPacket, frame_of
+from plait.features.observe.watch import HostObservation
 from plait.flows.pipeline import Table
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
@@ -59,8 +59,8 @@ class Observations(Part):
         self._engine = engine
         self._store = store
         self._switch = switch
-        self._endpoints = Endpoints(engine.view)
-        self._watches: dict[str, Watch] = {}
+        self._endpoints = EndpointIndex(engine.view)
+        self._watches: dict[str, HostObservation] = {}
         self._due_at: dict[str, float] = {}
         self._is_asked = asyncio.Event()
         self._connection: OpenFlowConnection | None = None
@@ -84,7 +84,7 @@ class Observations(Part):
         """Take a sample from the switch. Raises MalformedMessage."""
         watch = self._watches.get(packet.userdata[2:].rstrip(b"\0").decode(errors="replace"))
         if watch is not None and watch.is_ready:
-            watch.receive(Tapped.of(packet), packet.userdata[1], time.time())
+            watch.receive(TappedPacket.of(packet), packet.userdata[1], time.time())
 
     # -- questions
 
@@ -103,9 +103,9 @@ class Observations(Part):
     def _ask(self, observations: Iterable[Observation]) -> None:
         before, self._watches = self._watches, {}
         if not before:
-            self._endpoints = Endpoints(self._engine.view)
+            self._endpoints = EndpointIndex(self._engine.view)
         for each in observations:
-            watch = before.get(each.id) or Watch(each, self._engine.view, self._endpoints)
+            watch = before.get(each.id) or HostObservation(each, self._engine.view, self._endpoints)
             if each != watch.observation:
                 self._due_at.pop(each.id, None)
             watch.observation, self._watches[each.id] = each, watch
@@ -150,7 +150,7 @@ class Observations(Part):
             await asyncio.sleep(TICK_S)
         await self._store.revoke(lease.id)
 
-    async def _report(self, watch: Watch, lease: LeaseId) -> float:
+    async def _report(self, watch: HostObservation, lease: LeaseId) -> float:
         """Write a watch's new results, if it has any. Return the seconds until its next report."""
         of, problem = watch.observation, _NO_SWITCH
         with suppress(SwitchUnavailable, SwitchRefused):
@@ -166,7 +166,7 @@ class Observations(Part):
             return 0
         return of.interval_s if report is not None and (report.samples or report.drops) else MIN_INTERVAL_S
 
-    async def _visit_switch(self, watch: Watch) -> str:
+    async def _visit_switch(self, watch: HostObservation) -> str:
         """Read the counters, or send the probe. Return the problem, if there is one."""
         engine, of, connection = self._engine, watch.observation, self._switch.connection
         if connection is not self._connection:

@@ -263,7 +263,7 @@ async def _resolve(store: Reader, project: str, text: str) -> tuple[str, str]:
     return found.popitem()
 
 
-class Names:
+class NameCache:
     """`ports` and `groups`: names by id. Each is read once, so it outlasts its port or group.
 
     Ports of other projects have no name.

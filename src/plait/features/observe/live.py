@@ -12,7 +12,7 @@ import msgspec
 
 from plait.diagnose.path import address_of
 from plait.diagnose.tracing import MAC_OUTSIDE, Probe, TraceVerdict
-from plait.features.observe.inquiry import Names, inquire
+from plait.features.observe.inquiry import NameCache, inquire
 from plait.intent.errors import IntentError
 from plait.model.observation import Hop, LiveProbe, Reason, Sample, Stage, Verdict
 from plait.store.api import Store
@@ -25,7 +25,7 @@ Step = tuple[str, Sample]
 """A host, and its sample of the packet."""
 
 
-class Outcome(StrEnum):
+class LiveOutcome(StrEnum):
     """The packet's fate. `refused`: by a reset or an ICMP error; `lost`: no switch dropped it."""
 
     ANSWERED = "answered"
@@ -41,8 +41,8 @@ class Outcome(StrEnum):
 class LiveTrace(msgspec.Struct, frozen=True):
     """The steps `there` and `back`, in order, and the hosts that are `silent`, with the reason."""
 
-    outcome: Outcome
-    names: Names
+    outcome: LiveOutcome
+    names: NameCache
     there: Sequence[Step] = ()
     back: Sequence[Step] = ()
     silent: dict[str, str] = {}
@@ -50,21 +50,21 @@ class LiveTrace(msgspec.Struct, frozen=True):
     @property
     def is_well(self) -> bool:
         """Whether it was answered; a datagram needs no answer."""
-        if self.outcome is Outcome.UNANSWERED:
+        if self.outcome is LiveOutcome.UNANSWERED:
             return self.there[0][1].protocol == "udp"
-        return self.outcome is Outcome.ANSWERED
+        return self.outcome is LiveOutcome.ANSWERED
 
 
 async def trace_live(store: Store, computed: TraceVerdict, probe: Probe) -> LiveTrace:
     """Send the packet of a computed trace from its port. Raises IntentError, Invalid, StoreError."""
     source = computed.source
     assert source is not None
-    names, packet = Names(store, source.project), _packet(computed, probe)
+    names, packet = NameCache(store, source.project), _packet(computed, probe)
     if packet is None:
-        return LiveTrace(Outcome.NOT_SENT, names)
+        return LiveTrace(LiveOutcome.NOT_SENT, names)
     async with inquire(store, source.project, packet) as inquiry:
         if source.host not in inquiry.answering:
-            return LiveTrace(Outcome.NOT_SENT, names, silent=inquiry.silent)
+            return LiveTrace(LiveOutcome.NOT_SENT, names, silent=inquiry.silent)
         await inquiry.reach(Stage.SEND)
         steps, deadline = inquiry.samples, monotonic() + ANSWER_S
         while monotonic() < deadline and not any(_is_last(sample) for _, sample in steps):
@@ -73,7 +73,7 @@ async def trace_live(store: Store, computed: TraceVerdict, probe: Probe) -> Live
     await names.read([sample for _, sample in steps])
     there, back = (list(_in_order(steps, is_answer=each)) for each in (False, True))
     outcome = _outcome([sample for _, sample in there], [sample for _, sample in back])
-    return LiveTrace(outcome, names, there, () if outcome is Outcome.DROPPED else back, inquiry.silent)
+    return LiveTrace(outcome, names, there, () if outcome is LiveOutcome.DROPPED else back, inquiry.silent)
 
 
 def _packet(computed: TraceVerdict, probe: Probe) -> LiveProbe | None:
@@ -134,17 +134,17 @@ def _in_order(steps: Sequence[Step], *, is_answer: bool) -> Iterator[Step]:
         yield from ((before, by_table[table]) for table in sorted(by_table))
 
 
-def _outcome(there: Sequence[Sample], back: Sequence[Sample]) -> Outcome:
+def _outcome(there: Sequence[Sample], back: Sequence[Sample]) -> LiveOutcome:
     if any(each.verdict is Verdict.DROP for each in there):
-        return Outcome.DROPPED
+        return LiveOutcome.DROPPED
     if any(each.verdict is Verdict.DROP for each in back):
-        return Outcome.ANSWER_DROPPED
+        return LiveOutcome.ANSWER_DROPPED
     if answer := next((each for each in back if each.cause.reason is Reason.DELIVERED), None):
         is_refusal = answer.tcp_flags & TCP_RST or answer.icmp_type not in (None, ECHO_REPLY, ECHO_REPLY_V6)
-        return Outcome.REFUSED if is_refusal else Outcome.ANSWERED
+        return LiveOutcome.REFUSED if is_refusal else LiveOutcome.ANSWERED
     if back:
-        return Outcome.ANSWER_LOST
+        return LiveOutcome.ANSWER_LOST
     last = there[-1].cause.reason if there else None
     if last is Reason.ANSWERED:
-        return Outcome.ANSWERED
-    return Outcome.UNANSWERED if last in (Reason.DELIVERED, Reason.LEFT) else Outcome.LOST
+        return LiveOutcome.ANSWERED
+    return LiveOutcome.UNANSWERED if last in (Reason.DELIVERED, Reason.LEFT) else LiveOutcome.LOST

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from plait.api.resource import ApiExtension, P, Resource
-from plait.features.observe.inquiry import Inquiry, Names, inquire, selector
+from plait.features.observe.inquiry import Inquiry, NameCache, inquire, selector
 from plait.features.observe.rows import (
     DropsRow,
     FlowRow,
@@ -133,7 +133,7 @@ async def observe(
     )
     form = _Text(context, verdict) if context.is_for_people else _Stream(context) if follows else _Document()
     async with inquire(store, project, filter) as inquiry:
-        observer = _Observer(inquiry, Names(store, project), form)
+        observer = _Observer(inquiry, NameCache(store, project), form)
         try:
             await observer.run(lasts_s)
         except BaseException:
@@ -146,7 +146,7 @@ async def observe(
 class _Observer:
     """Passes the reports of an observation to an output format."""
 
-    def __init__(self, inquiry: Inquiry, names: Names, form: "_Text | _Stream | _Document") -> None:
+    def __init__(self, inquiry: Inquiry, names: NameCache, form: "_Text | _Stream | _Document") -> None:
         self._inquiry = inquiry
         self._names = names
         self._form = form

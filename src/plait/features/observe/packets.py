@@ -27,7 +27,7 @@ from plait.wire.openflow.oxm import decode_match
 from plait.wire.openflow.packets import PacketIn
 
 
-class Tapped(NamedTuple):
+class TappedPacket(NamedTuple):
     """A packet that a tap sent: its first bytes, its headers, and its registers and ports by name."""
 
     frame: bytes
@@ -35,7 +35,7 @@ class Tapped(NamedTuple):
     fields: dict[str, int]
 
     @classmethod
-    def of(cls, packet: PacketIn) -> "Tapped":
+    def of(cls, packet: PacketIn) -> "TappedPacket":
         """Raises MalformedMessage."""
         fields = {name: each for name, each in decode_match(packet.metadata).items() if isinstance(each, int)}
         return cls(packet.data, decode_any(packet.data), fields)
@@ -49,7 +49,7 @@ class Tapped(NamedTuple):
         return read(self.fields, whole(CAUSE.field))
 
 
-class Endpoints:
+class EndpointIndex:
     """Finds the endpoints of packets. Its indexes are built on demand, and dropped when they are stale."""
 
     def __init__(self, view: View) -> None:
@@ -65,7 +65,7 @@ class Endpoints:
             elif key.kind == "endpoints":
                 self._elsewhere.pop(key.id, None)
 
-    def sample(self, packet: Tapped, cause: Cause) -> Sample | None:
+    def sample(self, packet: TappedPacket, cause: Cause) -> Sample | None:
         """Return a packet's sample; None if it only repeats the receiver's security group verdict."""
         headers, fields = packet.headers, packet.fields
         sender = self._view.port_at(fields.get("in_port", 0))
@@ -130,7 +130,7 @@ def frame_of(probe: LiveProbe, port: Port) -> bytes:
     return encode_datagram(datagram) if probe.protocol is Protocol.UDP else encode_ping(datagram)
 
 
-def hop_of(view: View, project: str, probe: LiveProbe, packet: Tapped) -> Hop | None:
+def hop_of(view: View, project: str, probe: LiveProbe, packet: TappedPacket) -> Hop | None:
     """Return the place of the probe or its answer; None for any other packet."""
     is_answer = _is_answer(probe, packet)
     if is_answer is None:
@@ -151,7 +151,7 @@ def hop_of(view: View, project: str, probe: LiveProbe, packet: Tapped) -> Hop | 
     )
 
 
-def _is_answer(probe: LiveProbe, packet: Tapped) -> bool | None:
+def _is_answer(probe: LiveProbe, packet: TappedPacket) -> bool | None:
     headers = packet.headers
     if headers.protocol == Protocol.UDP and headers.destination_port == probe.source_port:
         # A server answers with any data.

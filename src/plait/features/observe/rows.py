@@ -10,7 +10,7 @@ from plait.model.observation import REASON_TEXTS, Cause, End, Hop, Reason, Sampl
 from plait.model.policy import PERSONAL, Direction
 
 if TYPE_CHECKING:
-    from plait.features.observe.inquiry import Names
+    from plait.features.observe.inquiry import NameCache
     from plait.features.observe.live import LiveTrace
 
 
@@ -101,7 +101,7 @@ class LiveRow(TypedDict):
     silent: list[SilentHostRow]
 
 
-def flow_row(host: str, sample: Sample, names: "Names") -> FlowRow:
+def flow_row(host: str, sample: Sample, names: "NameCache") -> FlowRow:
     return {
         "type": "flow",
         "time": _time(sample.time),
@@ -119,7 +119,7 @@ def hosts_row(answering: list[str], silent: Mapping[str, str], *, now: float) ->
 
 
 def drops_row(
-    drops: Counter[tuple[str, Cause]], names: "Names", *, shown: int, incomplete: set[str], now: float
+    drops: Counter[tuple[str, Cause]], names: "NameCache", *, shown: int, incomplete: set[str], now: float
 ) -> DropsRow:
     counts = [_count_row(host, cause, packets, names) for (host, cause), packets in drops.most_common()]
     total = drops.total()
@@ -151,11 +151,11 @@ def _silent_rows(silent: Mapping[str, str]) -> list[SilentHostRow]:
     return [{"host": host, "reason": reason} for host, reason in silent.items()]
 
 
-def _end_row(end: End, names: "Names") -> EndRow:
+def _end_row(end: End, names: "NameCache") -> EndRow:
     return {"name": names.ports.get(end.port or ""), "address": end.address, "port": end.number}
 
 
-def _count_row(host: str, cause: Cause, packets: int, names: "Names") -> CountRow:
+def _count_row(host: str, cause: Cause, packets: int, names: "NameCache") -> CountRow:
     group = None if cause.group is None else names.groups.get(cause.group, cause.group)
     return {
         "host": host,

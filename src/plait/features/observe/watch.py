@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from plait.apps.observing import MAX_COUNTED, Lane, counter
 from plait.apps.taps import DROPS, cause_of, number_of
-from plait.features.observe.packets import Endpoints, Tapped, hop_of
+from plait.features.observe.packets import EndpointIndex, TappedPacket, hop_of
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.observation import (
@@ -40,12 +40,12 @@ _FIRST_CLIENT_PORT = 32768
 _REQUESTS = {"icmp": ECHO_REQUEST, "icmpv6": ECHO_REQUEST_V6}
 
 
-class Watch:
+class HostObservation:
     """`is_ready`: the switch has the observation's flows, and counting has begun."""
 
-    def __init__(self, observation: Observation, view: View, endpoints: Endpoints) -> None:
+    def __init__(self, observation: Observation, view: View, endpoints: EndpointIndex) -> None:
         self.observation = observation
-        self.counters = Counters()
+        self.counters = DropCounters()
         self.is_ready = False
         self.has_sent = False
         self.reported: Report | None = None
@@ -55,7 +55,7 @@ class Watch:
         self._sequence = 0
         self._causes: dict[int, Cause] = {}
         self._counted = dict.fromkeys(DROPS)
-        self._connections = Connections()
+        self._connections = SeenConnections()
         self._samples: dict[Sample, tuple[float, int]] = {}
         self._sampled_at: dict[Cause, float] = {}
 
@@ -83,7 +83,7 @@ class Watch:
                 yield Cause(Reason.DEFAULT, direction, group.id), default_of(group, direction)
         yield from ((cause_of(rule), rule.action) for rule in self._view.all(Rule) if rule.group in groups)
 
-    def receive(self, packet: Tapped, lane: int, now: float) -> None:
+    def receive(self, packet: TappedPacket, lane: int, now: float) -> None:
         """Keep the sample of a packet for the next report, if it is new. `now`: seconds since 1970."""
         of = self.observation
         unknown = Cause(Reason.OTHER if of.probe is None else Reason.OTHER_PROJECT)
@@ -101,7 +101,7 @@ class Watch:
         elif self._is_new_connection(sample, packet, now):
             self._keep(replace(sample, tcp_flags=0), now)
 
-    def _is_new_connection(self, sample: Sample, packet: Tapped, now: float) -> bool:
+    def _is_new_connection(self, sample: Sample, packet: TappedPacket, now: float) -> bool:
         cause = sample.cause
         is_tracked = cause.reason is not Reason.NO_GROUP and "ct_state" in packet.fields
         if not self._connections.is_new(sample, now, is_tracked=is_tracked):
@@ -137,7 +137,7 @@ class Watch:
         return None if self.reported is not None and report == replace(self.reported, samples=()) else report
 
 
-class Connections:
+class SeenConnections:
     """The last `REMEMBERED` connections and their causes, so that each is shown once, and no answer is.
 
     Ports without stateful security groups pass no connection tracker, and an observation adds none, because a
@@ -174,7 +174,7 @@ class Connections:
         return (sample.source.number or 0) < _FIRST_CLIENT_PORT <= (sample.destination.number or 0)
 
 
-class Counters:
+class DropCounters:
     """`drops`: exact numbers of packets by cause, since the first reading of the switch's meters."""
 
     def __init__(self) -> None:

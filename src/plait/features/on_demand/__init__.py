@@ -2,7 +2,7 @@
 
 waiting.py    a packet waits (flows.py) ----+                  +--> lookups.py    which ports may have it?
 features/dns  the resolver asks ------------+--> inquiries.py -+
-networks.py   needed without any packet ----+                  +--> locations.py  where they live --> the view
+networks.py   needed without any packet ----+                  +--> `Locations`   where they live --> the view
 agent.py      the switch has flows for it --+
 
 agent.py also expires unused endpoints

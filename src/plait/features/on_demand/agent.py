@@ -28,7 +28,7 @@ from plait.agent.switch.access import SwitchLink
 from plait.apps.catalogue import ASKED_SERVICES, OPEN_QUESTIONS, SERVICES, SPARING
 from plait.compile import cookie, cookies_of
 from plait.features.on_demand.inquiries import Inquiries
-from plait.features.on_demand.lookups import Listing
+from plait.features.on_demand.lookups import AddressListing
 from plait.features.on_demand.networks import AskedNetworks
 from plait.features.on_demand.waiting import Hints, WaitingPackets
 from plait.flows.flow import flow_key
@@ -77,10 +77,10 @@ class OnDemandLookup(Part):
         self.abilities = (ASKS,) if is_in_store else ()
         self.inquiries = Inquiries(engine, store, reach)
         self.networks = AskedNetworks(engine, self.inquiries, reach, may_ask=may_ask)
-        self.idle = Idle(engine, store, self.inquiries, switch=switch, idle_s=options.ask_idle_s)
+        self.idle = IdleExpiry(engine, store, self.inquiries, switch=switch, idle_s=options.ask_idle_s)
         self.hints = Hints(engine, self.inquiries.locations, switch.put_out)
         self.packets = WaitingPackets(engine, self.inquiries, self.hints)
-        listing = Listing(engine, store, ttl_s=max(options.stopped_ttl_s, options.lease_ttl_s))
+        listing = AddressListing(engine, store, ttl_s=max(options.stopped_ttl_s, options.lease_ttl_s))
         self.subparts = (self.inquiries, self.networks, self.idle, self.packets, self.hints, listing)
 
     async def prepare(self, connection: OpenFlowConnection) -> None:
@@ -153,7 +153,7 @@ def _asked_services(engine: Engine, flows: list[FlowStats]) -> Iterator[Question
             yield Question(service.network, About.SERVICE, service.id)
 
 
-class Idle(Part):
+class IdleExpiry(Part):
     """The task that expires idle lookups. `idle_s` is how long an unused endpoint or service is watched."""
 
     def __init__(

@@ -39,7 +39,7 @@ _RENEWED_EVERY_S = 30.0
 """The longest interval between renewals, because a store that has lost the lease has lost the keys."""
 
 
-class Found(NamedTuple):
+class FoundPorts(NamedTuple):
     """The ports that a lookup found, as of `revision`."""
 
     places: frozenset[Place]
@@ -59,7 +59,7 @@ class Lookup(NamedTuple):
     is_shared: bool = False
     known: frozenset[Place] = frozenset()
 
-    async def read(self, store: Store) -> Found:
+    async def read(self, store: Store) -> FoundPorts:
         """Raises StoreError."""
         places, revisions = set(self.known), []
         if self.claims:
@@ -70,7 +70,7 @@ class Lookup(NamedTuple):
             for prefix, listed in zip(self.prefixes, await store.snapshots(self.prefixes), strict=True):
                 revisions.append(listed.revision)
                 places |= self._places({key.removeprefix(prefix).partition("/")[0] for key in listed.items})
-        return Found(frozenset(places), min(revisions, default=ABSENT))
+        return FoundPorts(frozenset(places), min(revisions, default=ABSENT))
 
     async def changed(self, store: Store, after: Revision, *, or_else: asyncio.Event) -> None:
         """Return when one of the keys has changed, or the event is set. Raises StoreError."""
@@ -130,7 +130,7 @@ def subnets_with(view: View, network: str, address: str) -> list[Subnet]:
     return [each for each in subnets if span(each.prefix).covers(span(address))]
 
 
-class Listing(Part):
+class AddressListing(Part):
     """Lists this host's endpoints under the addresses and MACs that their ports do not claim.
 
     Those are learned addresses, addresses of pairs, machines behind a bridge, and subscribers of multicast

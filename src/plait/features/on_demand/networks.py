@@ -13,7 +13,7 @@ from plait.agent.engine import Engine
 from plait.agent.feeds.intent import reach_of
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.part import Part
-from plait.features.on_demand.inquiries import Inquiries, Standing
+from plait.features.on_demand.inquiries import Inquiries, PinnedLookups
 from plait.model.asking import About, Asking, Question
 from plait.model.entities import Endpoint, Network, Port, ReachMode
 from plait.model.external import Publication
@@ -127,17 +127,17 @@ def asked_networks(view: View) -> frozenset[str]:
     return marked - {each.network for router in own for each in view.topology.interfaces(router.id)}
 
 
-def standing(view: View) -> Standing:
+def standing(view: View) -> PinnedLookups:
     """Return own ports, targets of features and of published ports, next hops, and rivals."""
     asked = {each.network for each in view.all(Asking) if view.get(Network, each.network) is not None}
     if not asked:
-        return Standing()
+        return PinnedLookups()
     questions = {
         *(Question(network, About.COMMON) for network in asked),
         *(Question(network, About.ADDRESS, each) for network, each in _addresses(view) if network in asked),
         *(Question(service.network, About.SERVICE, service.id) for service in _published_services(view)),
     }
-    return Standing(frozenset(each for each in _ports(view) if each[0] in asked), frozenset(questions))
+    return PinnedLookups(frozenset(each for each in _ports(view) if each[0] in asked), frozenset(questions))
 
 
 def _ports(view: View) -> Iterator[Place]:

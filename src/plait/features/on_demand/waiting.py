@@ -25,8 +25,7 @@ from plait.agent.part import Part, Turn
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
 from plait.features.on_demand.flows import HINT_HEADER, hint_to, origin_of
-from plait.features.on_demand.inquiries import Inquiries
-from plait.features.on_demand.locations import Locations
+from plait.features.on_demand.inquiries import Inquiries, Locations
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.intent.lookup import names

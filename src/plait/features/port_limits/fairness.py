@@ -16,7 +16,7 @@ FLOOD_MIN = 3
 """Fewer packets in a second are no flood, however full the meter is: endpoints that start send two."""
 
 
-class Tenant(NamedTuple):
+class TenantPort(NamedTuple):
     """A port and its project."""
 
     port: str
@@ -24,14 +24,14 @@ class Tenant(NamedTuple):
 
 
 def crowded(
-    held: Mapping[Tenant, int],
+    held: Mapping[TenantPort, int],
     *,
     total: int,
     room: int,
     port_share: float,
     project_share: float,
-    before: Set[Tenant],
-) -> set[Tenant]:
+    before: Set[TenantPort],
+) -> set[TenantPort]:
     """Return the ports that may open no connection.
 
     `held`: the connections of every port of the host. The tracker has `total`, and `room` for so many.
@@ -40,7 +40,7 @@ def crowded(
     """
     free = max(room - total, FREE_MIN * room)
 
-    def is_beyond(count: int, share: float, tenant: Tenant) -> bool:
+    def is_beyond(count: int, share: float, tenant: TenantPort) -> bool:
         limit = share * (count + free) * (OPENS_AGAIN if tenant in before else 1)
         return share < 1 and count >= limit
 
@@ -53,7 +53,7 @@ def crowded(
     }
 
 
-def flooders(sent: Mapping[Tenant, int]) -> set[Tenant]:
+def flooders(sent: Mapping[TenantPort, int]) -> set[TenantPort]:
     """Return the ports to blame for a full meter: the busier ones of the busiest project."""
     if not sent:
         return set()
@@ -62,13 +62,13 @@ def flooders(sent: Mapping[Tenant, int]) -> set[Tenant]:
     return {each for each in ports if sent[each] >= max(total / len(ports), FLOOD_MIN)}
 
 
-def divided(packets_per_s: float, tenants: Set[Tenant]) -> dict[Tenant, int]:
+def divided(packets_per_s: float, tenants: Set[TenantPort]) -> dict[TenantPort, int]:
     """Return the rate of each port: equal parts for the projects, and of these for their ports."""
     ports = Counter(each.project for each in tenants)
     return {each: max(int(packets_per_s / len(ports) / ports[each.project]), 1) for each in tenants}
 
 
-def _by_project(counts: Mapping[Tenant, int]) -> Counter[str]:
+def _by_project(counts: Mapping[TenantPort, int]) -> Counter[str]:
     sums = Counter[str]()
     for tenant, count in counts.items():
         sums[tenant.project] += count

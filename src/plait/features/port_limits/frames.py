@@ -26,7 +26,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Addition, Part, Turn
 from plait.agent.switch.datapath import SwitchSockets
 from plait.features.fastpath.bpf import guard, veth
-from plait.features.fastpath.bpf.guard import LEASE_S, Guard, Rates, Shares
+from plait.features.fastpath.bpf.guard import LEASE_S, Guard, RateLimitMaps, Rates
 from plait.features.fastpath.links import FastPathLinks
 from plait.model.entities import LiveHost, Port
 from plait.model.view.records import Key, ResolvedEndpoint
@@ -49,7 +49,7 @@ class FrameLimits:
     """
 
     def __init__(self, engine: Engine) -> None:
-        self.shares: Shares | None = None
+        self.shares: RateLimitMaps | None = None
         self._view = engine.view
         self._faults = engine.faults
         self._devices: dict[str, int] = {}
@@ -121,7 +121,7 @@ class _Guarded(NamedTuple):
     ifindex: int
 
 
-class Guards(Part):
+class FrameGuards(Part):
     """The guards of the ports without a fast path link, and the `limits` of all ports."""
 
     turn = Turn.DATAPATH

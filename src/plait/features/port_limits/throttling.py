@@ -22,7 +22,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Addition, Part
 from plait.agent.switch.access import SwitchLink
 from plait.features.dns.resolver.resolver import RATE_PER_S
-from plait.features.port_limits.fairness import Tenant, divided, flooders
+from plait.features.port_limits.fairness import TenantPort, divided, flooders
 from plait.features.port_limits.flows import no_new_connections
 from plait.flows.punt import FIRST_OWN_METER, POOL_OF, RESOLVER, Pool, Punt
 from plait.model.entities import Port
@@ -98,10 +98,10 @@ class ThrottledPorts:
             self._engine.change(Change(Restraint, port, after.get(port)) for port in differing)
 
 
-def tenant_at(view: View, ofport: int) -> Tenant | None:
+def tenant_at(view: View, ofport: int) -> TenantPort | None:
     """Return the port with an OpenFlow number; None for tunnels and uplinks."""
     port = view.get(Port, view.port_at(ofport) or "")
-    return None if port is None else Tenant(port.id, port.project)
+    return None if port is None else TenantPort(port.id, port.project)
 
 
 def exceeded_limits(view: View) -> dict[str, list[str]]:
@@ -134,7 +134,7 @@ class ThrottlingReport(Part):
             answer["dropped"] |= await dropped_by_throttling(connection, restraint, attachment.ofport, meters)
 
 
-class Floods(Part):
+class FloodDetector(Part):
     """`share` (0 to 1) is the fraction of a meter's rate for all flooding ports; 1 disables throttling."""
 
     def __init__(
@@ -147,7 +147,7 @@ class Floods(Part):
         self._window_ends = 0.0
         self._sent = defaultdict[_Part, Counter[int]](Counter)
         self._totals = Counter[_Part]()
-        self._until: dict[tuple[_Part, Tenant], float] = {}
+        self._until: dict[tuple[_Part, TenantPort], float] = {}
         self._has_throttled = asyncio.Event()
 
     def count(self, reason: int, ofport: int) -> None:
@@ -214,7 +214,7 @@ class Floods(Part):
         )
 
     def _write(self) -> None:
-        of_part = defaultdict[_Part, set[Tenant]](set)
+        of_part = defaultdict[_Part, set[TenantPort]](set)
         for part, tenant in self._until:
             of_part[part].add(tenant)
         rates = {}

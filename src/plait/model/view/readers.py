@@ -3,7 +3,7 @@
 Only the latest reads count: a reader that reads less than before, or is gone, leaves nothing behind.
 """
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Iterator
 from typing import Generic, TypeVar
 
 from plait.model.view.records import Key
@@ -23,10 +23,17 @@ class Readers(Generic[K]):
     def __contains__(self, reader: K) -> bool:
         return reader in self._reads
 
+    def __iter__(self) -> Iterator[K]:
+        return iter(self._reads)
+
+    def at(self, key: Key) -> Iterable[K]:
+        """Return the readers of one key, without a copy."""
+        return self._readers.get(key, ())
+
     def remember(self, reader: K, reads: Iterable[Key]) -> None:
         """Record that `reader` has read these keys, replacing its earlier reads."""
-        fresh, before = frozenset(reads), self._reads.pop(reader, frozenset())
-        if not fresh and not before:
+        fresh, before = frozenset(reads), self._reads.get(reader, frozenset())
+        if fresh == before:
             return
         for key in before - fresh:
             readers = self._readers[key]
@@ -37,6 +44,8 @@ class Readers(Generic[K]):
             self._readers.setdefault(key, set()).add(reader)
         if fresh:
             self._reads[reader] = fresh
+        else:
+            del self._reads[reader]
 
     def of(self, keys: Iterable[Key]) -> set[K]:
         """Return all readers of any of `keys`."""

@@ -4,7 +4,7 @@ import msgspec
 from tests.trace.scenes.outside_scene import A, B
 from tests.trace.test_published_services import SHOP, backend
 
-from plait.apps.removed_backends import ServiceState, ended
+from plait.apps.mappings import ServiceState, ended
 from plait.wire.internet import PROTO_TCP
 from plait.wire.openflow.mods import FlushConnections, OneWay
 

@@ -12,11 +12,11 @@ from plait.features.direct.numbering import (
     REPEAT_S,
     Accept,
     DirectConnections,
-    Forward,
+    ForwardPacket,
     Offer,
     Refuse,
-    Store,
-    Tell,
+    SendMessage,
+    StoreConnection,
 )
 from plait.model.direct import ConnectionEnds, DirectConnection
 
@@ -54,16 +54,16 @@ class Pair:
         while outputs := [(name, each) for name, host in self.hosts.items() for each in host.take_output()]:
             for name, each in outputs:
                 match each:
-                    case Store(id, None):
+                    case StoreConnection(id, None):
                         del self.views[name][id]
-                    case Store(id, DirectConnection() as connection):
+                    case StoreConnection(id, DirectConnection() as connection):
                         self.views[name][id] = connection
-                    case Forward():
+                    case ForwardPacket():
                         self._forward(name, each)
-                    case Tell() if not self.is_cut:
+                    case SendMessage() if not self.is_cut:
                         self._tell(name, each)
 
-    def _forward(self, name: str, forward: Forward) -> None:
+    def _forward(self, name: str, forward: ForwardPacket) -> None:
         connection, frame, is_inbound = forward
         if is_inbound:
             self.delivered.append((connection.ends.own, frame))
@@ -73,7 +73,7 @@ class Pair:
             ports = connection.number + self.nat * (name == "h1"), connection.far_port
             self.hosts[OTHER[name]].arrive(name, 4, connection.ends.protocol, ports, frame)
 
-    def _tell(self, name: str, tell: Tell) -> None:
+    def _tell(self, name: str, tell: SendMessage) -> None:
         other = self.hosts[OTHER[name]]
         match tell.message:
             case Offer() as offer:

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from plait.features.dns.resolver.entries import Client, NamedNetwork
 from plait.features.dns.resolver.held_queries import MAX_HELD_OF_CLIENT
 from plait.features.dns.resolver.protocol import Changes, Configure, End, Hello, Reader, Report, encode, whole
-from plait.features.dns.resolver.resolver import LATER, Limits, Resolver, Settings
+from plait.features.dns.resolver.resolver import LATER, ClientLimits, Resolver, Settings
 from plait.features.dns.resolver.upstream import Open, Reply, parse_answer
 from plait.model.entities import OtherNames
 from plait.wire.errors import MalformedMessage
@@ -147,7 +147,7 @@ def test_another_zone_holds_from_the_next_answer_on() -> None:
 
 
 def test_a_client_that_asks_too_much_hears_nothing_for_a_while_and_others_hear_all() -> None:
-    limits = Limits(rate_per_s=10, burst=20)
+    limits = ClientLimits(rate_per_s=10, burst=20)
     assert [limits.admits(WEB, 0.0) for _ in range(25)].count(True) == 20
     assert limits.admits(OTHER, 0.0)
     assert not limits.admits(WEB, 0.05)

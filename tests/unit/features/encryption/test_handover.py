@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from tests.unit.features.encryption.test_peers import host, key
 
 from plait.features.encryption import handover
-from plait.features.encryption.handover import End, Phase, Reply, Stance
+from plait.features.encryption.handover import HandoverReply, HandoverState, PairEnd, Phase
 from plait.model.mesh import MeshHost
 
 
@@ -21,9 +21,9 @@ class Side:
     there: MeshHost
     unread: list[MeshHost] = field(default_factory=list)
     detour_key: str = ""
-    end: End = field(default_factory=End)
-    stance: Stance | None = None
-    reply: Reply | None = None
+    end: PairEnd = field(default_factory=PairEnd)
+    stance: HandoverState | None = None
+    reply: HandoverReply | None = None
 
     def reaches(self, other: "Side", *, by_detour: bool) -> bool:
         if by_detour:
@@ -62,7 +62,7 @@ class Pair:
             phase = one.stance.phase
             probes = handover.may_probe(phase, other.stance, leads=one is self.sides[0])
             has_passed = probes and one.reaches(other, by_detour=not phase.is_diverted)
-            one.reply = Reply(stance=other.stance, asked_in=phase, has_passed=has_passed)
+            one.reply = HandoverReply(stance=other.stance, asked_in=phase, has_passed=has_passed)
 
     def replace_key(self, one: Side, other: Side) -> None:
         if one.reply is not None and handover.is_held(one.here, one.reply):
@@ -85,25 +85,26 @@ def test_packets_have_a_way_in_any_order_of_events_and_every_change_ends() -> No
         for order in orders * 40:
             for event in usual:
                 event(*order)
-        assert [(side.end, side.detour_key) for side in pair.sides] == [(End(), "")] * 2, seed
+        assert [(side.end, side.detour_key) for side in pair.sides] == [(PairEnd(), "")] * 2, seed
 
 
 def test_an_end_does_not_divert_while_the_other_may_be_about_to_remove_its_peer() -> None:
     here, there = replace(host(1), detour_key=key(6)), replace(host(2), key_made_at=1)
-    reply = Reply(stance=Stance(Phase.CLOSED), asked_in=Phase.OPENING, has_passed=True)
-    assert handover.step(here, there, End(key(7)), reply) == End(key(7))
+    reply = HandoverReply(stance=HandoverState(Phase.CLOSED), asked_in=Phase.OPENING, has_passed=True)
+    assert handover.step(here, there, PairEnd(key(7)), reply) == PairEnd(key(7))
 
 
 def test_the_key_in_the_store_comes_before_the_one_in_an_answer() -> None:
     changing = replace(host(2), key_made_at=1, detour_key=key(7))
-    reply = Reply(stance=Stance(Phase.OPENING, key(8)), asked_in=Phase.ASKING)
-    assert handover.step(host(1), changing, End(), reply) == End(key(7))
+    reply = HandoverReply(stance=HandoverState(Phase.OPENING, key(8)), asked_in=Phase.ASKING)
+    assert handover.step(host(1), changing, PairEnd(), reply) == PairEnd(key(7))
 
 
 @pytest.mark.parametrize(
-    "stance", [Stance(), Stance(Phase.ASKING, key(1)), Stance(Phase.HOLDING, key(1), key(2))]
+    "stance",
+    [HandoverState(), HandoverState(Phase.ASKING, key(1)), HandoverState(Phase.HOLDING, key(1), key(2))],
 )
-def test_a_stance_survives_its_text_and_damage_raises_nothing(stance: Stance) -> None:
+def test_a_stance_survives_its_text_and_damage_raises_nothing(stance: HandoverState) -> None:
     text, random = str(stance), Random(1)
     assert handover.parse_stance(text) == stance
     for at in range(len(text)):

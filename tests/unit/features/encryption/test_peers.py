@@ -5,7 +5,7 @@ import base64
 from msgspec.structs import replace
 
 from plait.features.encryption.kernel.wireguard import Peer
-from plait.features.encryption.peers import Difference, difference, endpoints, guides, others, peers
+from plait.features.encryption.peers import PeerDelta, difference, endpoints, guides, others, peers
 from plait.model.mesh import MeshHost
 
 
@@ -29,16 +29,16 @@ ALL = peers(host(1), [host(2), host(3)])
 
 def test_all_hosts_but_this_one_are_peers() -> None:
     wanted = {key(n): Peer(f"100.64.0.{n}", f"192.0.2.{n}:51820") for n in (2, 3)}
-    assert difference({}, ALL, ()) == Difference(wanted)
+    assert difference({}, ALL, ()) == PeerDelta(wanted)
 
 
 def test_a_device_that_has_all_peers_is_left_alone() -> None:
-    assert difference(ALL, ALL, ALL) == Difference({})
+    assert difference(ALL, ALL, ALL) == PeerDelta({})
 
 
 def test_peers_that_the_device_lacks_are_added_again_and_strange_ones_are_removed() -> None:
     found = difference(ALL, ALL, (key(2), key(9)))
-    assert found == Difference({key(9): None, key(3): Peer("100.64.0.3", "192.0.2.3:51820")})
+    assert found == PeerDelta({key(9): None, key(3): Peer("100.64.0.3", "192.0.2.3:51820")})
 
 
 def test_a_host_with_a_new_device_is_met_anew_and_one_that_moved_keeps_its_session() -> None:
@@ -59,7 +59,7 @@ def test_a_key_or_an_address_that_two_hosts_have_stays_with_the_first() -> None:
 def test_a_hidden_host_keeps_its_nat_open_and_leaves_endpoints_alone() -> None:
     hidden = peers(host(1, seen_at="203.0.113.1:7"), [host(2), host(3)])
     found = difference(ALL, hidden, ALL)
-    assert found == Difference({key(n): Peer(f"100.64.0.{n}", None, 25) for n in (2, 3)})
+    assert found == PeerDelta({key(n): Peer(f"100.64.0.{n}", None, 25) for n in (2, 3)})
 
 
 def test_a_public_host_keeps_the_endpoint_that_it_learned_from_a_hidden_one() -> None:

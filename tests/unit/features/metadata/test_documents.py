@@ -6,7 +6,7 @@ import random
 import msgspec
 import pytest
 
-from plait.features.metadata.documents import EC2_VERSIONS, OPENSTACK_VERSIONS, Guest, Interface, find
+from plait.features.metadata.documents import EC2_VERSIONS, OPENSTACK_VERSIONS, Guest, GuestInterface, find
 from plait.model.entities import Ipv6Mode, Subnet
 
 DHCP = Subnet(id="s1", name="s1", network="n", prefix="10.0.0.0/24", gateway="10.0.0.1")
@@ -14,8 +14,10 @@ STATIC = Subnet(id="s2", name="s2", network="n", prefix="10.2.0.0/16", dhcp=Fals
 SLAAC = Subnet(id="s3", name="s3", network="n", prefix="fd00::/64", ipv6_mode=Ipv6Mode.SLAAC)
 FIXED6 = Subnet(id="s4", name="s4", network="n", prefix="fd01::/64", ipv6_mode=Ipv6Mode.OFF)
 KEYS = ("ssh-ed25519 AAAA anna@laptop", "ssh-rsa BBBB")
-ETH0 = Interface("p1", "02:00:00:00:00:01", 1450, (("10.0.0.5", DHCP, "10.0.0.1"), ("fd00::5", SLAAC, None)))
-ETH1 = Interface(
+ETH0 = GuestInterface(
+    "p1", "02:00:00:00:00:01", 1450, (("10.0.0.5", DHCP, "10.0.0.1"), ("fd00::5", SLAAC, None))
+)
+ETH1 = GuestInterface(
     "p2", "02:00:00:00:00:02", None, (("10.2.0.5", STATIC, "10.2.0.1"), ("fd01::5", FIXED6, None))
 )
 GUEST = Guest("i-1", "vm", "blue", KEYS, b"\x1f\x8b\x00user", (ETH0, ETH1))

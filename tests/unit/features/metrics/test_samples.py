@@ -7,9 +7,8 @@ import pytest
 
 from plait.agent.feeds.known_store import Histogram
 from plait.features.metrics import catalogue
-from plait.features.metrics.agent import cluster_samples
+from plait.features.metrics.agent import Totals, cluster_samples
 from plait.features.metrics.exposition import Metric, histogram_samples, text
-from plait.features.metrics.host import Totals
 from plait.intent import Intent
 from plait.intent.ports.port_spec import PortSpec
 from plait.store.open import open_store

@@ -2,8 +2,8 @@
 
 from plait.apps.observing import Lane
 from plait.apps.taps import Tap, number_of
-from plait.features.observe.packets import Endpoints, Tapped
-from plait.features.observe.watch import Watch
+from plait.features.observe.packets import EndpointIndex, TappedPacket
+from plait.features.observe.watch import HostObservation
 from plait.model.entities import Network
 from plait.model.observation import Cause, Observation, Reason, Stage
 from plait.model.view.records import Change
@@ -11,16 +11,18 @@ from plait.model.view.view import View
 from plait.wire.conversation import Conversation
 
 
-def watch_of(project: str) -> Watch:
+def watch_of(project: str) -> HostObservation:
     view = View("h1")
     view.apply([Change(Network, "n", Network(id="n", name="n", vni=1))])
-    return Watch(Observation(id="o", number=0, project=project, samples=10), view, Endpoints(view))
+    return HostObservation(
+        Observation(id="o", number=0, project=project, samples=10), view, EndpointIndex(view)
+    )
 
 
-def dropped(reason: Reason, port: int) -> Tapped:
+def dropped(reason: Reason, port: int) -> TappedPacket:
     high, low = divmod(number_of(Cause(reason)), 1 << 32)
     fields = {"reg4": int(Tap.DROP), "reg6": high, "reg7": low}
-    return Tapped(b"", Conversation("10.0.0.1", "10.0.0.2", "udp", 40000, port), fields)
+    return TappedPacket(b"", Conversation("10.0.0.1", "10.0.0.2", "udp", 40000, port), fields)
 
 
 def test_a_host_without_the_project_changes_no_flow() -> None:

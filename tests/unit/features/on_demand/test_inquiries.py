@@ -22,7 +22,7 @@ from plait.agent.punts.learning import Learning
 from plait.agent.switch.access import SwitchLink
 from plait.features.dns.feed import NameLookups
 from plait.features.dns.resolver.held_queries import Ask as AskOfResolver
-from plait.features.mirrors.model import Mirroring, Tapped
+from plait.features.mirrors.model import MirrorEnd, Mirroring
 from plait.features.on_demand import inquiries, waiting
 from plait.features.on_demand.agent import OnDemandLookup
 from plait.features.on_demand.flows import HINT_HEADER, hint_to
@@ -350,7 +350,7 @@ async def test_next_hops_of_routes_are_known_without_a_packet(world: World) -> N
 
 
 async def test_the_target_of_a_mirror_is_known_without_a_packet(world: World) -> None:
-    own, target = (Tapped(each.network, each.id) for each in (world.own, world.far[1]))
+    own, target = (MirrorEnd(each.network, each.id) for each in (world.own, world.far[1]))
     part = Mirroring(network=own.network, mirror="m", vni=9, sources=(own,), target=target)
     async with agent(world) as h1:
         h1.engine.change([Change(Mirroring, part.id, part)])

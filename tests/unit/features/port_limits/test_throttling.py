@@ -6,12 +6,12 @@ from tests.trace.declared import check
 from plait.agent.engine import Engine
 from plait.agent.last_view import from_disk, to_disk
 from plait.compile import compile_all
-from plait.features.dns.resolver.resolver import Limits
-from plait.features.port_limits.fairness import Tenant, crowded
+from plait.features.dns.resolver.resolver import ClientLimits
+from plait.features.port_limits.fairness import TenantPort, crowded
 from plait.features.port_limits.throttling import (
     THROTTLED_S,
     WINDOW_S,
-    Floods,
+    FloodDetector,
     ThrottledPorts,
     exceeded_limits,
 )
@@ -21,7 +21,7 @@ from plait.model.entities import FixedAddress, Network, Port
 from plait.model.view.records import Attachment, Change, HostServices, Restraint
 from plait.wire.openflow.actions import meter
 
-A, B, C = Tenant("a", "red"), Tenant("b", "red"), Tenant("c", "blue")
+A, B, C = TenantPort("a", "red"), TenantPort("b", "red"), TenantPort("c", "blue")
 OFPORTS = {A: 1, B: 2, C: 17}
 TUNNEL = 65001
 
@@ -40,7 +40,7 @@ TUNNEL = 65001
     ],
 )
 def test_a_port_or_project_is_crowded_beyond_its_share_of_what_others_leave(
-    held: dict[Tenant, int], free: int, before: set[Tenant], expected: set[Tenant]
+    held: dict[TenantPort, int], free: int, before: set[TenantPort], expected: set[TenantPort]
 ) -> None:
     assert (
         crowded(held, total=1000 - free, room=1000, port_share=0.75, project_share=0.85, before=before)
@@ -71,7 +71,7 @@ class Host:
         self.engine.change(changes)
         self.engine.open_gate()
         self.throttled = ThrottledPorts(self.engine)
-        self.floods = Floods(self.engine, self.throttled, share, lambda: self.now)
+        self.floods = FloodDetector(self.engine, self.throttled, share, lambda: self.now)
 
     def send(self, reason: Punt, ofport: int, packets: int) -> None:
         for _ in range(packets):
@@ -133,7 +133,7 @@ def test_no_port_is_restrained_with_a_whole_share() -> None:
 
 
 def test_a_port_that_floods_the_resolver_leaves_the_meter_of_all() -> None:
-    host, limits = Host(), Limits()
+    host, limits = Host(), ClientLimits()
     for client, queries in ((OFPORTS[A], 25_000), (OFPORTS[B], 50), (OFPORTS[C], 500)):
         for _ in range(queries):
             limits.admits(client, 0.5)

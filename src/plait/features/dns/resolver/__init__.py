@@ -1,6 +1,6 @@
 """The resolver: names of endpoints and services, and which clients may query them. Pure.
 
-a host's view --from_view.py--> entries --protocol.py--> name_index.py
+a host's view --feed.py--> entries --protocol.py--> name_index.py
 query --> resolver.py --> answering.py --ours--> answer
                                        --not ours--> forwarding.py --> upstream.py
 """

@@ -12,8 +12,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from plait.features.dns.resolver.name_index import Elsewhere, Found, Scope
-from plait.features.dns.resolver.network_names import Node
+from plait.features.dns.resolver.name_index import ForeignName, FoundName, Scope
+from plait.features.dns.resolver.network_names import NameRecords
 from plait.model.entities import OtherNames
 from plait.wire.dns import (
     AA,
@@ -45,7 +45,7 @@ _REFUSED = frozenset({Type.AXFR, Type.IXFR})
 
 
 class Forward(msgspec.Struct, frozen=True, gc=False):
-    """Another server has to be asked. `is_near`: see `Elsewhere`."""
+    """Another server has to be asked. `is_near`: see `ForeignName`."""
 
     query: Query
     is_near: bool
@@ -88,13 +88,13 @@ class Answering:
         if (code := _refused(query)) is not None:
             return refusal(query, code)
         found = scope.find(query.labels)
-        is_ours = isinstance(found, Found) and (found.node is not None or bool(found.zone))
+        is_ours = isinstance(found, FoundName) and (found.node is not None or bool(found.zone))
         if not is_ours and scope.other_names is not OtherNames.FORWARD:
             return Forward(query, is_near=True)
         if scope.is_internal:
             # A refusal would do as well, but musl waits for another answer, and Docker asks its next server.
-            found = Found(()) if isinstance(found, Elsewhere) else found
-        elif isinstance(found, Elsewhere):
+            found = FoundName(()) if isinstance(found, ForeignName) else found
+        elif isinstance(found, ForeignName):
             return Forward(query, found.is_near)
         elif found.node is None and not found.zone and query.type not in _OWN_TYPES:
             return Forward(query, is_near=True)
@@ -105,7 +105,7 @@ class Answering:
             scope.answers[key] = made
         return query.id.to_bytes(2, "big") + made.head + query.question + made.bodies[0]
 
-    def _make_answer(self, query: Query, found: Found, size_bytes: int) -> _CachedAnswer:
+    def _make_answer(self, query: Query, found: FoundName, size_bytes: int) -> _CachedAnswer:
         turns, more = self._records(query, found)
         opt = encode_opt(query)
         code = Code.NOERROR if found.node is not None else Code.NXDOMAIN
@@ -122,7 +122,7 @@ class Answering:
         end = b"".join((authority, *more, opt))
         return _CachedAnswer(head, tuple(b"".join(turn[:fitting]) + end for turn in turns))
 
-    def _records(self, query: Query, found: Found) -> tuple[list[tuple[bytes, ...]], list[bytes]]:
+    def _records(self, query: Query, found: FoundName) -> tuple[list[tuple[bytes, ...]], list[bytes]]:
         """The answer's records in each order, and those that come with them."""
         wants, node, more = query.type, found.node, list[bytes]()
         if found.pointers and wants in (Type.PTR, Type.ANY):
@@ -139,14 +139,14 @@ class Answering:
             )
             for target in {each.name: each for each in node.targets}.values():
                 owner = encode_labels((*target.name, *found.origin))
-                addresses = Node(target.v4, target.v6)
+                addresses = NameRecords(target.v4, target.v6)
                 more += self._addresses(addresses, Type.ANY, owner)
             return [answers], more
         records = self._addresses(node, wants, OWNER_OF_QUESTION)
         turns = [(*records[at:], *records[:at]) for at in range(min(len(records), MAX_TURNS))]
         return turns or [()], more
 
-    def _addresses(self, node: Node, wants: int, owner: bytes) -> list[bytes]:
+    def _addresses(self, node: NameRecords, wants: int, owner: bytes) -> list[bytes]:
         records = []
         if wants in (Type.A, Type.ANY):
             records += [encode_record(owner, Type.A, self._ttl_s, each) for each in node.v4]
@@ -157,11 +157,11 @@ class Answering:
     def _record(self, type: Type, data: bytes) -> bytes:
         return encode_record(OWNER_OF_QUESTION, type, self._ttl_s, data)
 
-    def _authority(self, found: Found) -> bytes:
+    def _authority(self, found: FoundName) -> bytes:
         """The SOA record of a negative answer, which says how long to cache it (RFC 2308, section 3)."""
         return encode_record(encode_labels(found.zone), Type.SOA, self._ttl_s, self._soa(found))
 
-    def _soa(self, found: Found) -> bytes:
+    def _soa(self, found: FoundName) -> bytes:
         names = encode_labels((b"ns", *found.zone)) + encode_labels((b"hostmaster", *found.zone))
         numbers = (self._serial() & 0xFFFFFFFF, self._ttl_s, self._ttl_s, 86400, self._ttl_s)
         return names + b"".join(number.to_bytes(4, "big") for number in numbers)

@@ -89,7 +89,7 @@ class _Flight:
 
 
 class Forwarding:
-    """Forwards queries to upstream servers, and caches the answers. `near_ttl_s`: see `Elsewhere.is_near`."""
+    """Forwards queries to upstream servers, and caches answers. `near_ttl_s`: see `ForeignName.is_near`."""
 
     def __init__(self, servers: tuple[Server, ...], bits: Bits, *, near_ttl_s: int = 5) -> None:
         self.servers = servers

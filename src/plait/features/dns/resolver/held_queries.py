@@ -43,7 +43,7 @@ class LookupResult(msgspec.Struct, frozen=True, tag="answer"):
     is_whole: bool
 
 
-class Waiting(NamedTuple):
+class HeldQuery(NamedTuple):
     """A query, as `Resolver.ask` got it. `own_answer`: the answer to it by the client's own server."""
 
     client: int
@@ -53,7 +53,7 @@ class Waiting(NamedTuple):
     own_answer: bytes | None = None
 
 
-class Asking:
+class PendingLookups:
     """Holds queries during on-demand lookups. Queries wait only while an agent `is_connected`."""
 
     def __init__(self) -> None:
@@ -61,14 +61,14 @@ class Asking:
         self._is_late = False
         self._numbers = count(1)
         self._fresh_until: dict[Question, float] = {}
-        self._waiting: dict[int, tuple[float, Ask, Waiting]] = {}
+        self._waiting: dict[int, tuple[float, Ask, HeldQuery]] = {}
         self._output: list[Ask] = []
 
     def missing(self, questions: set[Question], now: float) -> tuple[Question, ...]:
         """Return those of the questions that have no fresh answer."""
         return tuple(each for each in questions if self._fresh_until.get(each, 0.0) <= now)
 
-    def hold(self, questions: tuple[Question, ...], query: Waiting, now: float) -> bool:
+    def hold(self, questions: tuple[Question, ...], query: HeldQuery, now: float) -> bool:
         """Ask the agent, and return whether the query waits for its answer."""
         if not self.is_connected or len(self._waiting) >= MAX_WAITING:
             return False
@@ -78,7 +78,7 @@ class Asking:
             self._waiting[ask.number] = now + PATIENCE_S, ask, query
         return not self._is_late
 
-    def answered(self, answer: LookupResult, now: float) -> Waiting | None:
+    def answered(self, answer: LookupResult, now: float) -> HeldQuery | None:
         """Return the query that has waited for an answer."""
         self._is_late &= not answer.is_whole
         if answer.number not in self._waiting:
@@ -90,7 +90,7 @@ class Asking:
             self._fresh_until.update(dict.fromkeys(ask.questions, now + FRESH_S))
         return query
 
-    def overdue(self, now: float) -> list[Waiting]:
+    def overdue(self, now: float) -> list[HeldQuery]:
         """Remove and return the queries that have waited for too long."""
         late = [number for number, (until, _, _) in self._waiting.items() if until <= now]
         self._is_late |= bool(late)
@@ -114,9 +114,9 @@ class EarlyQueries:
 
     def __init__(self, is_held: Callable[[int], bool]) -> None:
         self._is_held = is_held
-        self._held: dict[int, list[tuple[float, Waiting]]] = {}
+        self._held: dict[int, list[tuple[float, HeldQuery]]] = {}
 
-    def hold(self, query: Waiting, now: float) -> bool:
+    def hold(self, query: HeldQuery, now: float) -> bool:
         """Return whether there is room for a query."""
         is_full = sum(map(len, self._held.values())) >= MAX_HELD
         if is_full or len(self._held.get(query.client, ())) >= MAX_HELD_OF_CLIENT:
@@ -124,7 +124,7 @@ class EarlyQueries:
         self._held.setdefault(query.client, []).append((now + EARLY_PATIENCE_S, query))
         return True
 
-    def release(self, now: float) -> list[Waiting]:
+    def release(self, now: float) -> list[HeldQuery]:
         """Remove and return the queries of clients that are known now, or have waited for too long."""
         due = [client for client in self._held if self._deadline(client) <= now]
         return [query for client in due for _, query in self._held.pop(client)]

@@ -37,7 +37,7 @@ from plait.features.dns.resolver.entries import (
     NamedNetwork,
     NamedService,
 )
-from plait.features.dns.resolver.network_names import NOTHING, TASKS, Node, Table
+from plait.features.dns.resolver.network_names import NOTHING, TASKS, NameRecords, NameTable
 from plait.model.asking import About, Question
 from plait.wire.dns import Labels, labels_of
 
@@ -49,19 +49,19 @@ _DIGITS = {b"%x" % number: number for number in range(16)}
 _BYTES = {b"%d" % number: number for number in range(256)}
 
 
-class Found(msgspec.Struct, frozen=True):
+class FoundName(msgspec.Struct, frozen=True):
     """The result for a name: `node` (None: it does not exist), or for an address its names (`pointers`).
 
     `zone` is our domain at the end of the name; `origin` the domain that completes a service's relative name.
     """
 
     zone: Labels
-    node: Node | None = None
+    node: NameRecords | None = None
     pointers: tuple[Labels, ...] = ()
     origin: Labels = ()
 
 
-class Elsewhere(msgspec.Struct, frozen=True):
+class ForeignName(msgspec.Struct, frozen=True):
     """The name is not ours. `is_near`: it may become ours soon, so a negative answer must expire quickly."""
 
     is_near: bool = False
@@ -94,24 +94,24 @@ class Scope:
             for domain in sorted(domains, key=len, reverse=True)
         ]
 
-    def find(self, name: Labels) -> Found | Elsewhere:
+    def find(self, name: Labels) -> FoundName | ForeignName:
         """Look up a name, given as lower-case labels."""
         is_near = False
         for domain, networks in self._domains:
             if name[-len(domain) :] == domain:
                 is_near = True
                 if (node := _find(networks, name[: -len(domain)])) is not None:
-                    return Found(domain, node, origin=domain)
+                    return FoundName(domain, node, origin=domain)
         if name[-len(self._zone) :] == self._zone:
             return self._find_in_zone(name[: -len(self._zone)])
         if (address := address_of(name)) is not None:
-            return self._find_address(name, address) or Elsewhere()
+            return self._find_address(name, address) or ForeignName()
         if name and (node := self._find_bare(name)) is not None:
-            return Found((), node, origin=self._zone)
+            return FoundName((), node, origin=self._zone)
         if len(name) == 1:
             # Upstream servers don't know single labels, and their negative answer would be cached for a day.
-            return Found((), None)
-        return Elsewhere(is_near)
+            return FoundName((), None)
+        return ForeignName(is_near)
 
     def questions(self, name: Labels) -> set[Question]:
         """Return the questions for all unknown endpoints that `find` might return for a name."""
@@ -132,16 +132,16 @@ class Scope:
             if PLAIN_NAME.fullmatch(text := b".".join(own).decode("latin-1"))
         }
 
-    def _find_bare(self, name: Labels) -> Node | None:
+    def _find_bare(self, name: Labels) -> NameRecords | None:
         if (node := _find(self._near, name)) is not None or len(name) > 1:
             return node
         return next((node for seen in self._all if (node := seen.table.find(name)) is not None), None)
 
-    def _find_in_zone(self, name: Labels) -> Found:
+    def _find_in_zone(self, name: Labels) -> FoundName:
         node = _find(self._all, name) if name else NOTHING
-        return Found(self._zone, node, origin=self._zone)
+        return FoundName(self._zone, node, origin=self._zone)
 
-    def _find_address(self, name: Labels, address: bytes) -> Found | None:
+    def _find_address(self, name: Labels, address: bytes) -> FoundName | None:
         for seen in self._all:
             if (domain := seen.domain_of(address)) is not None:
                 is_near = seen in self._near
@@ -149,14 +149,16 @@ class Scope:
                 names = seen.table.names_of(address)
                 if seen.is_physical and not names:
                     return None
-                return Found(name[-2:], NOTHING if names else None, tuple((*each, *behind) for each in names))
+                return FoundName(
+                    name[-2:], NOTHING if names else None, tuple((*each, *behind) for each in names)
+                )
         return None
 
 
-class _Seen:
+class _VisibleNetwork:
     """A network as another one sees it."""
 
-    def __init__(self, id: str, network: NamedNetwork, table: Table) -> None:
+    def __init__(self, id: str, network: NamedNetwork, table: NameTable) -> None:
         self.id = id
         self.is_asked = network.is_asked
         self.is_physical = network.is_physical
@@ -182,9 +184,9 @@ class NameIndex:
         self.zone = labels_of(zone) or ()
         self.networks: dict[str, NamedNetwork] = {}
         self._entries: dict[EntryKey, Entry] = {}
-        self._tables: dict[str, Table] = {}
+        self._tables: dict[str, NameTable] = {}
         self._scopes: dict[Client, Scope] = {}
-        self._seen: dict[str, _Seen] = {}
+        self._seen: dict[str, _VisibleNetwork] = {}
         self._seen_by: dict[str, set[Client]] = {}
 
     def __len__(self) -> int:
@@ -227,11 +229,11 @@ class NameIndex:
         """Return the port numbers with a known client."""
         return {int(key.id) for key in self._entries if key.kind == CLIENT}
 
-    def seen(self, network: str) -> "_Seen":
+    def seen(self, network: str) -> "_VisibleNetwork":
         """A network as it is seen; it has to be known."""
         if network not in self._seen:
             named, table = self.networks[network], self._tables.get(network)
-            self._seen[network] = _Seen(network, named, _NO_NAMES if table is None else table)
+            self._seen[network] = _VisibleNetwork(network, named, _NO_NAMES if table is None else table)
         return self._seen[network]
 
     def _changed(self, key: EntryKey, before: Entry | None, after: Entry | None) -> None:
@@ -249,7 +251,7 @@ class NameIndex:
                 self._forget_scopes(before.network)
         if isinstance(after, NamedEndpoint | NamedService):
             if after.network not in self._tables:
-                self._tables[after.network] = Table()
+                self._tables[after.network] = NameTable()
                 self._forget_scopes(after.network)
             self._tables[after.network].add(key, after)
             self._forget_answers(after.network)
@@ -268,10 +270,10 @@ class NameIndex:
                     del self._seen_by[each]
 
 
-_NO_NAMES = Table()
+_NO_NAMES = NameTable()
 
 
-def _find(networks: Iterable[_Seen], name: Labels) -> Node | None:
+def _find(networks: Iterable[_VisibleNetwork], name: Labels) -> NameRecords | None:
     """`NAME` or `NAME.NETWORK` in the first of the networks where it is one; None: nowhere."""
     for seen in networks:
         if (node := seen.table.find(name)) is not None:

@@ -16,7 +16,7 @@ TASKS = b"tasks"
 """Before a service's name: the addresses of its living backends, one by one."""
 
 
-class Target(msgspec.Struct, frozen=True, gc=False):
+class SrvTarget(msgspec.Struct, frozen=True, gc=False):
     """Where a port of a service is: its number, and the service's relative name and addresses."""
 
     number: int
@@ -25,23 +25,23 @@ class Target(msgspec.Struct, frozen=True, gc=False):
     v6: tuple[bytes, ...]
 
 
-class Node(msgspec.Struct, frozen=True, gc=False):
+class NameRecords(msgspec.Struct, frozen=True, gc=False):
     """Records of a name: packed addresses of both families, and ports of services."""
 
     v4: tuple[bytes, ...] = ()
     v6: tuple[bytes, ...] = ()
-    targets: tuple[Target, ...] = ()
+    targets: tuple[SrvTarget, ...] = ()
 
 
-NOTHING = Node()
+NOTHING = NameRecords()
 """A name with nothing but longer names below it: it exists (RFC 8020)."""
 
 
-class Table:
+class NameTable:
     """The forward and reverse DNS records of one network, with their owners."""
 
     def __init__(self) -> None:
-        self._nodes: dict[Labels, dict[EntryKey, Node]] = {}
+        self._nodes: dict[Labels, dict[EntryKey, NameRecords]] = {}
         self._names_by_address: dict[bytes, dict[EntryKey, tuple[Labels, ...]]] = {}
 
     def __bool__(self) -> bool:
@@ -72,13 +72,13 @@ class Table:
                 if not owners:
                     del self._names_by_address[packed]
 
-    def find(self, name: Labels) -> Node | None:
+    def find(self, name: Labels) -> NameRecords | None:
         """Return the records of a name, from all its owners; None if the name does not exist."""
         holders = self._nodes.get(name)
         if holders is None:
             return None
         nodes = holders.values()
-        return Node(
+        return NameRecords(
             tuple(sorted({address for node in nodes for address in node.v4})),
             tuple(sorted({address for node in nodes for address in node.v6})),
             tuple(target for node in nodes for target in node.targets),
@@ -99,26 +99,26 @@ def _names(named: NamedEndpoint | NamedService) -> tuple[Labels, ...]:
 
 
 def _nodes_of(
-    named: NamedEndpoint | NamedService, names: tuple[Labels, ...], own: Node
-) -> Iterator[tuple[Labels, Node]]:
+    named: NamedEndpoint | NamedService, names: tuple[Labels, ...], own: NameRecords
+) -> Iterator[tuple[Labels, NameRecords]]:
     for name in names:
         yield name, own
         if isinstance(named, NamedService):
             yield (TASKS, *name), _node(named.backends)
-            by_name: dict[Labels, tuple[Target, ...]] = {}
+            by_name: dict[Labels, tuple[SrvTarget, ...]] = {}
             for protocol, number, called in named.ports:
-                target = Target(number, name, own.v4, own.v6)
+                target = SrvTarget(number, name, own.v4, own.v6)
                 for port in {str(number), called.lower()} - {""}:
                     labels = (f"_{port}".encode(), f"_{protocol}".encode(), *name)
                     by_name[labels] = (*by_name.get(labels, ()), target)
-            yield from ((labels, Node(targets=targets)) for labels, targets in by_name.items())
+            yield from ((labels, NameRecords(targets=targets)) for labels, targets in by_name.items())
 
 
-def _node(ips: tuple[str, ...]) -> Node:
+def _node(ips: tuple[str, ...]) -> NameRecords:
     by_size: dict[int, list[bytes]] = {4: [], 16: []}
     for packed in map(checks.packed, ips):
         by_size[len(packed)].append(packed)
-    return Node(tuple(by_size[4]), tuple(by_size[16]))
+    return NameRecords(tuple(by_size[4]), tuple(by_size[16]))
 
 
 def _with_parents(name: Labels) -> Iterator[Labels]:

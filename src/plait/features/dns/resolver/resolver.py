@@ -8,8 +8,8 @@ import msgspec
 from plait.features.dns.resolver.answering import Answering, Forward
 from plait.features.dns.resolver.entries import EntryChange
 from plait.features.dns.resolver.forwarding import Forwarding
-from plait.features.dns.resolver.held_queries import Asking, EarlyQueries, LookupResult, Waiting
-from plait.features.dns.resolver.name_index import Found, NameIndex, Scope
+from plait.features.dns.resolver.held_queries import EarlyQueries, HeldQuery, LookupResult, PendingLookups
+from plait.features.dns.resolver.name_index import FoundName, NameIndex, Scope
 from plait.features.dns.resolver.upstream import Bits, Output, Reply
 from plait.model.entities import OtherNames
 from plait.wire.dns import Code, decode_query, query_of, refusal
@@ -42,7 +42,7 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
     options: ServerOptions = ServerOptions()
 
 
-class Counts(msgspec.Struct):
+class QueryCounts(msgspec.Struct):
     """Since the start: questions answered by ourselves, passed on, and not answered."""
 
     answered: int = 0
@@ -55,10 +55,10 @@ class Resolver:
 
     def __init__(self, bits: Bits, settings: Settings | None = None) -> None:
         self.settings = settings or Settings()
-        self.counts = Counts()
-        self.limits = Limits()
+        self.counts = QueryCounts()
+        self.limits = ClientLimits()
         self.forwarding = Forwarding(self.settings.servers, bits, near_ttl_s=self.settings.ttl_s)
-        self.asking = Asking()
+        self.asking = PendingLookups()
         self._early = EarlyQueries(self._is_held)
         self._replies: list[Output] = []
         self._serial = 0
@@ -116,7 +116,7 @@ class Resolver:
         if scope is None or not self.limits.admits(client, now):
             self.counts.dropped += 1
             return None
-        return self._start(scope, Waiting(client, data, token, by_tcp), now)
+        return self._start(scope, HeldQuery(client, data, token, by_tcp), now)
 
     def amend(self, client: int, answer: bytes, *, token: object, now: float) -> bytes | Later:
         """Return the answer of a client's own server, or ours in its place if the name is Plait's."""
@@ -129,9 +129,9 @@ class Resolver:
             return answer
         if data is None or not self.limits.admits(client, now):
             return answer
-        return self._start(scope, Waiting(client, data, token, False, answer), now) or answer
+        return self._start(scope, HeldQuery(client, data, token, False, answer), now) or answer
 
-    def _start(self, scope: Scope, query: Waiting, now: float) -> bytes | Later | None:
+    def _start(self, scope: Scope, query: HeldQuery, now: float) -> bytes | Later | None:
         """Answer a query, unless it has to wait until the agent has looked its name up."""
         if not scope.is_asked:
             return self._answer(scope, query, now)
@@ -144,7 +144,7 @@ class Resolver:
         failure = self._failure(scope, query) if missing else None
         return failure or self._answer(scope, query, now)
 
-    def _go_on(self, query: Waiting, now: float, *, is_whole: bool, may_wait: bool = True) -> None:
+    def _go_on(self, query: HeldQuery, now: float, *, is_whole: bool, may_wait: bool = True) -> None:
         """Answer a query that has waited."""
         scope = self.index.client(query.client)
         if scope is None:
@@ -159,17 +159,17 @@ class Resolver:
         scope = self.index.client(client)
         return scope is not None and scope.other_names is OtherNames.HOLD
 
-    def _failure(self, scope: Scope, waiting: Waiting) -> bytes | None:
+    def _failure(self, scope: Scope, waiting: HeldQuery) -> bytes | None:
         """Return SERVFAIL for a name of ours that is not known, and could not be asked for: it may exist."""
         query = decode_query(waiting.data)
         found = scope.find(query.labels)
-        if not isinstance(found, Found) or found.node is not None:
+        if not isinstance(found, FoundName) or found.node is not None:
             return None
         self.counts.answered += 1
         return waiting.own_answer or refusal(query, Code.SERVFAIL)
 
     def _answer(
-        self, scope: Scope, query: Waiting, now: float, *, may_wait: bool = True
+        self, scope: Scope, query: HeldQuery, now: float, *, may_wait: bool = True
     ) -> bytes | Later | None:
         client, data, token, by_tcp, own_answer = query
         answer = self._answering.answer(scope, data, by_tcp=by_tcp)
@@ -203,7 +203,7 @@ class _Bucket(msgspec.Struct):
     queries: int = 1
 
 
-class Limits:
+class ClientLimits:
     """A token bucket per client, so that no client starves others. Time is an argument."""
 
     def __init__(self, *, rate_per_s: float = RATE_PER_S, burst: float = BURST) -> None:

@@ -34,7 +34,7 @@ _RTM_DELROUTE = 25
 _OWN = re.compile(rf"^User: (\S+) dev {BRIDGE} GW (\S+) SRC (\S+)", re.MULTILINE)
 
 
-class Guards:
+class MeshGuards:
     """Keeps the guards of a host in the mesh. Calls block."""
 
     def __init__(self, path: MeshPath) -> None:

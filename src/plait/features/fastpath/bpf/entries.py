@@ -107,7 +107,7 @@ class ConnectionClass(NamedTuple):
         return cls(int.from_bytes(mac, "big"), number)
 
 
-class Total(NamedTuple):
+class ClassTotal(NamedTuple):
     """The packets of a kind that went past the switch, both ways."""
 
     packets: int

@@ -33,7 +33,15 @@ from ipaddress import IPv4Network, ip_network
 from struct import Struct
 from typing import NamedTuple, Self
 
-from plait.features.fastpath.bpf.libbpf import OBJECT, PRIORITY, BpfObject, Direction, Part, detach, left_maps
+from plait.features.fastpath.bpf.libbpf import (
+    OBJECT,
+    PRIORITY,
+    BpfObject,
+    Direction,
+    ProgramSubset,
+    detach,
+    left_maps,
+)
 
 LEASE_S = 60
 """The guard drops frames for this long after an agent has last renewed it."""
@@ -42,8 +50,8 @@ _FRAMES = Direction.INGRESS, PRIORITY + 1
 _ANSWERS = Direction.EGRESS, PRIORITY + 2
 """The places on a device, which are the same in all versions."""
 _MAPS = dict.fromkeys(("rates", "budgets", "projects", "sources", "running", "datagrams", "lease"))
-_IN_USERSPACE = Part(("guard_socket", "guard_answers"), _MAPS)
-_IN_KERNEL = Part(("guard", "guard_answers"), _MAPS | {"running": 262_144, "datagrams": 32_768})
+_IN_USERSPACE = ProgramSubset(("guard_socket", "guard_answers"), _MAPS)
+_IN_KERNEL = ProgramSubset(("guard", "guard_answers"), _MAPS | {"running": 262_144, "datagrams": 32_768})
 """It knows as many flows as the kernel's connection tracker usually holds."""
 _ONLY, _UNTIL = bytes(4), Struct("=Q")
 
@@ -52,7 +60,7 @@ class Guard:
     """The guard's programs among `programs`. They drop nothing until they are renewed."""
 
     def __init__(self, programs: BpfObject) -> None:
-        self.shares = Shares(programs)
+        self.shares = RateLimitMaps(programs)
         self._programs = programs
         self._lease = programs.map("lease")
 
@@ -102,7 +110,7 @@ def stop_left(devices: Iterable[str]) -> None:
                     each.close()
 
 
-class Share(IntEnum):
+class FrameClass(IntEnum):
     """The kinds of frames that have a limit each. `NEW_WAYS` limits a map's entries, and drops nothing."""
 
     FIRST_PACKETS = 0
@@ -114,14 +122,16 @@ class Share(IntEnum):
     NEW_WAYS = 6
 
 
-REASONS = {share: f"flood_of_{share.name.lower()}" for share in Share if share is not Share.NEW_WAYS}
+REASONS = {
+    share: f"flood_of_{share.name.lower()}" for share in FrameClass if share is not FrameClass.NEW_WAYS
+}
 """The names of the counters of dropped frames."""
 
 BURST_S = 1
 """An endpoint may send this many seconds' frames at once, about as many as the switch's socket holds."""
 _FRAGMENTS_BURST_S = 20
 """Several datagrams of 64 KB are incomplete at the same time, with 46 fragments each."""
-_TIMES_RARER = {Share.DHCP: 20, Share.FOREIGN: 20, Share.FRAGMENTS: 80}
+_TIMES_RARER = {FrameClass.DHCP: 20, FrameClass.FOREIGN: 20, FrameClass.FRAGMENTS: 80}
 """Relative to first packets. By default, fewer than the switch's 1,000 fragments wait there for 15 s."""
 KERNEL_TIMES = 10
 """The factor on the limits in the kernel's datapath, which forwards first packets and queries itself."""
@@ -129,7 +139,7 @@ LENIENT_S = 10
 """For this long, new programs treat an existing endpoint's unknown flows as established."""
 
 _NUMBER, _RATE, _SOURCE = Struct("=I"), Struct("=QQQQ"), Struct("=II16s")
-_BUDGET, _PROJECT = Struct(f"={len(Share)}Q{len(Share)}QQ8s"), Struct(f"={len(Share)}Q")
+_BUDGET, _PROJECT = Struct(f"={len(FrameClass)}Q{len(FrameClass)}QQ8s"), Struct(f"={len(FrameClass)}Q")
 _MAPPED = 0xFFFF << 32
 
 
@@ -145,7 +155,7 @@ class _Bound(NamedTuple):
     project: bytes
 
 
-class Shares:
+class RateLimitMaps:
     """The rate limits in the maps of `programs`. An endpoint is named by the index of its own device.
 
     Projects have limits only while there are endpoints of several.
@@ -160,10 +170,12 @@ class Shares:
 
     def set_rates(self, rates: Rates, *, is_kernel: bool = False) -> None:
         """Set the rates of all kinds of frames, which follow from those of first packets."""
-        for share in Share:
-            faster = KERNEL_TIMES if is_kernel and share in (Share.FIRST_PACKETS, Share.NAMES) else 1
+        for share in FrameClass:
+            faster = (
+                KERNEL_TIMES if is_kernel and share in (FrameClass.FIRST_PACKETS, FrameClass.NAMES) else 1
+            )
             costs_ns = (per_s and _TIMES_RARER.get(share, 1) * 10**9 // (faster * per_s) for per_s in rates)
-            burst_s = _FRAGMENTS_BURST_S if share is Share.FRAGMENTS else BURST_S
+            burst_s = _FRAGMENTS_BURST_S if share is FrameClass.FRAGMENTS else BURST_S
             self._rates.put(_NUMBER.pack(share), _RATE.pack(*costs_ns, burst_s * 10**9, 0))
 
     def bound(self, device: int, prefixes: Iterable[str], project: str, *, is_running: bool = False) -> None:
@@ -184,7 +196,7 @@ class Shares:
         self._count(after.project, 1)
         self._change_sources(device, (), after.prefixes)
         lenient_until_ns = time.monotonic_ns() + LENIENT_S * 10**9 if is_running else 0
-        unspent = [0] * 2 * len(Share)
+        unspent = [0] * 2 * len(FrameClass)
         self._budgets.put(_NUMBER.pack(device), _BUDGET.pack(*unspent, lenient_until_ns, after.project))
 
     def release(self, device: int) -> None:
@@ -197,7 +209,7 @@ class Shares:
     def dropped(self, device: int) -> dict[str, int]:
         """Return an endpoint's dropped frames, by reason."""
         budget = _BUDGET.unpack(self._budgets.get(_NUMBER.pack(device)) or bytes(_BUDGET.size))
-        return {reason: budget[len(Share) + share] for share, reason in REASONS.items()}
+        return {reason: budget[len(FrameClass) + share] for share, reason in REASONS.items()}
 
     def dropped_of_all(self) -> dict[str, int]:
         """Return the dropped frames of all endpoints, also of those that have left, by reason."""

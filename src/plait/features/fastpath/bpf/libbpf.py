@@ -27,7 +27,7 @@ class Direction(IntEnum):
     EGRESS = 2
 
 
-class Part(NamedTuple):
+class ProgramSubset(NamedTuple):
     """Some programs of an object file, and all maps that they use: their entries, or None as in the file."""
 
     programs: Collection[str]
@@ -129,7 +129,7 @@ class Map:
 class BpfObject:
     """The programs and maps of an object file; the kernel has them as long as this or a device does."""
 
-    def __init__(self, path: Path, part: Part | None = None) -> None:
+    def __init__(self, path: Path, part: ProgramSubset | None = None) -> None:
         """Load the file, or a part. Raises OSError: the kernel does not allow it, or there is no libbpf."""
         library = self._library = ctypes.CDLL(LIBRARY, use_errno=True)
         for name in ("open_file", "next_map", "next_program", "find_program_by_name"):
@@ -155,7 +155,7 @@ class BpfObject:
         for _, program in self._all("program"):
             self._library.bpf_program__set_flags(program, _ANY_ALIGNMENT)
 
-    def _choose(self, part: Part) -> None:
+    def _choose(self, part: ProgramSubset) -> None:
         for name, program in self._all("program"):
             self._library.bpf_program__set_autoload(program, name in part.programs)
         for name, found in self._all("map"):

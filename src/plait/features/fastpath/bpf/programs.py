@@ -18,10 +18,10 @@ from plait.features.fastpath.bpf import entries
 from plait.features.fastpath.bpf.entries import (
     ANY_PORT,
     WIRE,
+    ClassTotal,
     ConnectionClass,
     Flow,
     Opening,
-    Total,
     opening_frame,
     unmapped,
 )
@@ -30,8 +30,6 @@ from plait.features.fastpath.bpf.libbpf import OBJECT, BpfObject, Direction, Map
 
 LEASE_MS = 20_000
 """How long an entry is valid without the switch. After half of it, one packet revalidates the entry."""
-PAST_SWITCH = 0xF000
-"""The first UDP source port of packets that went past the switch."""
 
 _FIRST_SETTINGS = struct.Struct("=QQII")
 """The same in all versions, so that each can stop another one's programs."""
@@ -285,12 +283,12 @@ class Programs:
                 bytes=way.size,
             )
 
-    def kinds(self) -> Iterator[tuple[Flow, int, Total]]:
+    def kinds(self) -> Iterator[tuple[Flow, int, ClassTotal]]:
         """Yield the counters of each kind: the first end's flow (from port 0), and its destination MAC."""
         for key, value in dict(self._kinds.items()).items():
             kind = ConnectionClass.unpack(value)
             found = self._totals.get(_NUMBER.pack(kind.number % _KINDS))
-            if found is not None and (total := Total.unpack(found)).number == kind.number:
+            if found is not None and (total := ClassTotal.unpack(found)).number == kind.number:
                 yield Flow.unpack(key), kind.mac, total
 
     @property
