@@ -4,8 +4,7 @@ from dataclasses import dataclass
 from typing import TypedDict
 
 from plait.fields import table
-from plait.fields.table import BY_EMPTY_VALUE, Flag, Limits, QosRow, option, qos_row, row_of
-from plait.model import checks
+from plait.fields.table import Flag, Limits, QosRow, option, qos_row, row_of
 from plait.model.entities import Network, ReachMode, TransportChoice
 from plait.model.segments import place_of, segment_of
 
@@ -17,36 +16,16 @@ def _segment(text: str) -> str:
 @dataclass(frozen=True, kw_only=True)
 class NetworkFields:
     title: str = table.title()
-    vni: int | None = option(
-        None,
-        "VNI in tunnels, which can't be changed [a free one].",
-        Flag(
-            "--vni VNI",
-            create="The network's VNI, which identifies it in tunnels [default: the next free one].",
-        ),
-        is_chosen=True,
+    vni: int | None = table.vni("network")
+    import_targets: tuple[str, ...] = table.route_targets(
+        "import",
+        "Also import routes with this BGP route target, such as 65000:5000; repeatable. '' imports only the "
+        "network's own target.",
     )
-    import_targets: tuple[str, ...] = option(
-        (),
-        "BGP route targets to import.",
-        checks.route_target,
-        Flag(
-            "--import-target TARGET",
-            set="Also import routes with this BGP route target, such as 65000:5000; repeatable. '' imports "
-            "only the network's own target.",
-            clear=BY_EMPTY_VALUE,
-        ),
-    )
-    export_targets: tuple[str, ...] = option(
-        (),
-        "BGP route targets to export.",
-        checks.route_target,
-        Flag(
-            "--export-target TARGET",
-            set="Announce routes with this BGP route target; repeatable. '' uses the target that follows "
-            "from the VNI.",
-            clear=BY_EMPTY_VALUE,
-        ),
+    export_targets: tuple[str, ...] = table.route_targets(
+        "export",
+        "Announce routes with this BGP route target; repeatable. '' uses the target that follows from the "
+        "VNI.",
     )
     enabled: bool = option(
         True,

@@ -5,10 +5,9 @@ from dataclasses import dataclass
 from typing import TypedDict
 
 from plait.fields import table
-from plait.fields.table import BY_EMPTY_VALUE, Flag, option, row_of
+from plait.fields.table import Flag, option, row_of
 from plait.intent.routing.peerings import Peer
 from plait.intent.routing.router_checks import called
-from plait.model import checks
 from plait.model.external import RouterGateway
 from plait.model.routers import Router, RouterInterface, StaticRoute
 
@@ -16,34 +15,12 @@ from plait.model.routers import Router, RouterInterface, StaticRoute
 @dataclass(frozen=True, kw_only=True)
 class RouterFields:
     title: str = table.title()
-    vni: int | None = option(
-        None,
-        "VNI in tunnels, which can't be changed [a free one].",
-        Flag(
-            "--vni VNI",
-            create="The router's VNI, which identifies it in tunnels [default: the next free one].",
-        ),
-        is_chosen=True,
+    vni: int | None = table.vni("router")
+    import_targets: tuple[str, ...] = table.route_targets(
+        "import", "Learn prefixes with this BGP route target, such as 65000:5000; repeatable, '' for none."
     )
-    import_targets: tuple[str, ...] = option(
-        (),
-        "BGP route targets to import.",
-        checks.route_target,
-        Flag(
-            "--import-target TARGET",
-            set="Learn prefixes with this BGP route target, such as 65000:5000; repeatable, '' for none.",
-            clear=BY_EMPTY_VALUE,
-        ),
-    )
-    export_targets: tuple[str, ...] = option(
-        (),
-        "BGP route targets to export.",
-        checks.route_target,
-        Flag(
-            "--export-target TARGET",
-            set="Announce its endpoints with this BGP route target; repeatable, '' for none.",
-            clear=BY_EMPTY_VALUE,
-        ),
+    export_targets: tuple[str, ...] = table.route_targets(
+        "export", "Announce its endpoints with this BGP route target; repeatable, '' for none."
     )
     enabled: bool = option(
         True, "Whether packets pass.", Flag("--enabled/--disabled", set="Turn routing on or off.")

@@ -61,79 +61,60 @@ class Flag(NamedTuple):
 
 
 class Field(NamedTuple):
-    """A field of a table. `type` is that of the value, or of each value if it `is_list`; see `option`."""
+    """A field of a table. `type` is that of the value, or of each value if it `is_list`.
 
-    attribute: str
-    type: type
-    is_list: bool
-    default: Any
-    help: str
-    parse: Callable[[str], Any] | None
-    flags: Sequence[Flag]
-    notation: Notation | None
-    stored: str | None
-    setting: str
-    refers_to: str
-    is_chosen: bool
-    is_pruned: bool
-    follows: tuple[str, ...]
-    is_joined: bool
-
-    def read(self, value: Any) -> Any:
-        """Return the stored form of a value. Raises Invalid."""
-        return value if self.notation is None else self._each(self.notation.read, value)
-
-    def of(self, entity: object) -> Any:
-        """Return the canonical form of an entity's value."""
-        value = getattr(entity, self.stored or "")
-        return value if self.notation is None else self._each(self.notation.write, value)
-
-    def _each(self, convert: Callable[[Any], Any], value: Any) -> Any:
-        if value is None:
-            return None
-        return tuple(map(convert, value)) if self.is_list else convert(value)
-
-
-def option(
-    default: Any,
-    help: str,
-    *about: Callable[[str], Any] | Notation | Flag,
-    notation: Notation | None = None,
-    stored: str | None = "",
-    setting: str = "",
-    refers_to: str = "",
-    is_chosen: bool = False,
-    is_pruned: bool = True,
-    follows: tuple[str, ...] = (),
-    is_joined: bool = False,
-) -> Any:
-    """Declare a field by its default and its help in manifests, and `about` it a parser and its flags.
-
-    The parser returns the canonical value of a text, or raises Invalid; a `Notation` is also the `notation`.
-    `stored`: the entity's attribute, if it has another name; None if the entity has no such attribute.
-    `setting`: the keyword of `Intent`, if it is not that name. `refers_to`: the kind of object that the value
-    names; the entity has its id.
+    `parse` returns the canonical value of a text, or raises Invalid. `stored`: the entity's attribute, if it
+    has another name; None if the entity has no such attribute. `setting`: the keyword of `Intent`, if it is
+    not that name. `refers_to`: the kind of object that the value names; the entity has its id.
 
     For manifests only: `is_chosen`: Plait chooses a value that is left out. `is_pruned`: pruning resets a
     value that is left out, unless it was chosen. `follows`: such a value is not kept if one of these fields
     changes. `is_joined`: files may have a list, which is joined by commas until `Object.identified` takes it
     apart.
     """
-    parse = next((each for each in about if not isinstance(each, Flag)), None)
-    declared = {
-        "help": help,
-        "parse": parse,
-        "flags": [each for each in about if isinstance(each, Flag)],
-        "notation": parse if isinstance(parse, Notation) else notation,
-        "stored": stored,
-        "setting": setting,
-        "refers_to": refers_to,
-        "is_chosen": is_chosen,
-        "is_pruned": is_pruned and not is_chosen,
-        "follows": follows,
-        "is_joined": is_joined,
-    }
-    return dataclasses.field(default=default, metadata=declared)
+
+    default: Any
+    help: str
+    parse: Callable[[str], Any] | None
+    flags: Sequence[Flag]
+    attribute: str = ""
+    type: type = str
+    is_list: bool = False
+    notation: Notation | None = None
+    stored: str | None = ""
+    setting: str = ""
+    refers_to: str = ""
+    is_chosen: bool = False
+    is_pruned: bool = True
+    follows: tuple[str, ...] = ()
+    is_joined: bool = False
+
+    def read(self, value: Any) -> Any:
+        """Return the stored form of a value. Raises Invalid."""
+        return value if self.notation is None else self.map(self.notation.read, value)
+
+    def of(self, entity: object) -> Any:
+        """Return the canonical form of an entity's value."""
+        value = getattr(entity, self.stored or "")
+        return value if self.notation is None else self.map(self.notation.write, value)
+
+    def map(self, convert: Callable[[Any], Any], value: Any) -> Any:
+        """Convert a value of the field, or each of its items."""
+        if value is None:
+            return None
+        return tuple(map(convert, value)) if self.is_list else convert(value)
+
+
+def option(default: Any, help: str, *about: Callable[[str], Any] | Notation | Flag, **properties: Any) -> Any:
+    """Declare a field by its default and its help in manifests, and `about` it a parser and its flags.
+
+    `properties` are those of `Field`. A `Notation` as the parser is also the `notation`.
+    """
+    parse: Any = next((each for each in about if not isinstance(each, Flag)), None)
+    if isinstance(parse, Notation):
+        properties["notation"] = parse
+    field = Field(default, help, parse, [each for each in about if isinstance(each, Flag)], **properties)
+    return dataclasses.field(default=default, metadata={Field: field})
 
 
 @cache
@@ -146,26 +127,22 @@ def _declared(of: Any) -> Mapping[str, Field]:
         if isinstance(hint, UnionType):
             (hint,) = set(get_args(hint)) - {NoneType}
         is_list = get_origin(hint) is tuple
-        value = get_args(hint)[0] if is_list else hint
-        name = each.name.removesuffix("_").replace("_", "-")
-        field = Field(each.name, value, is_list, each.default, **each.metadata)
+        field: Field = each.metadata[Field]
         stored = each.name if field.stored == "" else field.stored
-        found[name] = field._replace(stored=stored, setting=field.setting or stored or each.name)
+        found[each.name.removesuffix("_").replace("_", "-")] = field._replace(
+            attribute=each.name,
+            type=get_args(hint)[0] if is_list else hint,
+            is_list=is_list,
+            stored=stored,
+            setting=field.setting or stored or each.name,
+            is_pruned=field.is_pruned and not field.is_chosen,
+        )
     return found
 
 
 def fields_of(of: type) -> Mapping[str, Field]:
     """Return the fields of a class that `option` declares, by their names in files."""
     return _declared(of)
-
-
-def values_of(table: type, entity: object, *, but: Sequence[str] = ()) -> dict[str, Any]:
-    """Return an entity's canonical values, as arguments for its table. References and `but` are left out."""
-    return {
-        field.attribute: field.of(entity)
-        for field in fields_of(table).values()
-        if _is_plain(field) and field.attribute not in but
-    }
 
 
 def settings_of(thing: object, *, but: Sequence[str] = ()) -> dict[str, Any]:
@@ -194,7 +171,7 @@ def _getters(row: Any, table: Any, kind: Any) -> list[tuple[str, Callable[[Any],
         field = fields.get(name)
         if field is None and name in kind.__struct_fields__:
             return attrgetter(name)
-        if field is None or not _is_plain(field):
+        if field is None or field.stored is None or field.refers_to:
             return lambda entity: None
         get = attrgetter(field.stored or "") if field.notation is None else field.of
         if field.is_list:
@@ -204,10 +181,6 @@ def _getters(row: Any, table: Any, kind: Any) -> list[tuple[str, Callable[[Any],
         return get
 
     return [(name, getter(name)) for name in row.__annotations__]
-
-
-def _is_plain(field: Field) -> bool:
-    return field.stored is not None and not field.refers_to
 
 
 def stated(thing: object) -> dict[str, Any]:
@@ -269,6 +242,19 @@ def title() -> Any:
         "--title TEXT", "A display name, which need not be unique; '' removes it.", clear=BY_EMPTY_VALUE
     )
     return option("", "Display title, which need not be unique.", checks.title, flag)
+
+
+def vni(of: str) -> Any:
+    """Declare the VNI of a network or a router."""
+    help = f"The {of}'s VNI, which identifies it in tunnels [default: the next free one]."
+    about = "VNI in tunnels, which can't be changed [a free one]."
+    return option(None, about, Flag("--vni VNI", create=help), is_chosen=True)
+
+
+def route_targets(verb: str, help: str) -> Any:
+    """Declare the BGP route targets to import or to export. `help` is that of the flag."""
+    flag = Flag(f"--{verb}-target TARGET", set=help, clear=BY_EMPTY_VALUE)
+    return option((), f"BGP route targets to {verb}.", checks.route_target, flag)
 
 
 def addresses(*flags: Flag) -> Any:

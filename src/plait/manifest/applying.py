@@ -196,20 +196,19 @@ class Application:
 
     async def _best(self, snapshot: Snapshot, project: Project, wanted: Desired) -> Schedule:
         """Return the schedule of the first order that disturbs nothing, or else of the very first."""
+
+        async def scheduled(order: Order) -> Schedule:
+            rehearsal = await self._rehearse(order, snapshot, project, wanted)
+            return await schedule(rehearsal.copy.commits, rehearsal.stops, project.entities)
+
         first, *others = orders(project.objects, wanted.objects)
-        closing = await self._schedule(first, snapshot, project, wanted)
+        closing = await scheduled(first)
         for order in others if closing.disturbance is not None else ():
             with suppress(Invalid):
-                other = await self._schedule(order, snapshot, project, wanted)
+                other = await scheduled(order)
                 if other.disturbance is None:
                     return other
         return closing
-
-    async def _schedule(
-        self, order: Order, snapshot: Snapshot, project: Project, wanted: Desired
-    ) -> Schedule:
-        rehearsal = await self._rehearse(order, snapshot, project, wanted)
-        return await schedule(rehearsal.copy.commits, rehearsal.stops, project.entities)
 
     async def _rehearse(
         self, order: Order, snapshot: Snapshot, project: Project, wanted: Desired

@@ -8,12 +8,11 @@ from plait.features import Placed
 from plait.features.chains import model
 from plait.features.chains.fields import ChainFields, FunctionFields
 from plait.features.chains.model import Chain, Function, OnFailure
-from plait.fields.table import settings_of, values_of
+from plait.fields.table import settings_of
 from plait.intent import Intent
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.objects import Key, NamedObject, World
 from plait.model.entities import Port
-from plait.model.policy import Group
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -21,6 +20,7 @@ class FunctionObject(FunctionFields, NamedObject):
     """A firewall or another function that a chain steers packets through."""
 
     kind, section = "function", "functions"
+    entity, collection = Function, "functions"
     is_endpoint = True
 
     def _references(self) -> Iterator[tuple[Key, str]]:
@@ -32,7 +32,7 @@ class FunctionObject(FunctionFields, NamedObject):
             members = (
                 ":".join(entities.name(Port, port) for port in member.ports) for member in each.members
             )
-            yield cls(name=each.name, members=tuple(sorted(members)), **values_of(cls, each))
+            yield cls.of(each, entities, members=tuple(sorted(members)))
 
     def canonical(self, world: World) -> Self:
         return replace(self, members=tuple(sorted(self.members)))
@@ -52,9 +52,6 @@ class FunctionObject(FunctionFields, NamedObject):
     async def update(self, intent: Intent, before: Self) -> None:
         await intent.functions.set(self.name, members=self._pairs(), **settings_of(self))
 
-    async def delete(self, intent: Intent) -> None:
-        await intent.functions.delete(self.name)
-
     def _pairs(self) -> list[tuple[str, str]]:
         return [model.member_ports(each) for each in self.members]
 
@@ -64,18 +61,8 @@ class ChainObject(ChainFields, NamedObject):
     """The packets between groups that pass functions."""
 
     kind, section = "chain", "chains"
+    entity, collection = Chain, "chains"
     can_be_lifted = True
-
-    @classmethod
-    def stored(cls, entities: Entities) -> Iterator[Self]:
-        for each in entities.own(Chain):
-            yield cls(
-                name=each.name,
-                from_=tuple(entities.name(Group, id) for id in each.sources),
-                to=tuple(entities.name(Group, id) for id in each.targets),
-                through=tuple(entities.name(Function, id) for id in each.functions),
-                **values_of(cls, each),
-            )
 
     @property
     def closes(self) -> str:
@@ -85,17 +72,11 @@ class ChainObject(ChainFields, NamedObject):
     def claims(self) -> list[tuple[str, str]]:
         return [] if self.position is None else [("", f"position {self.position}")]
 
-    async def create(self, intent: Intent) -> None:
-        await intent.chains.create(self.name, **settings_of(self))
-
     def can_update(self, before: Self) -> bool:
         return self.position == before.position
 
     async def update(self, intent: Intent, before: Self) -> None:
         await intent.chains.set(self.name, **settings_of(self, but=["position"]))
-
-    async def delete(self, intent: Intent) -> None:
-        await intent.chains.delete(self.name)
 
 
 KINDS = [Placed(FunctionObject, before="floating address"), Placed(ChainObject, before="floating address")]

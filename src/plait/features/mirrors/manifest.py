@@ -7,7 +7,7 @@ from typing import Self
 from plait.features import Placed
 from plait.features.mirrors.fields import MirrorFields
 from plait.features.mirrors.model import Mirror
-from plait.fields.table import settings_of, values_of
+from plait.fields.table import settings_of
 from plait.intent import Intent
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.objects import Key, NamedObject, World
@@ -19,6 +19,7 @@ class MirrorObject(MirrorFields, NamedObject):
     """Copies of the packets of ports, for another port or a collector."""
 
     kind, section = "mirror", "mirrors"
+    entity, collection = Mirror, "mirrors"
     exposes = True
 
     def claims(self) -> Iterable[tuple[str, str]]:
@@ -27,14 +28,14 @@ class MirrorObject(MirrorFields, NamedObject):
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         for each in entities.own(Mirror):
-            yield cls(
-                name=each.name,
+            yield cls.of(
+                each,
+                entities,
                 ports=tuple(sorted(entities.name(Port, one.port) for one in each.sources if one.port)),
                 networks=tuple(
                     sorted(entities.name(Network, one.id) for one in each.sources if not one.port)
                 ),
                 to=None if each.target is None else entities.name(Port, each.target.port),
-                **values_of(cls, each),
             )
 
     def canonical(self, world: World) -> Self:
@@ -55,17 +56,11 @@ class MirrorObject(MirrorFields, NamedObject):
             to=None if Key("port", self.to or "") == deleted else self.to,
         )
 
-    async def create(self, intent: Intent) -> None:
-        await intent.mirrors.create(self.name, **settings_of(self))
-
     def can_update(self, before: Self) -> bool:
         return self.vni == before.vni
 
     async def update(self, intent: Intent, before: Self) -> None:
         await intent.mirrors.set(self.name, **settings_of(self, but=["vni"]))
-
-    async def delete(self, intent: Intent) -> None:
-        await intent.mirrors.delete(self.name)
 
 
 KINDS = [Placed(MirrorObject)]

@@ -15,6 +15,9 @@ from plait.store.kinds import Trait, kinds_with, object_at
 E = TypeVar("E", bound=Entity)
 
 _PREFIXES = tuple(dict.fromkeys(kind.prefix for kind in kinds_with(Trait.OF_PROJECT)))
+ENTITY_TYPES: Mapping[str, Any] = {
+    each.type.kind: each.type for each in kinds_with(Trait.OF_PROJECT) if each.type
+}
 
 
 class Entities:

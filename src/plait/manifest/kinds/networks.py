@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Self
 from plait.fields import table
 from plait.fields.networks import NetworkFields
 from plait.fields.subnets import NO_GATEWAY, SubnetFields
-from plait.fields.table import Limits, settings_of, values_of
+from plait.fields.table import settings_of
 from plait.intent import Intent
 from plait.intent.networks.qos import Kind
 from plait.intent.networks.subnets import FIRST_ADDRESS
@@ -48,12 +48,12 @@ class NetworkObject(NetworkFields, NumberedObject):
     """A layer-2 network."""
 
     kind, section = "network", "networks"
+    entity, collection = Network, "networks"
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         for each in entities.own(Network):
-            plain = values_of(cls, each, but=["physical", "vlan"])
-            yield cls(name=each.name, qos=Limits.of(each.qos), **plain)._on(each.segments)
+            yield cls.of(each, entities, physical=None, vlan=None)._on(each.segments)
 
     @property
     def places(self) -> tuple[str, ...]:
@@ -86,9 +86,6 @@ class NetworkObject(NetworkFields, NumberedObject):
         if self.qos != before.qos:
             await intent.limits.set(Kind.NETWORK, self.name, qos_change(self.qos))
 
-    async def delete(self, intent: Intent) -> None:
-        await intent.networks.delete(self.name)
-
     def _settings(self) -> dict[str, Any]:
         return settings_of(self, but=["physical", "vlan"]) | {"segments": self.places}
 
@@ -113,12 +110,13 @@ class SubnetObject(SubnetFields, Object):
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         for each in entities.own(Subnet):
-            yield cls(
+            yield cls.of(
+                each,
+                entities,
                 owner=entities.name(Network, each.network),
                 id=each.id,
                 name=None if each.name == each.id else each.name,
                 gateway=_gateway_text(each.gateway, each.prefix),
-                **values_of(cls, each, but=["name", "gateway"]),
             )
 
     def canonical(self, world: World) -> Self:

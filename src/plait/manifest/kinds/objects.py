@@ -6,13 +6,14 @@ An object from a file and one from the store are equal if there is nothing to ch
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
+from operator import attrgetter
 from typing import Any, ClassVar, NamedTuple, Self, TypeVar
 
-from plait.fields.table import Limits, fields_of
+from plait.fields.table import Limits, fields_of, settings_of
 from plait.intent import Intent
 from plait.intent.networks.qos import QosChange
-from plait.manifest.kinds.entities import Entities
+from plait.manifest.kinds.entities import ENTITY_TYPES, Entities
 from plait.model import host_uplink, spelling
 from plait.model.entities import PortAnnex
 from plait.model.topology import span
@@ -38,6 +39,8 @@ class Object:
     kind: ClassVar[str]
     section: ClassVar[str]
     """The key under which files have objects of this kind."""
+    entity: ClassVar[Any]
+    """The type of the objects' records, if they have their own."""
     part_of: ClassVar[str] = ""
     """The kind of the object that has this section; "": the file itself."""
     shorthand: ClassVar[str] = ""
@@ -110,7 +113,33 @@ class Object:
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         """Yield the project's objects of this kind."""
-        raise NotImplementedError
+        return (cls.of(each, entities, owner=owner) for owner, each in cls._records(entities))
+
+    @classmethod
+    def _records(cls, entities: Entities) -> Iterator[tuple[str, Any]]:
+        """Yield the project's records, each behind the name of its owner."""
+        if not cls.part_of:
+            return (("", each) for each in entities.own(cls.entity))
+        # The last word of the owner's kind is the record's attribute with the owner's id.
+        owners, owner_of = entities.names(ENTITY_TYPES[cls.part_of]), attrgetter(cls.part_of.split()[-1])
+        return ((owners[id], each) for each in entities.all(cls.entity) if (id := owner_of(each)) in owners)
+
+    @classmethod
+    def of(cls, record: Any, entities: Entities, /, **values: Any) -> Self:
+        """Return the object of a record. `values` are those that do not follow from the table of fields."""
+        for each in fields_of(cls).values():
+            if each.attribute in values:
+                continue
+            if each.type is Limits:
+                values[each.attribute] = Limits.of(record.qos)
+            elif each.refers_to:
+                name_of = partial(entities.name, ENTITY_TYPES[each.refers_to])
+                values[each.attribute] = each.map(name_of, each.of(record))
+            elif each.stored is not None:
+                values[each.attribute] = each.of(record)
+        if issubclass(cls, NamedObject):
+            values["name"] = record.name
+        return cls(**values)
 
     def identified(self, world: "World") -> Iterable[Self]:
         """Return the objects that a file means by this one, each with its final key. Raises Invalid."""
@@ -149,14 +178,26 @@ class Object:
 class NamedObject(Object):
     """An object whose section is a mapping by names."""
 
+    collection: ClassVar[str]
+    """The attribute of `Intent` that creates, changes and deletes the objects."""
+
     name: str
 
     @property
     def label(self) -> str:
         return self.name
 
+    async def create(self, intent: Intent) -> None:
+        await getattr(intent, self.collection).create(self.name, **settings_of(self))
+
     def can_update(self, before: Self) -> bool:
         return True
+
+    async def update(self, intent: Intent, before: Self) -> None:
+        await getattr(intent, self.collection).set(self.name, **settings_of(self))
+
+    async def delete(self, intent: Intent) -> None:
+        await getattr(intent, self.collection).delete(self.name)
 
 
 class AnnexFields:

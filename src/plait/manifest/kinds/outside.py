@@ -8,7 +8,7 @@ from typing import Self
 
 from plait.fields import table
 from plait.fields.outside import FloatingFields
-from plait.fields.table import NO_LIMITS, REQUIRED, Limits, option, settings_of, values_of
+from plait.fields.table import NO_LIMITS, REQUIRED, option, settings_of
 from plait.intent import Intent
 from plait.intent.external.publishing import parse_number, parse_numbers
 from plait.intent.networks.qos import Kind
@@ -17,10 +17,9 @@ from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.objects import NamedObject, Object, World, external, qos_change
 from plait.manifest.kinds.ports import PortObject
 from plait.model.checks import Invalid
-from plait.model.entities import Network, Port
+from plait.model.entities import Network
 from plait.model.external import FloatingAddress, Publication
 from plait.model.host_uplink import listen_addresses
-from plait.model.services import Service
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -28,21 +27,11 @@ class FloatingObject(FloatingFields, NamedObject):
     """An outside address that belongs to one endpoint."""
 
     kind, section = "floating address", "floating"
+    entity, collection = FloatingAddress, "floating"
     exposes = True
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.address is None else ((self.network, self.address),)
-
-    @classmethod
-    def stored(cls, entities: Entities) -> Iterator[Self]:
-        for each in entities.own(FloatingAddress):
-            yield cls(
-                name=each.name,
-                network=entities.name(Network, each.network),
-                port=each.port and entities.name(Port, each.port),
-                qos=Limits.of(each.qos),
-                **values_of(cls, each),
-            )
 
     def identified(self, world: World) -> Iterable[Self]:
         return (replace(self, network=external(self.network, world)),)
@@ -77,9 +66,6 @@ class FloatingObject(FloatingFields, NamedObject):
         if self.qos != before.qos:
             await intent.limits.set(Kind.FLOATING, self.name, qos_change(self.qos))
 
-    async def delete(self, intent: Intent) -> None:
-        await intent.floating.delete(self.name)
-
 
 def _listen_address(text: str) -> str:
     """Raises Invalid, also for an empty text, which would mean every address."""
@@ -100,7 +86,10 @@ class PublishedObject(Object):
     service: str | None = option(None, "Name of the target service.", table.name, refers_to="service")
     network: str | None = option(None, table.EXTERNAL, refers_to="network")
     address: str | None = option(
-        None, "Floating IP to use instead of the hosts' addresses.", refers_to="floating address"
+        None,
+        "Floating IP to use instead of the hosts' addresses.",
+        refers_to="floating address",
+        stored="floating",
     )
     host: str | None = option(None, "The only host that publishes it [all].", table.name)
     listen: tuple[str, ...] = option((), "Addresses of the host, on the host uplink [all].", _listen_address)
@@ -129,16 +118,13 @@ class PublishedObject(Object):
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         for each in entities.own(Publication):
-            found = cls(
+            found = cls.of(
+                each,
+                entities,
                 id=each.id,
                 number=table.port_mapping(each.public_number, each.target_port, each.protocol),
-                port=each.port and entities.name(Port, each.port),
-                service=each.service and entities.name(Service, each.service),
                 network=None if each.floating else entities.name(Network, each.network),
-                address=each.floating and entities.name(FloatingAddress, each.floating),
-                host=each.host,
-                listen=each.listen,
-                inside=each.inside,
+                name=None,
                 is_anonymous=each.name == each.id or is_declared(each),
             )
             is_unnamed = found.is_anonymous or each.name == found._usual_name

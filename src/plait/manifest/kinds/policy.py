@@ -10,7 +10,7 @@ from typing import Any, Self
 
 from plait.fields import table
 from plait.fields.policy import AddressGroupFields, GroupFields
-from plait.fields.table import REQUIRED, option, settings_of, stated, values_of
+from plait.fields.table import REQUIRED, option, settings_of, stated
 from plait.intent import Intent
 from plait.intent.policy.connections import GROUP, PORT, Pair, pair_policy
 from plait.intent.policy.groups import MEMBERS_RULE, joins_members
@@ -44,19 +44,7 @@ class AddressGroupObject(AddressGroupFields, NamedObject):
     """A named set of prefixes that rules can refer to."""
 
     kind, section, shorthand = "address group", "addresses", "prefixes"
-
-    @classmethod
-    def stored(cls, entities: Entities) -> Iterator[Self]:
-        return (cls(name=each.name, **values_of(cls, each)) for each in entities.own(AddressGroup))
-
-    async def create(self, intent: Intent) -> None:
-        await intent.address_groups.create(self.name, **settings_of(self))
-
-    async def update(self, intent: Intent, before: Self) -> None:
-        await intent.address_groups.set(self.name, **settings_of(self))
-
-    async def delete(self, intent: Intent) -> None:
-        await intent.address_groups.delete(self.name)
+    entity, collection = AddressGroup, "address_groups"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -64,14 +52,9 @@ class PrefixObject(Object):
     """A prefix of an address group."""
 
     kind, section, part_of, shorthand = "prefix", "prefixes", "address group", "prefix"
+    entity = AddressEntry
 
     prefix: str = option(REQUIRED, "Prefix or address.", table.prefix)
-
-    @classmethod
-    def stored(cls, entities: Entities) -> Iterator[Self]:
-        groups = entities.names(AddressGroup)
-        entries = (each for each in entities.all(AddressEntry) if each.group in groups)
-        return (cls(owner=groups[each.group], prefix=each.prefix) for each in entries)
 
     def identified(self, world: World) -> Iterable[Self]:
         """Lists that are put together from several sources repeat prefixes."""
@@ -89,13 +72,14 @@ class GroupObject(GroupFields, NamedObject):
     """A security group: a set of ports with the same rules."""
 
     kind, section = "group", "groups"
+    entity, collection = Group, "groups"
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         joining = {rule.group for rule in entities.all(Rule) if joins_members(rule)}
         for each in entities.own(Group):
             if not each.is_personal:
-                yield cls(name=each.name, isolated=each.id not in joining, **values_of(cls, each))
+                yield cls.of(each, entities, isolated=each.id not in joining)
 
     async def create(self, intent: Intent) -> None:
         await intent.groups.create(self.name, isolated=self.isolated, **settings_of(self))
@@ -105,9 +89,6 @@ class GroupObject(GroupFields, NamedObject):
             await intent.groups.set(self.name, **changes)
         if self.isolated != before.isolated:
             await intent.groups.set_isolated(self.name, isolated=self.isolated)
-
-    async def delete(self, intent: Intent) -> None:
-        await intent.groups.delete(self.name)
 
 
 def _family(text: str) -> int:
@@ -131,6 +112,7 @@ class RuleObject(Object):
     """A rule. Without cidr, group and addresses it matches any other side. Lists expand to several rules."""
 
     kind, section, part_of = "rule", "rules", "group"
+    entity = Rule
     is_whole = True
 
     name: str | None = option(None, "Name within the group [the id].", rule_name)
@@ -146,13 +128,19 @@ class RuleObject(Object):
     icmp_code: int | None = option(None, "Code of that ICMP type.")
     cidr: str | None = option(None, "Prefix that contains the other side.", table.prefix, is_joined=True)
     group: str | None = option(
-        None, "Security group that contains the other side.", table.name, refers_to="group", is_joined=True
+        None,
+        "Security group that contains the other side.",
+        table.name,
+        refers_to="group",
+        stored="remote_group",
+        is_joined=True,
     )
     addresses: str | None = option(
         None,
         "Address group that contains the other side.",
         table.name,
         refers_to="address group",
+        stored="address_group",
         is_joined=True,
     )
     log: bool = option(False, "Whether first packets and denied packets are logged.")
@@ -191,26 +179,19 @@ class RuleObject(Object):
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
-        groups = entities.names(Group)
         seen: Counter[Self] = Counter()
-        for each in entities.all(Rule):
-            if each.group not in groups or pair_policy(each) is not None or joins_members(each):
+        for group, each in cls._records(entities):
+            if pair_policy(each) is not None or joins_members(each):
                 continue
-            rule = cls(
-                owner=groups[each.group],
+            rule = cls.of(
+                each,
+                entities,
+                owner=group,
                 id=each.id,
                 name=None if each.name == each.id else each.name,
-                direction=each.direction,
-                action=each.action,
-                priority=each.priority,
-                family=each.family,
                 protocol=str(each.exact_protocol),
                 port=None if each.ports is None else _range_text(*each.ports),
-                icmp_code=each.icmp_code,
-                cidr=each.cidr,
-                group=each.remote_group and entities.name(Group, each.remote_group),
-                addresses=each.address_group and entities.name(AddressGroup, each.address_group),
-                log=each.log,
+                icmp_type=None,
             )
             if each.icmp_type is not None:
                 rule = rule._of_icmp(spelling.IcmpType(each.icmp_type, each.families[0], each.icmpv6_type))

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from plait import features
 from plait.fields.ports import PAIR, PortFields
-from plait.fields.table import Limits, option, settings_of, values_of
+from plait.fields.table import option, settings_of
 from plait.intent import Intent, PortSpec
 from plait.intent.closing import named_groups
 from plait.intent.networks.qos import Kind
@@ -15,7 +15,7 @@ from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.networks import SubnetObject, canonical_options, find_subnets
 from plait.manifest.kinds.objects import AnnexFields, NamedObject, World, covers, differing, qos_change
 from plait.model.checks import Invalid
-from plait.model.entities import Network, Port
+from plait.model.entities import Port
 from plait.model.policy import Group
 from plait.model.topology import span
 from plait.store import keys
@@ -86,6 +86,7 @@ class PortObject(_AllFields, AddressedObject):
     """A place where an endpoint is plugged in."""
 
     kind, section = "port", "ports"
+    entity, collection = Port, "ports"
     is_endpoint = True
 
     @property
@@ -101,16 +102,8 @@ class PortObject(_AllFields, AddressedObject):
                 for name, table in ANNEXES.items()
                 if (record := entities.at(table.annex, keys.annex(name, each.id))) is not None
             }
-            yield cls(
-                name=each.name,
-                network=entities.name(Network, each.network),
-                host=None if each.parent else each.host,
-                groups=tuple(sorted(entities.name(Group, id) for id in named_groups(each))),
-                parent=each.parent and entities.name(Port, each.parent),
-                qos=Limits.of(each.qos),
-                **annexes,
-                **values_of(cls, each, but=["host"]),
-            )
+            groups = tuple(sorted(entities.name(Group, id) for id in named_groups(each)))
+            yield cls.of(each, entities, host=None if each.parent else each.host, groups=groups, **annexes)
 
     def claims(self) -> Iterable[tuple[str, str]]:
         shared = (parse_pair(each).address for each in self.address_pairs)
@@ -158,6 +151,3 @@ class PortObject(_AllFields, AddressedObject):
         for name, table in ANNEXES.items():
             if getattr(self, name) != getattr(before, name):
                 await table.store(intent, self.name, getattr(self, name))
-
-    async def delete(self, intent: Intent) -> None:
-        await intent.ports.delete(self.name)

@@ -6,7 +6,7 @@ from typing import Self
 
 from plait.fields import table
 from plait.fields.routers import RouterFields
-from plait.fields.table import REQUIRED, option, values_of
+from plait.fields.table import REQUIRED, option
 from plait.intent import Intent
 from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.networks import (
@@ -18,7 +18,7 @@ from plait.manifest.kinds.networks import (
 from plait.manifest.kinds.objects import Key, Object, World, covers, external
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
-from plait.model.entities import Network, Subnet
+from plait.model.entities import Subnet
 from plait.model.external import V6Way
 from plait.model.routers import Peering, Router, RouterInterface
 
@@ -28,10 +28,7 @@ class RouterObject(RouterFields, NumberedObject):
     """A router, computed on every host."""
 
     kind, section = "router", "routers"
-
-    @classmethod
-    def stored(cls, entities: Entities) -> Iterator[Self]:
-        return (cls(name=each.name, **values_of(cls, each)) for each in entities.own(Router))
+    entity, collection = Router, "routers"
 
     async def create(self, intent: Intent) -> None:
         await intent.routers.create(self.name, vni=self.vni)
@@ -41,20 +38,20 @@ class RouterObject(RouterFields, NumberedObject):
         if changes := self._changes(before):
             await intent.routers.set(self.name, **changes)
 
-    async def delete(self, intent: Intent) -> None:
-        await intent.routers.delete(self.name)
-
 
 @dataclass(frozen=True, kw_only=True)
 class InterfaceObject(Object):
     """A subnet that the router is on."""
 
     kind, section, part_of, shorthand = "interface", "interfaces", "router", "subnet"
+    entity = RouterInterface
 
     network: str = option(
         "", "Network; without a subnet, all of its subnets.", table.name, refers_to="network"
     )
-    subnet: str = option("", "Subnet by name or prefix, or a network for all of its subnets.")
+    subnet: str = option(
+        "", "Subnet by name or prefix, or a network for all of its subnets.", stored="prefix"
+    )
     address: str | None = option(None, "Address of the router [the subnet's gateway].", table.address)
     mac: str | None = option(None, "MAC of the router there [a free one].", checks.mac, is_chosen=True)
 
@@ -71,17 +68,9 @@ class InterfaceObject(Object):
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
-        routers = entities.names(Router)
-        for each in entities.all(RouterInterface):
-            if each.router in routers:
-                is_gateway = each.address == entities.get(Subnet, each.subnet).gateway
-                yield cls(
-                    owner=routers[each.router],
-                    network=entities.name(Network, each.network),
-                    subnet=each.prefix,
-                    address=None if is_gateway else each.address,
-                    mac=each.mac,
-                )
+        for router, each in cls._records(entities):
+            is_gateway = each.address == entities.get(Subnet, each.subnet).gateway
+            yield cls.of(each, entities, owner=router, address=None if is_gateway else each.address)
 
     def identified(self, world: World) -> Iterable[Self]:
         networks = [self.network] if self.network else world.section(NetworkObject)
@@ -114,15 +103,11 @@ class PeerObject(Object):
     """A router that this one is joined to, once both name each other."""
 
     kind, section, part_of, shorthand = "peer", "peers", "router", "router"
+    entity = Peering
 
-    router: str = option(REQUIRED, "The other router: NAME or PROJECT/NAME.", refers_to="router")
-
-    @classmethod
-    def stored(cls, entities: Entities) -> Iterator[Self]:
-        routers = entities.names(Router)
-        for each in entities.all(Peering):
-            if each.router in routers:
-                yield cls(owner=routers[each.router], router=entities.name(Router, each.peer))
+    router: str = option(
+        REQUIRED, "The other router: NAME or PROJECT/NAME.", refers_to="router", stored="peer"
+    )
 
     async def create(self, intent: Intent) -> None:
         await intent.peerings.add(self.owner, self.router)
@@ -142,7 +127,7 @@ class GatewayObject(Object):
     snat: bool = option(True, "Whether IPv4 egress without a floating IP uses SNAT.")
     v6: V6Way | None = option(None, "IPv6 egress [routed, but NAT66 for unique local addresses].")
     via_hosts: tuple[str, ...] = option(
-        (), "Gateway hosts, best first [each host does its own SNAT].", table.name
+        (), "Gateway hosts, best first [each host does its own SNAT].", table.name, stored="hosts"
     )
     addresses: tuple[str, ...] = option(
         (),
@@ -166,15 +151,9 @@ class GatewayObject(Object):
     def stored(cls, entities: Entities) -> Iterator[Self]:
         for router in entities.own(Router):
             if (gateway := router.gateway) is not None:
-                yield cls(
-                    owner=router.name,
-                    network=entities.name(Network, gateway.network),
-                    snat=gateway.snat,
-                    v6=gateway.v6 if gateway.v6_local is None else None,
-                    via_hosts=gateway.hosts,
-                    addresses=tuple(each.address for each in gateway.addresses),
-                    mac=gateway.mac,
-                )
+                v6 = gateway.v6 if gateway.v6_local is None else None
+                addresses = tuple(each.address for each in gateway.addresses)
+                yield cls.of(gateway, entities, owner=router.name, v6=v6, addresses=addresses)
 
     def identified(self, world: World) -> Iterable[Self]:
         return (replace(self, network=external(self.network, world)),)

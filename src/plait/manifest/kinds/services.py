@@ -8,7 +8,7 @@ from msgspec import structs
 
 from plait.fields import table
 from plait.fields.services import NO_CHECK, ServiceFields, check_text
-from plait.fields.table import REQUIRED, option, settings_of, values_of
+from plait.fields.table import REQUIRED, option, settings_of
 from plait.intent import Intent
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health
 from plait.manifest.kinds.entities import Entities
@@ -16,7 +16,6 @@ from plait.manifest.kinds.networks import SubnetObject
 from plait.manifest.kinds.objects import Object, World, covers
 from plait.manifest.kinds.ports import AddressedObject
 from plait.model.checks import Invalid
-from plait.model.entities import Network, Port
 from plait.model.services import Backend, HealthCheck, Service
 
 
@@ -25,16 +24,11 @@ class ServiceObject(ServiceFields, AddressedObject):
     """One address in front of many endpoints."""
 
     kind, section = "service", "services"
+    entity, collection = Service, "services"
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
-        for each in entities.own(Service):
-            yield cls(
-                name=each.name,
-                network=entities.name(Network, each.network),
-                **values_of(cls, each),
-                **_check_fields(each.health),
-            )
+        return (cls.of(each, entities, **_check_fields(each.health)) for each in entities.own(Service))
 
     def canonical(self, world: World) -> Self:
         if self.addresses == () and not self.subnets:
@@ -75,9 +69,6 @@ class ServiceObject(ServiceFields, AddressedObject):
         health = None if check is None else HealthCheckChange(**structs.asdict(check))
         await intent.services.set(self.name, health=health, **self._settings())
 
-    async def delete(self, intent: Intent) -> None:
-        await intent.services.delete(self.name)
-
     def _settings(self) -> dict[str, Any]:
         return settings_of(self, but=["network", "addresses"])
 
@@ -117,18 +108,11 @@ class BackendObject(Object):
     """An endpoint of the service."""
 
     kind, section, part_of, shorthand = "backend", "backends", "service", "port"
+    entity = Backend
 
     port: str = option(REQUIRED, "Name of the endpoint's port.", table.name, refers_to="port")
     weight: int = option(1, "Its share of new connections, 1 to 16.")
-    drain: bool = option(False, "Whether it gets no new connections.")
-
-    @classmethod
-    def stored(cls, entities: Entities) -> Iterator[Self]:
-        services = entities.names(Service)
-        for each in entities.all(Backend):
-            if each.service in services:
-                port = entities.name(Port, each.port)
-                yield cls(owner=services[each.service], port=port, weight=each.weight, drain=each.is_draining)
+    drain: bool = option(False, "Whether it gets no new connections.", stored="is_draining")
 
     async def create(self, intent: Intent) -> None:
         await intent.backends.add(self.owner, self.port, weight=self.weight)

@@ -12,7 +12,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
 from plait.manifest.kinds.entities import Entities
-from plait.manifest.plan.traffic import BITS, Traffic
+from plait.manifest.plan.traffic import Traffic, enclosing
 from plait.model.entities import Entity, Network, Port
 from plait.model.external import FloatingAddress, Publication
 from plait.model.policy import AddressEntry, Group, Rule
@@ -56,7 +56,7 @@ class Scopes:
         """Name of a port -> the groups that it is in at any moment."""
         self._index(self.versions)
         self._prefixes = {span(each) for each in _prefixes(each for _, each in self.versions)}
-        self._lengths = {(each.version, each.bits) for each in self._prefixes}
+        self._lengths = {each.bits for each in self._prefixes}
         self.exposed = _exposed([each for _, each in self.versions])
         for name, island in dict.fromkeys(self._port_of.values()):
             island.alike.setdefault(self._likeness(name), {})[name] = None
@@ -85,9 +85,6 @@ class Scopes:
                 *(self.sets[id] for id in groups),
             )
         )
-        return self._moments(scope, writes)
-
-    def _moments(self, scope: Iterable[str], writes: Writes) -> tuple[Traffic, Traffic, Traffic]:
         now = {key: self.now.get(key) for key in scope}
         then = {key: writes.get(key, each) for key, each in now.items()}
         return (
@@ -158,10 +155,7 @@ class Scopes:
 
     def covering(self, address: str) -> frozenset[Span]:
         """Return the prefixes of rules and address groups that contain an address."""
-        version, number, _ = span(address)
-        rests = (BITS[version] - bits for of_version, bits in self._lengths if of_version == version)
-        around = (Span(version, number >> rest << rest, BITS[version] - rest) for rest in rests)
-        return frozenset(each for each in around if each in self._prefixes)
+        return frozenset(self._prefixes.intersection(enclosing(span(address), self._lengths)))
 
 
 def front_islands(versions: Sequence[tuple[str, Entity]]) -> Iterator[tuple[set[str], set[str]]]:

@@ -111,11 +111,8 @@ class Traffic:
 
     def labels(self, version: int, address: int) -> frozenset[str]:
         """Return the labels of the prefixes that contain an address."""
-        found: set[str] = set()
-        for bits in self._lengths[version]:
-            rest = BITS[version] - bits
-            found.update(self.prefixes.get(Span(version, address >> rest << rest, bits), ()))
-        return frozenset(found)
+        around = enclosing(Span(version, address, BITS[version]), self._lengths[version])
+        return frozenset(label for each in around for label in self.prefixes.get(each, ()))
 
     @cached_property
     def _lengths(self) -> Mapping[int, set[int]]:
@@ -209,6 +206,12 @@ class Traffic:
             for end in ends:
                 found[end].append(external_path)
         return found
+
+
+def enclosing(inner: Span, lengths: Iterable[int]) -> list[Span]:
+    """Return the prefixes of these lengths that contain a prefix or an address."""
+    rests = (BITS[inner.version] - bits for bits in lengths if bits <= inner.bits)
+    return [Span(inner.version, inner.first >> rest << rest, BITS[inner.version] - rest) for rest in rests]
 
 
 def clauses(

@@ -1,14 +1,14 @@
 """Statements that are valid but probably mistakes, such as rules that can never decide."""
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby
 
 from plait.manifest.kinds.objects import Key, World
 from plait.manifest.kinds.policy import GroupObject, RuleObject
 from plait.manifest.kinds.ports import PortObject
 from plait.manifest.plan.desired import Desired
-from plait.manifest.plan.traffic import BITS, matched
+from plait.manifest.plan.traffic import enclosing, matched
 from plait.model.policy import Action
 from plait.model.topology import Span, span
 
@@ -100,10 +100,9 @@ class _HigherRules:
         first, end = matched(rule.record, version)
         return (1 << self._index[end]) - (1 << self._index[first])
 
-    def _sides(self, rule: RuleObject, version: int) -> list[_Side]:
+    def _sides(self, rule: RuleObject, version: int) -> Sequence[_Side]:
         """Return the other side of a rule, and then those that contain it."""
         if rule.group or rule.addresses:
             return [("group" if rule.group else "addresses", rule.other_side or ""), Span(version, 0, 0)]
-        _, first, bits = span(rule.cidr) if rule.cidr else Span(version, 0, 0)
-        rests = [BITS[version] - each for each in sorted(self._lengths, reverse=True) if each <= bits]
-        return [Span(version, first >> rest << rest, BITS[version] - rest) for rest in rests]
+        own = span(rule.cidr) if rule.cidr else Span(version, 0, 0)
+        return enclosing(own, sorted(self._lengths, reverse=True))
