@@ -3,7 +3,7 @@
 import json
 import random
 from collections import Counter
-from functools import cache
+from functools import cache, partial
 from unittest.mock import patch
 
 import click
@@ -34,6 +34,9 @@ class Counting(StoreProxy):
     def __init__(self) -> None:
         super().__init__(MemoryStore())
         self.counts = Counter[str]()
+
+    def __getattr__(self, name):
+        return partial(self._call, getattr(self._store, name))
 
     async def _call(self, method, *arguments):
         answer = await method(*arguments)

@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, TypeVar
 
 from plait.api.access.audit import AuditEntry, edits_of
@@ -26,9 +27,7 @@ from plait.store.api import (
     Compare,
     Conflict,
     KeyAt,
-    LeaseId,
     Revision,
-    Snapshot,
     Store,
     Write,
 )
@@ -42,38 +41,8 @@ class StoreProxy:
     def __init__(self, store: Store) -> None:
         self._store = store
 
-    async def _call(self, method: Callable[..., Awaitable[R]], *arguments: Any) -> R:
-        return await method(*arguments)
-
-    async def snapshot(self, prefix: str) -> Snapshot:
-        return await self._call(self._store.snapshot, prefix)
-
-    async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
-        return await self._call(self._store.snapshots, prefixes)
-
-    async def first(self, prefix: str, count: int) -> Snapshot:
-        return await self._call(self._store.first, prefix, count)
-
-    async def get(self, keys: Sequence[str]) -> Snapshot:
-        return await self._call(self._store.get, keys)
-
-    async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
-        return await self._call(self._store.commit, compares, writes)
-
-    def watch(self, prefix: str, after: Revision) -> AsyncGenerator[Batch, None]:
-        return self._store.watch(prefix, after)
-
-    async def grant(self, ttl_s: float) -> LeaseId:
-        return await self._call(self._store.grant, ttl_s)
-
-    async def keep_alive(self, lease: LeaseId) -> None:
-        await self._call(self._store.keep_alive, lease)
-
-    async def revoke(self, lease: LeaseId) -> None:
-        await self._call(self._store.revoke, lease)
-
-    async def problems(self) -> tuple[str, ...]:
-        return await self._call(self._store.problems)
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._store, name)
 
     async def close(self) -> None:
         pass
@@ -85,6 +54,9 @@ class CrossThreadStore(StoreProxy):
     def __init__(self, store: Store) -> None:
         super().__init__(store)
         self._loop = asyncio.get_running_loop()
+
+    def __getattr__(self, name: str) -> Any:
+        return partial(self._call, getattr(self._store, name))
 
     async def _call(self, method: Callable[..., Awaitable[R]], *arguments: Any) -> R:
         async def call() -> R:
