@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from enum import StrEnum
-from functools import wraps
+from functools import partial, wraps
 from operator import methodcaller
 from types import GenericAlias
 from typing import Any, Generic, Literal, Protocol, TypeVar
@@ -13,10 +13,9 @@ from plait.fields.table import BY_EMPTY_VALUE, Field, Flag, fields_of
 from plait.intent import Intent, IntentError
 from plait.model.checks import Invalid
 from plait.operations.lists import Listing, ListOf, list_options
-from plait.operations.operation import Context, Operation, Operations, Work, names_of
+from plait.operations.operation import Context, Operation, Operations, Work, names_of, object_option
 from plait.operations.parameters import Clearable, OneOf, Written
 from plait.operations.results import Remark, Result, Row, deleted, detailed, named
-from plait.store.api import Reader
 
 E = TypeVar("E")
 R = TypeVar("R", bound=Row)
@@ -260,18 +259,24 @@ class Collection(Generic[E, R]):
         help: str,
         of: ListOf,
         *lines: str,
-        read: Callable[[Reader, str | None], Awaitable[list[E]]] | None = None,
+        read: Callable[..., Awaitable[list[E]]] | None = None,
+        network: str = "",
     ) -> None:
-        """Declare `list`. `read` returns the objects of a project or of all, if that needs only the store."""
+        """Declare `list`. `read` returns the objects of a project or of all, if that needs only the store.
 
-        async def list_(listed: Listing) -> Result[list[R]]:
-            index = methodcaller("by_name", self._kind)
+        `network` is the help of `--network`, if the objects are in networks; `read` then takes that keyword.
+        """
+
+        async def list_(listed: Listing, **within: str | None) -> Result[list[R]]:
+            index = methodcaller("of_network" if within else "by_name", self._kind, *within.values())
             if read is None:
                 return await listed.run(lambda intent: self._of(intent).list(), index, self.rows)
-            return await listed.read(read, index, self.rows)
+            return await listed.read(partial(read, **within), index, self.rows)
 
+        work = list_options(of)(list_)
+        work = object_option("--network", help=network)(work) if network else work
         declare = self._operations.operation("list", *lines, help=help, only_reads_store=read is not None)
-        declare(list_options(of)(list_)).value_type = GenericAlias(list, self._row)
+        declare(work).value_type = GenericAlias(list, self._row)
 
     def plain_show(self, help: str, *lines: str) -> None:
         """Declare `show`."""

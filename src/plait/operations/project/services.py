@@ -1,6 +1,6 @@
 """`plait service` and `plait backend`: load-balanced services, and their backends."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TypedDict
 
@@ -20,9 +20,9 @@ from plait.intent import Intent
 from plait.intent.lookup import listing
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health
 from plait.model.services import Backend, Service
-from plait.operations.lists import Listing, ListOf, list_options
+from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
-from plait.operations.operation import Context, Operations, names_of, object_option
+from plait.operations.operation import Context, Operations, names_of
 from plait.operations.results import Block, Columns, Details, Result, Table
 
 LIST = ListOf(
@@ -39,7 +39,6 @@ BACKEND_COLUMNS = Columns(
 )
 _OF_CHECK = ("port", "interval_ms", "timeout_ms", "rise", "fall")
 
-port_argument = click.argument("port", shell_complete=names_of("port"))
 ports_argument = click.argument(
     "ports", metavar="PORT...", nargs=-1, required=True, shell_complete=names_of("port")
 )
@@ -69,15 +68,6 @@ async def create(context: Context, name: str, settings: Settings) -> Result[Serv
     return await SERVICES.named(context, await context.intent.services.create(spec))
 
 
-@service.operation("list", "plait service list --network web", only_reads_store=True)
-@object_option("--network", help="Only services in this network.")
-@list_options(LIST)
-async def list_(listed: Listing, network: str | None) -> Result[list[ServiceRow]]:
-    """List the project's load-balanced services."""
-    find = partial(listing.services, network=network)
-    return await listed.read(find, lambda walk: walk.of_network(Service, network), _rows)
-
-
 @service.operation("show", "plait service show shop")
 @SERVICES.argument
 async def show(context: Context, service: str) -> Result[ServiceDetails]:
@@ -104,6 +94,13 @@ async def set_(context: Context, service: str, settings: Settings) -> Result[Ser
     )
 
 
+SERVICES.plain_list(
+    "List the project's load-balanced services.",
+    LIST,
+    "plait service list --network web",
+    read=listing.services,
+    network="Only services in this network.",
+)
 SERVICES.plain_delete(
     "Delete services that are not published. The ports of their backends are kept.",
     "plait service delete shop",
@@ -154,39 +151,25 @@ backend = Operations(
     "Manage the backends of a load-balanced service.",
     "SERVICE and PORT are names or ids. 'plait service show' lists the backends.",
 )
+_WEIGHT = "The backend's share of new connections, relative to the other backends."
+weight_option = partial(click.option, "--weight", type=int, help=_WEIGHT)
 
 
 @backend.operation("add", "plait backend add shop web-1 web-2")
 @SERVICES.argument
 @ports_argument
-@click.option(
-    "--weight",
-    type=int,
-    default=1,
-    show_default=True,
-    help="The backend's share of new connections, relative to the other backends.",
-)
+@weight_option(default=1, show_default=True)
 async def add(
     context: Context, service: str, ports: tuple[str, ...], weight: int
 ) -> Result[list[ChangedBackend]]:
     """Add ports to a service as backends, so that they receive new connections."""
-    backends = context.intent.backends
-    rows = [
-        _changed_backend(port, await backends.add(service, port, weight=weight))
-        for port in dict.fromkeys(ports)
-    ]
-    return _result(service, "added", rows)
+    return await _each(partial(context.intent.backends.add, weight=weight), service, ports, "added")
 
 
 @backend.operation("set", "plait backend set shop web-1 --weight 3")
 @SERVICES.argument
-@port_argument
-@click.option(
-    "--weight",
-    type=int,
-    required=True,
-    help="The backend's share of new connections, relative to the other backends.",
-)
+@click.argument("port", shell_complete=names_of("port"))
+@weight_option(required=True)
 async def set_backend(context: Context, service: str, port: str, weight: int) -> Result[ChangedBackend]:
     """Change the weight of a backend. Open connections keep their backends."""
     row = _changed_backend(port, await context.intent.backends.set(service, port, weight=weight))
@@ -198,7 +181,7 @@ async def set_backend(context: Context, service: str, port: str, weight: int) ->
 @ports_argument
 async def drain(context: Context, service: str, ports: tuple[str, ...]) -> Result[list[ChangedBackend]]:
     """Stop sending new connections to backends. Their open connections continue."""
-    return _result(service, "drained", await _drain(context.intent, service, ports, draining=True))
+    return await _each(partial(context.intent.backends.drain, draining=True), service, ports, "drained")
 
 
 @backend.operation("undrain", "plait backend undrain shop web-1")
@@ -206,7 +189,7 @@ async def drain(context: Context, service: str, ports: tuple[str, ...]) -> Resul
 @ports_argument
 async def undrain(context: Context, service: str, ports: tuple[str, ...]) -> Result[list[ChangedBackend]]:
     """Send new connections to drained backends again."""
-    return _result(service, "undrained", await _drain(context.intent, service, ports, draining=False))
+    return await _each(partial(context.intent.backends.drain, draining=False), service, ports, "undrained")
 
 
 @backend.operation("remove", "plait backend remove shop web-1")
@@ -214,21 +197,15 @@ async def undrain(context: Context, service: str, ports: tuple[str, ...]) -> Res
 @ports_argument
 async def remove(context: Context, service: str, ports: tuple[str, ...]) -> Result[list[ChangedBackend]]:
     """Remove backends from a service. To let their open connections finish, drain them first."""
-    rows = [
-        _changed_backend(port, await context.intent.backends.remove(service, port))
-        for port in dict.fromkeys(ports)
-    ]
-    return _result(service, "removed", rows)
+    return await _each(context.intent.backends.remove, service, ports, "removed")
 
 
-async def _drain(
-    intent: Intent, service: str, ports: tuple[str, ...], *, draining: bool
-) -> list[ChangedBackend]:
-    wanted = dict.fromkeys(ports)
-    return [
-        _changed_backend(port, await intent.backends.drain(service, port, draining=draining))
-        for port in wanted
-    ]
+async def _each(
+    change: Callable[[str, str], Awaitable[Backend]], service: str, ports: Sequence[str], done: str
+) -> Result[list[ChangedBackend]]:
+    """Change the backend of each port; `done` is the verb for the text."""
+    rows = [_changed_backend(port, await change(service, port)) for port in dict.fromkeys(ports)]
+    return Result(rows, (f"backend {row['port']} of service {service} {done}" for row in rows), "port")
 
 
 def _changed_backend(port: str, backend: Backend) -> ChangedBackend:
@@ -241,7 +218,3 @@ def _changed_backend(port: str, backend: Backend) -> ChangedBackend:
         "draining": backend.is_draining,
         "slots": list(backend.slots),
     }
-
-
-def _result(service: str, done: str, rows: list[ChangedBackend]) -> Result[list[ChangedBackend]]:
-    return Result(rows, (f"backend {row['port']} of service {service} {done}" for row in rows), "port")

@@ -1,7 +1,6 @@
 """`plait subnet`."""
 
 from collections.abc import Sequence
-from functools import partial
 
 import click
 
@@ -10,7 +9,7 @@ from plait.intent import Intent
 from plait.intent.lookup import listing
 from plait.intent.ports.dhcp_options import parse_option
 from plait.model.entities import Subnet
-from plait.operations.lists import Listing, ListOf, list_options
+from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, object_option
 from plait.operations.results import Columns, Result
@@ -51,15 +50,6 @@ async def create(context: Context, prefix: str, network: str, settings: Settings
     return await SUBNETS.named(context, await context.intent.subnets.create(network, prefix, **settings))
 
 
-@subnet.operation("list", "plait subnet list --network web --sort prefix", only_reads_store=True)
-@object_option("--network", help="Only subnets of this network.")
-@list_options(LIST)
-async def list_(listed: Listing, network: str | None) -> Result[list[SubnetRow]]:
-    """List subnets."""
-    find = partial(listing.subnets, network=network)
-    return await listed.read(find, lambda walk: walk.of_network(Subnet, network), _rows)
-
-
 @replaces_lists(SUBNETS.read)
 @subnet.operation("set", "plait subnet set front --dns 192.0.2.53 --domain example.org")
 @SUBNETS.argument
@@ -75,6 +65,13 @@ async def set_(context: Context, subnet: str, settings: Settings) -> Result[Subn
     return await SUBNETS.named(context, await context.intent.subnets.set(before.id, **settings))
 
 
+SUBNETS.plain_list(
+    "List subnets.",
+    LIST,
+    "plait subnet list --network web --sort prefix",
+    read=listing.subnets,
+    network="Only subnets of this network.",
+)
 SUBNETS.plain_show("Show one subnet.", "plait subnet show front")
 SUBNETS.plain_delete("Delete subnets in which no port has an address.", "plait subnet delete front")
 
