@@ -23,7 +23,7 @@ def frontends(site: Site) -> list[Part]:
     ]
     if site.config.docker:
         # Imported here, because most hosts don't use Docker.
-        from plait.frontends.docker.plugin import Docker
+        from plait.frontends.docker.plugin import DockerPlugin
 
-        parts.append(Docker(site, attachments))
+        parts.append(DockerPlugin(site, attachments))
     return [*parts, PlugCalls(attachments), Cni(attachments, site), Netavark(attachments, site)]

@@ -12,7 +12,7 @@ from plait.agent.engine import Engine
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.frontends.attachments import Attachments
-from plait.frontends.docker.plugin import Docker
+from plait.frontends.docker.plugin import DockerPlugin
 from plait.frontends.http import HttpError
 from plait.store.memory import MemoryStore
 
@@ -61,7 +61,7 @@ async def dockerd(tmp_path: Path) -> AsyncIterator[Dockerd]:
     on_each_state(engine, dockerd.states.put_nowait)
     config = Config(host="h1", state_dir=tmp_path)
     site = Site(config, MemoryStore(), engine, None, ask_docker=dockerd.ask)
-    following = asyncio.create_task(Docker(site, Attachments(site)).follow())
+    following = asyncio.create_task(DockerPlugin(site, Attachments(site)).follow())
     yield dockerd
     following.cancel()
     with pytest.raises(asyncio.CancelledError):

@@ -10,7 +10,7 @@ from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.endpoints import key_of
-from plait.frontends.docker.plugin import Plugin
+from plait.frontends.docker.plugin import DockerPlugin
 from plait.frontends.docker.protocol import GENERIC
 from plait.intent import PortSpec
 from plait.model.entities import Port
@@ -42,11 +42,11 @@ def site() -> Site:
 
 
 @pytest.fixture
-def plugin(site: Site) -> Plugin:
-    return Plugin(site, Attachments(site))
+def plugin(site: Site) -> DockerPlugin:
+    return DockerPlugin(site, Attachments(site))
 
 
-async def call_plugin(plugin: Plugin, call: str, body: bytes | dict[str, Any]) -> dict[str, Any]:
+async def call_plugin(plugin: DockerPlugin, call: str, body: bytes | dict[str, Any]) -> dict[str, Any]:
     encoded = body if isinstance(body, bytes) else json.dumps(body).encode()
     answer = await plugin.answer(f"/{call}", encoded)
     assert answer.status == 200
@@ -66,17 +66,19 @@ def refusal(call: str, reply: dict[str, Any]) -> str:
 @pytest.mark.parametrize(
     "body", [b"{", b"[]", b"null", b"\xff\xfe", b"[" * 100_000, b'{"NetworkID":5,"PoolID":5,"Pool":5}']
 )
-async def test_unreadable_plugin_call_is_refused(plugin: Plugin, call: str, body: bytes) -> None:
+async def test_unreadable_plugin_call_is_refused(plugin: DockerPlugin, call: str, body: bytes) -> None:
     assert "can't be read" in refusal(call, await call_plugin(plugin, call, body))
 
 
 @pytest.mark.parametrize("call", CALLS)
-async def test_a_call_that_docker_repeats_without_its_content_is_refused(plugin: Plugin, call: str) -> None:
+async def test_a_call_that_docker_repeats_without_its_content_is_refused(
+    plugin: DockerPlugin, call: str
+) -> None:
     assert "agent was restarted" in refusal(call, await call_plugin(plugin, call, b""))
 
 
 @pytest.mark.parametrize("call", CALLS)
-async def test_unknown_endpoint_may_be_removed_but_not_used(plugin: Plugin, call: str) -> None:
+async def test_unknown_endpoint_may_be_removed_but_not_used(plugin: DockerPlugin, call: str) -> None:
     is_use = call.rpartition(".")[2] in ("CreateEndpoint", "Join")
     reason = refusal(call, await call_plugin(plugin, call, CALLS[call]))
     assert bool(reason) == is_use
@@ -109,12 +111,12 @@ async def test_unknown_endpoint_may_be_removed_but_not_used(plugin: Plugin, call
     ],
 )
 async def test_values_that_can_t_be_are_named(
-    plugin: Plugin, call: str, body: dict[str, Any], reason: str
+    plugin: DockerPlugin, call: str, body: dict[str, Any], reason: str
 ) -> None:
     assert reason in refusal(call, await call_plugin(plugin, call, body))
 
 
-async def test_docker_hears_what_it_asks_before_anything_else(plugin: Plugin) -> None:
+async def test_docker_hears_what_it_asks_before_anything_else(plugin: DockerPlugin) -> None:
     assert await call_plugin(plugin, "Plugin.Activate", b"") == {
         "Implements": ["NetworkDriver", "IpamDriver"]
     }
@@ -124,7 +126,7 @@ async def test_docker_hears_what_it_asks_before_anything_else(plugin: Plugin) ->
 
 
 async def test_endpoint_of_an_earlier_version_is_removed_when_docker_deletes_it(
-    site: Site, plugin: Plugin
+    site: Site, plugin: DockerPlugin
 ) -> None:
     """The port has the endpoint's id as host name, and its link has no mark."""
     intent = site.intent()

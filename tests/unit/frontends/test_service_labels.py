@@ -11,7 +11,7 @@ from plait.agent.engine import Engine
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.frontends.attachments import Attachments
-from plait.frontends.docker.plugin import Plugin
+from plait.frontends.docker.plugin import DockerPlugin
 from plait.frontends.docker.pools import OF_SWARM
 from plait.frontends.docker.service_labels import SERVICE_ID
 from plait.frontends.http import serving
@@ -23,9 +23,9 @@ from plait.store.memory import MemoryStore
 GIVE = json.dumps({"PoolID": f"{OF_SWARM}10.0.0.0/24", "Address": ""}).encode()
 
 
-def plugin(store: MemoryStore, engine: Path) -> Plugin:
+def plugin(store: MemoryStore, engine: Path) -> DockerPlugin:
     site = Site(Config(host="h1", docker_engine=engine), store, Engine("h1"), None)
-    return Plugin(site, Attachments(site))
+    return DockerPlugin(site, Attachments(site))
 
 
 @asynccontextmanager
@@ -42,7 +42,7 @@ async def docker(path: Path, services: dict[str, dict[str, str]] | None) -> Asyn
         yield path
 
 
-async def give(plugin: Plugin) -> str:
+async def give(plugin: DockerPlugin) -> str:
     return str(json.loads((await plugin.answer_swarm("/IpamDriver.RequestAddress", GIVE)).body)["Address"])
 
 

@@ -13,7 +13,7 @@ from plait.agent.part import Part
 from plait.controller.docker.channel import Channel
 from plait.controller.listener import HostConnections
 from plait.frontends.attachments import Attachments
-from plait.frontends.docker.plugin import Docker
+from plait.frontends.docker.plugin import DockerPlugin
 from plait.frontends.engines.settling import ServiceReconciler
 from plait.net.host_links import HostLinks
 from plait.net.links import Reached
@@ -67,7 +67,7 @@ class RemoteDocker(Part):
         self._site = site = dataclasses.replace(site, links=_RelayedLinks(line), ask_docker=self._ask_engine)
         self._line = line
         self._attachments = Attachments(site)
-        self._docker = Docker(site, self._attachments)
+        self._docker = DockerPlugin(site, self._attachments)
         self._settling = ServiceReconciler(site)
 
     async def run(self) -> None:
@@ -87,7 +87,7 @@ class RemoteDocker(Part):
                 relay.close()
 
     async def _serve(self, relay: Channel) -> None:
-        await self._docker.remember()
+        await self._docker.endpoints.remember()
         relay.handlers = {"docker": self._answer}
         await relay.call("ask_here")
         self._site.engine.components.set(COMPONENT, "ok")

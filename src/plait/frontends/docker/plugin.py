@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from pathlib import Path
 from time import monotonic
+from typing import Any
 
 import msgspec
 import structlog
@@ -67,7 +68,8 @@ from plait.store.api import StoreError
 
 log = structlog.get_logger("plait.docker")
 
-Call = Callable[[str, bytes], Awaitable[Reply]]
+PluginCall = tuple[Any, Callable[[Any], Awaitable[Reply]]]
+"""The type of a call's request, and the method that answers it."""
 _OF_STARTS = (
     "/IpamDriver.RequestAddress",
     "/NetworkDriver.CreateEndpoint",
@@ -79,41 +81,12 @@ _VIA = 0
 """The type of a static route that has a next hop."""
 
 
-class Docker(Part):
-    """The Docker frontend of an agent."""
-
-    def __init__(self, site: Site, attachments: Attachments) -> None:
-        self._site = site
-        self._plugin = Plugin(site, attachments)
-        self._containers = Containers(
-            site, attachments, self._plugin.networks, self._plugin.endpoints, self._plugin.service_labels
-        )
-        self.answer = self._plugin.answer
-        self.remember = self._plugin.endpoints.remember
-
-    async def run(self) -> None:
-        """Answer Docker at this machine's sockets, until cancelled. Raises SocketUnusable, OSError."""
-        await self.remember()
-        own = Path(self._site.config.docker_plugins) / SOCKET
-        async with (
-            serving(own, self.answer),
-            serving(swarm_socket(self._site.config), self._plugin.answer_swarm),
-        ):
-            await self.follow()
-
-    async def follow(self) -> None:
-        """Follow containers, until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._containers.run())
-            group.create_task(self._plugin.restarts.run())
-
-
 def swarm_socket(config: Config) -> Path:
     """Return the socket that a swarm's plugin uses, beside the agent's own socket."""
     return Path(config.socket).with_name("swarm.sock")
 
 
-class Plugin:
+class DockerPlugin(Part):
     """Docker's driver for networks and their addresses, on this host."""
 
     def __init__(self, site: Site, attachments: Attachments) -> None:
@@ -125,20 +98,37 @@ class Plugin:
         self.swarm = SwarmPools(site.store)
         self.service_labels = ServiceLabels(site, self._engine)
         self.restarts = ContainerRestarter(site, self._engine)
-        self._calls: Mapping[str, Call] = {
-            "/NetworkDriver.AllocateNetwork": self._allocate_network,
-            "/NetworkDriver.CreateNetwork": self._create_network,
-            "/NetworkDriver.DeleteNetwork": self._delete_network,
-            "/NetworkDriver.CreateEndpoint": self._create_endpoint,
-            "/NetworkDriver.DeleteEndpoint": self._delete_endpoint,
-            "/NetworkDriver.Join": self._join,
-            "/NetworkDriver.ProgramExternalConnectivity": self._publish,
-            "/NetworkDriver.RevokeExternalConnectivity": self._unpublish,
-            "/IpamDriver.RequestPool": self._request_pool,
-            "/IpamDriver.ReleasePool": self._release_pool,
-            "/IpamDriver.RequestAddress": self._request_address,
-            "/IpamDriver.ReleaseAddress": self._release_address,
+        self._containers = Containers(site, attachments, self.networks, self.endpoints, self.service_labels)
+        self._calls: Mapping[str, PluginCall] = {
+            "/NetworkDriver.AllocateNetwork": (NetworkRequest, self._allocate_network),
+            "/NetworkDriver.CreateNetwork": (NetworkRequest, self._create_network),
+            "/NetworkDriver.DeleteNetwork": (NetworkCall, self._delete_network),
+            "/NetworkDriver.CreateEndpoint": (EndpointRequest, self._create_endpoint),
+            "/NetworkDriver.DeleteEndpoint": (EndpointRequest, self._delete_endpoint),
+            "/NetworkDriver.Join": (EndpointRequest, self._join),
+            "/NetworkDriver.ProgramExternalConnectivity": (EndpointRequest, self._publish),
+            "/NetworkDriver.RevokeExternalConnectivity": (EndpointRequest, self._unpublish),
+            "/IpamDriver.RequestPool": (PoolRequest, self._request_pool),
+            "/IpamDriver.ReleasePool": (PoolCall, self._release_pool),
+            "/IpamDriver.RequestAddress": (AddressRequest, self._request_address),
+            "/IpamDriver.ReleaseAddress": (PoolCall, self._release_address),
         }
+
+    async def run(self) -> None:
+        """Answer Docker at this machine's sockets, until cancelled. Raises SocketUnusable, OSError."""
+        await self.endpoints.remember()
+        own = Path(self._site.config.docker_plugins) / SOCKET
+        async with (
+            serving(own, self.answer),
+            serving(swarm_socket(self._site.config), self.answer_swarm),
+        ):
+            await self.follow()
+
+    async def follow(self) -> None:
+        """Follow containers, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._containers.run())
+            group.create_task(self.restarts.run())
 
     async def answer_swarm(self, path: str, body: bytes) -> HttpResponse:
         """As `answer`, for the plugin that a swarm has: its networks are those of all hosts."""
@@ -150,12 +140,12 @@ class Plugin:
         """The reply to a call."""
         if path in FIXED:
             return encoded(FIXED[path])
-        call = self._calls.get(path)
         began = monotonic()
         try:
-            if call is None:
+            if path not in self._calls:
                 raise Invalid(f"call {path!r} is unknown: is this version of Docker newer than Plait?")
-            answering = partial(call, path, body)
+            kind, call = self._calls[path]
+            answering = partial(call, decode(kind, path, body))
             reply = await (wait_for_store(answering) if path in _OF_STARTS else answering())
         except (IntentError, Invalid, LinkUnusable, StoreError) as error:
             reason = str(error)
@@ -172,14 +162,12 @@ class Plugin:
 
     # -- networks
 
-    async def _allocate_network(self, call: str, body: bytes) -> Reply:
+    async def _allocate_network(self, request: NetworkRequest) -> Reply:
         """Return the network's options: Docker passes them to every host."""
-        request = decode(NetworkRequest, call, body)
         await swarm.check(self._site, request)
         return {"Options": request.options or {}}
 
-    async def _create_network(self, call: str, body: bytes) -> Reply:
-        request = decode(NetworkRequest, call, body)
+    async def _create_network(self, request: NetworkRequest) -> Reply:
         await self.networks.create(request)
         try:
             await self.endpoints.check_mtu(request.network_id)
@@ -188,30 +176,28 @@ class Plugin:
             raise
         return NOTHING
 
-    async def _delete_network(self, call: str, body: bytes) -> Reply:
-        await self.networks.remove(decode(NetworkCall, call, body).network_id)
+    async def _delete_network(self, request: NetworkCall) -> Reply:
+        await self.networks.remove(request.network_id)
         return NOTHING
 
     # -- addresses
 
-    async def _request_pool(self, call: str, body: bytes) -> Reply:
-        request = decode(PoolRequest, call, body)
+    async def _request_pool(self, request: PoolRequest) -> Reply:
         options.refuse_for_pool(request.options or {})
         giving = self.swarm if request.address_space == SWARM_SPACE else self.networks
         pool = await giving.pool(request)
         data = {GATEWAY: pool.gateway} if pool.gateway else {}
         return {"PoolID": pool.id, "Pool": pool.prefix, "Data": data}
 
-    async def _release_pool(self, call: str, body: bytes) -> Reply:
-        pool = decode(PoolCall, call, body).pool_id
+    async def _release_pool(self, request: PoolCall) -> Reply:
+        pool = request.pool_id
         if is_swarm_s(pool):
             await self.swarm.release_pool(pool)
         else:
             self.networks.release_pool(pool)
         return NOTHING
 
-    async def _request_address(self, call: str, body: bytes) -> Reply:
-        request = decode(AddressRequest, call, body)
+    async def _request_address(self, request: AddressRequest) -> Reply:
         if request.mac is not None:
             return {"Address": await self.endpoints.reserve(request.pool_id, request.address, request.mac)}
         if is_swarm_s(request.pool_id) and not request.is_for_gateway:
@@ -223,8 +209,7 @@ class Plugin:
         gateway = request.address or default_gateway(prefix) or prefix.network_address
         return {"Address": f"{gateway}/{prefix.prefixlen}"}
 
-    async def _release_address(self, call: str, body: bytes) -> Reply:
-        request = decode(PoolCall, call, body)
+    async def _release_address(self, request: PoolCall) -> Reply:
         if is_swarm_s(request.pool_id):
             await self.swarm.release(request.pool_id, request.address)
         else:
@@ -233,8 +218,7 @@ class Plugin:
 
     # -- endpoints
 
-    async def _create_endpoint(self, call: str, body: bytes) -> Reply:
-        request = decode(EndpointRequest, call, body)
+    async def _create_endpoint(self, request: EndpointRequest) -> Reply:
         wanted = request.interface or Interface()
         labels.refuse_unknown(request.asked, given_as="option")
         groups = labels.read_groups(request.asked)
@@ -245,12 +229,11 @@ class Plugin:
         chosen = await self.endpoints.create(request.network_id, request.endpoint_id, wanted, groups)
         return {"Interface": {name: value for name, value in msgspec.to_builtins(chosen).items() if value}}
 
-    async def _delete_endpoint(self, call: str, body: bytes) -> Reply:
-        await self.endpoints.remove(decode(EndpointRequest, call, body).endpoint_id)
+    async def _delete_endpoint(self, request: EndpointRequest) -> Reply:
+        await self.endpoints.remove(request.endpoint_id)
         return NOTHING
 
-    async def _join(self, call: str, body: bytes) -> Reply:
-        request = decode(EndpointRequest, call, body)
+    async def _join(self, request: EndpointRequest) -> Reply:
         docker = await self.networks.get(request.network_id)
         starting = await self._starting.candidates(docker.id, request.sandbox_key, self.networks.names)
         groups = await self._first_groups(docker, starting)
@@ -297,8 +280,7 @@ class Plugin:
         leads = is_routed_out if publishes else leads_out
         return await leads(self._site, docker.project, docker.network, docker.external)
 
-    async def _publish(self, call: str, body: bytes) -> Reply:
-        request = decode(EndpointRequest, call, body)
+    async def _publish(self, request: EndpointRequest) -> Reply:
         if request.published:
             docker = await self.networks.get(request.network_id)
             port = await self.endpoints.port(request.endpoint_id)
@@ -306,8 +288,7 @@ class Plugin:
                 await publish(self._site, docker, port, request.published)
         return NOTHING
 
-    async def _unpublish(self, call: str, body: bytes) -> Reply:
-        request = decode(EndpointRequest, call, body)
+    async def _unpublish(self, request: EndpointRequest) -> Reply:
         docker = await self.networks.find(request.network_id)
         port = await self.endpoints.port(request.endpoint_id)
         if docker is not None and port is not None:
