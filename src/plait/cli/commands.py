@@ -79,7 +79,7 @@ class OperationCommand(click.Command):
 
 
 class LazyGroup(Group):
-    """A group whose commands are in other modules: name -> ("module:attribute", one line of help).
+    """A group whose commands are in other modules: name -> (module below `plait`, one line of help).
 
     A command without help is internal: it works, and is not listed. `headings` has the names of the commands
     under each heading of the help.
@@ -88,13 +88,13 @@ class LazyGroup(Group):
     def __init__(
         self,
         *args: Any,
-        lazy: dict[str, tuple[str, str]] | None = None,
-        headings: Mapping[str, Sequence[str]] | None = None,
+        lazy: dict[str, tuple[str, str]],
+        headings: Mapping[str, Sequence[str]],
         **kwargs: Any,
     ) -> None:
         super().__init__(*args, **kwargs)
-        self.lazy = lazy or {}
-        self.headings = headings or {}
+        self.lazy = lazy
+        self.headings = headings
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if not ctx.resilient_parsing:
@@ -108,7 +108,7 @@ class LazyGroup(Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self.lazy:
             return super().get_command(ctx, cmd_name)
-        return load(self.lazy[cmd_name][0])
+        return _load(self.lazy[cmd_name][0], cmd_name)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         helps = {name: help for name, (_, help) in self.lazy.items() if help}
@@ -146,18 +146,9 @@ def extended(operations: Operations, *commands: click.Command) -> click.Group:
     return click.Group(operations.name, [*operations.commands.values(), *commands], help=operations.help)
 
 
-def check_options(command: click.Command, words: Sequence[str], parent: click.Context | None) -> None:
-    """Raise UsageError if one option in `words` would overwrite another. Most lines need no second parse."""
-    options = sum(word.startswith("-") for word in words)
-    if options > 1 and (words[0].startswith("-") or not isinstance(command, click.Group)):
-        refuse_repeated(command, words, parent)
-
-
 @cache
-def load(target: str) -> click.Command:
-    """Return the command at "module:attribute"."""
-    module, _, attribute = target.partition(":")
-    command = getattr(importlib.import_module(module), attribute)
+def _load(module: str, name: str) -> click.Command:
+    command = getattr(importlib.import_module(f"plait.{module}"), name.replace("-", "_"))
     assert isinstance(command, click.Command)
     return _adopted(command)
 
@@ -188,11 +179,14 @@ def refuse_given(*names: str, beside: str) -> None:
         raise click.UsageError(f"{option} and {beside} exclude each other: give only one")
 
 
-def refuse_repeated(command: click.Command, words: Sequence[str], parent: click.Context | None) -> None:
+def check_options(command: click.Command, words: Sequence[str], parent: click.Context | None) -> None:
     """Raise UsageError if `words` give two different values to one setting of `command`.
 
     click would keep only the last value of an option, and the last one of flags that contradict each other.
     """
+    options = sum(word.startswith("-") for word in words)
+    if options < 2 or (isinstance(command, click.Group) and not words[0].startswith("-")):
+        return  # Most lines need no second parse.
     settings = defaultdict[str | None, dict[object, str]](dict)
     for option, spelling, value in _occurrences(command, words):
         if is_repeatable(option):

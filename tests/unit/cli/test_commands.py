@@ -324,12 +324,13 @@ def test_without_a_command_help_is_shown(plait) -> None:
 
 
 def test_the_page_of_commands_is_up_to_date() -> None:
-    page = Path(__file__).parents[3] / document.PAGE
-    assert page.read_text() == document.document(), "run: python -m plait.cli.document"
+    page = (Path(__file__).parents[3] / document.PAGE).read_text()
+    assert page == document.document(page), "run: python -m plait.cli.document"
 
 
 def test_a_search_for_an_option_finds_its_commands_on_the_page() -> None:
-    found = [line.split("`")[1] for line in document.document().splitlines() if "--no-dhcp" in line]
+    page = (Path(__file__).parents[3] / document.PAGE).read_text()
+    found = [line.split("`")[1] for line in document.document(page).splitlines() if "--no-dhcp" in line]
     assert found == ["subnet create PREFIX --network NETWORK", "subnet set SUBNET"]
 
 
