@@ -12,9 +12,9 @@ from tests.api.client import events, serving
 from tests.support.daemons.api import api_server
 from tests.support.daemons.etcd import EtcdServer
 
-from plait.api import tls
-from plait.api.access.gate import GUESSES_AT_ONCE
-from plait.api.running.runner import MAX_COMMANDS_OF_CALLER
+from plait.api import server
+from plait.api.access.authentication import GUESSES_AT_ONCE
+from plait.api.running.job import MAX_COMMANDS_OF_CALLER
 from plait.cli.cluster.api import host_and_port
 from plait.lab.errors import LabError
 from plait.lab.waiting import wait_until
@@ -152,7 +152,7 @@ def test_a_wrong_start_is_one_line(served, tmp_path, options, says):
 
 def test_the_own_certificate_stays_until_the_address_changes(tmp_path):
     first, again, moved = (
-        tls.own_certificate(tmp_path, host)[0].read_bytes()
+        server.own_certificate(tmp_path, host)[0].read_bytes()
         for host in ("192.0.2.1", "192.0.2.1", "api.example")
     )
     assert first == again != moved

@@ -14,7 +14,7 @@ from starlette.routing import Route
 
 from plait.api import protocol
 from plait.api.access.audit import AuditLog
-from plait.api.access.gate import Authenticator
+from plait.api.access.authentication import Authenticator
 from plait.api.access.tokens import Caller
 from plait.api.http import (
     COOKIE,
@@ -31,8 +31,7 @@ from plait.api.problems import Malformed
 from plait.api.resources import RESOURCES, ROOT
 from plait.api.rest import handlers, openapi
 from plait.api.rest.operations import RestOperation
-from plait.api.running.job import Terminals
-from plait.api.running.runner import Runner
+from plait.api.running.job import Runner, Terminals
 from plait.intent.errors import NotFound
 from plait.operations.operation import Context
 from plait.store.api import Store

@@ -16,7 +16,7 @@ from starlette.responses import Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from plait.api import problems
-from plait.api.access.gate import Authenticator
+from plait.api.access.authentication import Authenticator
 from plait.api.access.tokens import Caller, Role
 from plait.api.problems import Problem, Refusal, TooLarge, TooSlow, WrongMethod
 from plait.api.resources import ROOT

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import msgspec
 
-from plait.operations.files import File
+from plait.operations.parameters import File
 
 PATH = "/api/v1/commands"
 HEARTBEAT_S = 15.0

@@ -9,11 +9,10 @@ from typing import Any
 from plait import features
 from plait.api.resource import P, Resource, collection
 from plait.api.token_operations import token
-from plait.operations.cluster.bgp import bgp
-from plait.operations.cluster.gossip import gossip
 from plait.operations.cluster.host_uplink import host_uplink
 from plait.operations.cluster.hosts import host
 from plait.operations.cluster.membership import accept, controllers, encrypt, members
+from plait.operations.cluster.reach import bgp, gossip
 from plait.operations.diagnose.audit import audit
 from plait.operations.diagnose.connectivity import connectivity_test
 from plait.operations.diagnose.events import events
@@ -24,17 +23,15 @@ from plait.operations.diagnose.who import who
 from plait.operations.diagnose.why import why
 from plait.operations.operation import Operation
 from plait.operations.project.addresses import addresses
-from plait.operations.project.connections import connect, connections, disconnect
-from plait.operations.project.floating import floating
+from plait.operations.project.external import floating, publish, published, unpublish
 from plait.operations.project.groups import group
 from plait.operations.project.manifests import apply, diff, export
 from plait.operations.project.networks import network
 from plait.operations.project.ports import port
 from plait.operations.project.projects import project
-from plait.operations.project.published import publish, published, unpublish
 from plait.operations.project.qos import qos
 from plait.operations.project.routers import router
-from plait.operations.project.rules import rule
+from plait.operations.project.rules import connect, connections, disconnect, rule
 from plait.operations.project.services import backend, service
 from plait.operations.project.subnets import subnet
 

@@ -1,10 +1,11 @@
-"""The process: a unix socket for its owner, a port for tokens, and an orderly stop."""
+"""The process: a unix socket for its owner, a port with TLS for tokens, and an orderly stop."""
 
 import asyncio
 import socket
 import ssl
+import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -17,6 +18,9 @@ from plait.api.access.audit import AuditLog
 from plait.api.app import HEADERS, Api
 from plait.api.http import OWNER
 from plait.api.running.job import Terminals
+from plait.cluster import certificates
+from plait.cluster.files import write
+from plait.input_file import load_key_pair
 from plait.intent import Intent
 from plait.model.checks import Invalid
 from plait.net.notify import Notifier
@@ -27,6 +31,9 @@ log = structlog.get_logger("plait.api")
 
 HEADER_TIMEOUT_S = 30
 STOP_TIMEOUT_S = 5
+LIFETIME_DAYS = 820
+"""Apple's systems refuse a server's certificate that lasts longer than 825 days."""
+RENEWAL_S = 30 * certificates.DAY_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,3 +152,43 @@ def _tcp_socket(listener: Listener) -> socket.socket:
     # Connections inherit it. Without it, the body of each answer waits 40 ms for the ACK of its header.
     bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return bound
+
+
+def tls_context(certificate: Path, key: Path) -> ssl.SSLContext:
+    """Return the server's side of TLS 1.2 or newer. Raises Invalid."""
+    made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    try:
+        load_key_pair(made, certificate, key)
+    except ssl.SSLError:
+        raise Invalid(
+            f"{certificate} and {key} are not a certificate and its key: name PEM files without a password"
+        ) from None
+    except OSError as error:
+        raise Invalid(
+            f"{error.filename} can't be read ({error.strerror}): correct --tls-cert or --tls-key"
+        ) from None
+    return made
+
+
+def own_certificate(folder: Path, host: str) -> tuple[Path, Path]:
+    """Return the files of a self-signed certificate and of its key, for `host` and this machine's names.
+
+    Clients trust this very certificate, so it stays until it nears its end or lacks `host`. Raises Invalid.
+    """
+    certificate, key = folder / "api.crt", folder / "api.key"
+    now = time.time()
+    with suppress(OSError, ValueError):
+        tls_context(certificate, key)
+        kept = certificate.read_bytes()
+        if certificates.is_for(kept, host) and now + RENEWAL_S < certificates.expires_at(kept):
+            return certificate, key
+    hosts = dict.fromkeys((host, socket.gethostname(), socket.getfqdn(), "localhost", "127.0.0.1", "::1"))
+    made = certificates.self_signed("plait api", list(hosts), now=now, days=LIFETIME_DAYS)
+    try:
+        write(key, made.key, mode=0o600)
+        write(certificate, made.certificate)
+    except OSError as error:
+        raise Invalid(
+            f"{certificate} can't be written ({error.strerror}): choose another --state-dir"
+        ) from None
+    return certificate, key

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from plait.diagnose.bundle.archive import Recording
     from plait.intent import Intent
     from plait.model.numbers import Space
-    from plait.operations.files import Files
+    from plait.operations.parameters import Files
     from plait.store.api import Reader, Store
 
 CONFIG_FILE = "/etc/plait/plait.toml"
@@ -53,7 +53,7 @@ class Session(Context):
     @cached_property
     def files(self) -> "Files":
         """The files that the command's options name."""
-        from plait.operations.files import Files
+        from plait.operations.parameters import Files
 
         return Files()
 

@@ -5,9 +5,9 @@ from plait.agent.part import Part
 from plait.frontends.attachments import Attachments
 from plait.frontends.cni.calls import Cni
 from plait.frontends.connectivity.participant import Participant
-from plait.frontends.engines.settling import ServiceReconciler
+from plait.frontends.engines.serving import ServiceReconciler
 from plait.frontends.host_networks import HostNetworks
-from plait.frontends.netavark.calls import Netavark
+from plait.frontends.netavark import Netavark
 from plait.frontends.plugging import PlugCalls
 
 

@@ -13,9 +13,8 @@ from typing import NamedTuple
 from plait.fields.table import fields_of
 from plait.intent import Intent, IntentError, Stale
 from plait.intent.policy.barriers import confirming_hosts, wait_for_members
-from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.objects import HOST_UPLINK, Key, Object
-from plait.manifest.kinds.outside import FloatingObject, PublishedObject
+from plait.manifest.kinds.external import FloatingObject, PublishedObject
+from plait.manifest.kinds.objects import HOST_UPLINK, Entities, Key, Object
 from plait.manifest.plan.changes import Growth, Report, add_growths, growths, is_destructive, key_of, report
 from plait.manifest.plan.commits import MergedCommit, Schedule, commit_all, schedule
 from plait.manifest.plan.desired import Desired, Prune, desired

@@ -8,14 +8,12 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from plait.manifest.kinds.catalogue import KINDS, RANK
-from plait.manifest.kinds.entities import Entities
+from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
+from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.networks import NetworkObject, SubnetObject
-from plait.manifest.kinds.objects import Key, Object, Objects
-from plait.manifest.kinds.outside import FloatingObject, PublishedObject
+from plait.manifest.kinds.objects import Entities, Key, Object, Objects
 from plait.manifest.kinds.policy import GroupObject
-from plait.manifest.kinds.ports import PortObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject
-from plait.manifest.kinds.services import BackendObject, ServiceObject
 from plait.model.docker import DockerNetwork
 from plait.model.entities import ATTACHED_DEVICE, Network
 from plait.model.policy import Group

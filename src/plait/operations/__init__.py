@@ -5,7 +5,7 @@ result. An operation knows neither of them, and prints nothing.
 
 operation.py   the declaration of an operation, and the context in which it runs
 results.py     a result: the value for programs, and the text for people
-parameters.py  types of parameters; files.py and batch.py have those that are files
+parameters.py  types of parameters, also of files; batch.py has files of names
 objects.py     the flags, `list`, `show` and `delete` that follow from an object's table in `plait.fields`
 lists.py       the parameters of every list: filters and order (selection.py), pages, --watch
 

@@ -7,7 +7,7 @@ from typing import NamedTuple, NotRequired, TextIO, TypedDict
 import click
 
 from plait.input_file import text_of
-from plait.operations.files import File, FileContent
+from plait.operations.parameters import File, FileContent
 from plait.operations.results import Result
 
 MOST_LINES = 100_000

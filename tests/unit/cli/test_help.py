@@ -10,8 +10,8 @@ from plait.cli.document import commands
 from plait.cli.main import HEADINGS, cli
 from plait.cli.session import Session
 from plait.cli.suggestions import _COMMANDS
-from plait.operations.files import FileContent
 from plait.operations.operation import examples_of
+from plait.operations.parameters import FileContent
 
 ALL = {"": cli, **dict(commands("", cli))}
 

@@ -8,8 +8,7 @@ import pytest
 from plait.agent.engine import Engine
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
-from plait.frontends.docker.networks import Networks
-from plait.frontends.docker.pools import MOST_PROPOSED
+from plait.frontends.docker.networks import MOST_PROPOSED, Networks
 from plait.frontends.docker.protocol import GENERIC, INTERNAL, NetworkRequest, Pool, PoolRequest
 from plait.intent import Intent, IntentError, InUse, PortSpec, audit
 from plait.model.checks import Invalid

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from plait.frontends.docker import pools
+from plait.frontends.docker import networks
 from plait.frontends.engines.provisioning import choose_prefix
 from plait.model import checks
 from plait.model.checks import Invalid
@@ -14,13 +14,13 @@ from plait.net.links import Reached
 def test_the_id_is_the_prefix_counted_among_equal_ones() -> None:
     taken: set[str] = set()
     for expected in ("10.0.0.0/24", "10.0.0.0/24#2", "10.0.0.0/24#3"):
-        id = pools.id_of("10.0.0.0/24", taken)
+        id = networks.id_of("10.0.0.0/24", taken)
         assert id == expected
-        assert pools.prefix_of(id) == "10.0.0.0/24"
+        assert networks.prefix_of(id) == "10.0.0.0/24"
         taken.add(id)
     taken.remove("10.0.0.0/24#2")
-    assert pools.id_of("10.0.0.0/24", taken) == "10.0.0.0/24#2"
-    assert pools.id_of("10.0.1.0/24", taken) == "10.0.1.0/24"
+    assert networks.id_of("10.0.0.0/24", taken) == "10.0.0.0/24#2"
+    assert networks.id_of("10.0.1.0/24", taken) == "10.0.1.0/24"
 
 
 @pytest.mark.parametrize(("version", "length"), [(4, 24), (6, 64)])

@@ -5,8 +5,7 @@ import asyncio
 import pytest
 
 from plait.frontends.docker.protocol import PoolRequest
-from plait.frontends.docker.swarm import SwarmPools, is_swarm_s, note
-from plait.frontends.docker.virtual import called
+from plait.frontends.docker.swarm import SwarmPools, called, is_swarm_s, note
 from plait.intent import Full, Intent
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model import checks

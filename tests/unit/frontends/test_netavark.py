@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from plait.frontends.attachments import Veth
-from plait.frontends.netavark.request import PodmanContainer, PodmanNetwork, numbers_of, refuse_unfit, spec_of
+from plait.frontends.netavark import PodmanContainer, PodmanNetwork, numbers_of, refuse_unfit, spec_of
 from plait.model.checks import Invalid
 from plait.model.policy import Protocol
 

@@ -11,8 +11,8 @@ from plait.agent.engine import Engine
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.frontends.attachments import Attachments
+from plait.frontends.docker.networks import OF_SWARM
 from plait.frontends.docker.plugin import DockerPlugin
-from plait.frontends.docker.pools import OF_SWARM
 from plait.frontends.docker.service_labels import SERVICE_ID
 from plait.frontends.http import serving
 from plait.net.http_server import HttpResponse

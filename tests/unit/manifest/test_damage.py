@@ -13,7 +13,7 @@ from tests.unit.manifest.worlds import SEEDS, world
 
 from plait.intent import Intent
 from plait.manifest.applying import Application
-from plait.manifest.kinds.entities import Entities
+from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.desired import Prune
 from plait.manifest.project import Project
 from plait.manifest.text import reading

@@ -3,8 +3,8 @@
 import pytest
 
 from plait.features.mirrors.manifest import MirrorObject
+from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.objects import Object
-from plait.manifest.kinds.outside import FloatingObject, PublishedObject
 from plait.manifest.plan.orders import Stage, orders
 
 

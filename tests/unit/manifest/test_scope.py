@@ -12,14 +12,13 @@ from tests.unit.manifest.worlds import SEEDS, Document, world
 
 from plait.manifest import applying
 from plait.manifest.applying import Application
-from plait.manifest.kinds.entities import Entities, decoded
+from plait.manifest.kinds.objects import Entities, decoded
 from plait.manifest.plan import commits
-from plait.manifest.plan.bounds import Bounds
 from plait.manifest.plan.desired import Prune
-from plait.manifest.plan.disturbance import disturbance
 from plait.manifest.plan.rehearsal import Commit
 from plait.manifest.plan.scope import Scopes
-from plait.manifest.plan.traffic import Traffic
+from plait.manifest.plan.shifts import Bounds
+from plait.manifest.plan.traffic import Traffic, disturbance
 from plait.manifest.text import reading
 
 

@@ -6,7 +6,7 @@ from tests.unit.manifest.stores import apply
 from tests.unit.manifest.worlds import Document
 
 from plait.intent import Intent, audit
-from plait.manifest.kinds.entities import Entities
+from plait.manifest.kinds.objects import Entities
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress, Publication
 from plait.model.policy import AddressEntry, Direction, Group, Protocol, Rule

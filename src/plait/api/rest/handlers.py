@@ -14,12 +14,21 @@ from plait.api.problems import EXPECTED, Changed, Forbidden, Malformed, WrongMed
 from plait.api.protocol import Call, Exit, Output
 from plait.api.resources import resource_of
 from plait.api.rest.operations import RestOperation, page_of, refuse_unknown, requested_page
-from plait.api.running.job import Invocation, Outcome, ParsedLine, Terminal, Terminals, failed
-from plait.api.running.runner import Frame, Frames, Runner
+from plait.api.running.job import (
+    Frame,
+    Frames,
+    Invocation,
+    Outcome,
+    ParsedLine,
+    Runner,
+    Terminal,
+    Terminals,
+    failed,
+)
 from plait.api.running.stores import Precondition
 from plait.model.slips import misspelt
-from plait.operations.files import File
 from plait.operations.operation import Page
+from plait.operations.parameters import File
 from plait.operations.results import Remark, Result, to_json
 
 T = TypeVar("T")

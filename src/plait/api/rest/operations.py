@@ -18,7 +18,7 @@ from click.core import ParameterSource
 from plait.api.problems import Malformed
 from plait.api.resource import P, Resource
 from plait.api.rest import fields
-from plait.api.rest.synonyms import synonyms_of, translated
+from plait.api.rest.fields import synonyms_of, translated
 from plait.model.checks import Invalid
 from plait.model.slips import keyword_question
 from plait.operations.operation import ENDLESS, Page

@@ -121,14 +121,13 @@ def api(
 def _with_tls(
     host: str, port: int, certificate: Path | None, key: Path | None, state_dir: Path
 ) -> "Listener":
-    from plait.api import tls
-    from plait.api.server import Listener
+    from plait.api.server import Listener, own_certificate, tls_context
 
     if certificate is None:
         if key is not None:
             raise click.UsageError("--tls-key needs --tls-cert")
-        certificate, key = tls.own_certificate(state_dir, host)
-    return Listener(host, port, tls.context(certificate, key or certificate), certificate)
+        certificate, key = own_certificate(state_dir, host)
+    return Listener(host, port, tls_context(certificate, key or certificate), certificate)
 
 
 api.add_command(token)

@@ -1,14 +1,266 @@
-"""`plait cluster`: the hosts that are members of the cluster, and their certificates."""
+"""`plait cluster`: its commands that add, move and remove this host, and the cleanup with the package."""
+
+import os
 
 import click
 
-from plait.cli.cluster import firewall, joining, managers
+from plait.cli.cluster import firewall, managers
+from plait.cli.cluster.managers import DURATIONS, invite
+from plait.cli.cluster.steps import (
+    address_option,
+    carry_out,
+    check_machine,
+    dry_run_option,
+    hostname,
+    manager_address,
+    member_name,
+    name_option,
+    options_with,
+    own_address,
+    refusals,
+    run,
+    running,
+    say,
+)
+from plait.cli.commands import local_command
+from plait.cli.session import Session
+from plait.model import checks
+from plait.model.mesh import NEW_NETWORK
 from plait.operations.cluster.membership import encrypt, members
+from plait.operations.results import named
+
+_no_docker = click.option(
+    "--no-docker",
+    "leaves_docker",
+    is_flag=True,
+    help="Do not run 'plait docker setup' on a host with Docker.",
+)
+
+
+@local_command("plait cluster init --address 192.0.2.1")
+@name_option
+@address_option
+@click.option(
+    "--encryption",
+    type=click.Choice(["wireguard", "off"]),
+    help="The encryption of all traffic between hosts [default: wireguard; off for a cluster that is "
+    "taken over].",
+)
+@click.option(
+    "--mesh-network",
+    metavar="PREFIX",
+    help="The prefix of the hosts' WireGuard addresses, which must not be used elsewhere [default: "
+    f"{NEW_NETWORK}].",
+)
+@_no_docker
+@firewall.no_firewall
+@dry_run_option
+def init(
+    session: Session,
+    name: str | None,
+    address: str | None,
+    encryption: str | None,
+    mesh_network: str | None,
+    leaves_docker: bool,
+    leaves_firewall: bool,
+    is_dry: bool,
+) -> None:
+    """Create a cluster with this host as its first manager, which runs the store and admits other hosts.
+
+    If this host's agent already uses an etcd without TLS, the cluster takes over that store with all its
+    networks. The store's other hosts keep forwarding, and join like new hosts.
+    """
+    from plait.cli.cluster import mesh_options
+    from plait.cluster import docker, options
+    from plait.cluster.bootstrap import Founder, has_store
+    from plait.cluster.files import Files
+    from plait.cluster.starting import MIGRATE, OFF, WIREGUARD
+
+    files = Files()
+    if files.is_member and not files.is_manager:
+        raise click.ClickException("this host is a member of a cluster: run 'plait cluster leave' first")
+    check_machine()
+    own = manager_address(files, address, session.store_url)
+    before = options.read(files)
+    if name and name != before.get("host", name):
+        raise click.ClickException(f"this host is the manager {before['host']!r}: leave out --name {name}")
+    takes_over = not files.is_member and has_store(session.store_url, own)
+    if encryption == WIREGUARD and ((takes_over and ":" not in own) or before.get("encryption") == MIGRATE):
+        encryption = MIGRATE  # Hosts that have not joined yet still need plain tunnels.
+    founder = Founder(
+        files,
+        host=name or str(before.get("host") or hostname()),
+        address=own,
+        encryption=encryption or str(before.get("encryption") or (OFF if takes_over else WIREGUARD)),
+        takes_over=takes_over,
+        mesh=mesh_options.for_init(mesh_network, is_new=not files.is_member and not takes_over),
+    )
+    mesh_options.refuse_overlap(
+        founder.host, founder.encryption, founder.mesh, "choose another with --mesh-network"
+    )
+    with running(files, "init", is_dry=is_dry):
+        carry_out(founder.steps(), is_dry=is_dry)
+        if not leaves_docker:
+            carry_out(docker.setup_steps(say), is_dry=is_dry)
+    own_options = {"host": founder.host, "encryption": founder.encryption, **founder.mesh.as_options()}
+    firewall.open_for(own_options if is_dry else {}, is_manager=True, is_dry=is_dry, is_left=leaves_firewall)
+    if is_dry:
+        firewall.say_ports(own_options)
+    else:
+        invite(session, own, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
+
+
+@local_command('plait cluster join "$TOKEN"')
+@click.argument("token")
+@name_option
+@address_option
+@_no_docker
+@firewall.no_firewall
+@dry_run_option
+def join(
+    session: Session,
+    token: str,
+    name: str | None,
+    address: str | None,
+    leaves_docker: bool,
+    leaves_firewall: bool,
+    is_dry: bool,
+) -> None:
+    """Join this host to a cluster, with a TOKEN from 'plait cluster token' on a manager.
+
+    After 'plait cluster set-address' on the only manager, run this again on each member: it learns the new
+    address from TOKEN.
+    """
+    from plait.cli.cluster import mesh_options
+    from plait.cluster import docker, joining, options, starting, tokens
+    from plait.cluster.address_change import follow_managers
+    from plait.cluster.files import Files
+    from plait.cluster.managing import NewManager, is_promotion_due
+
+    address = address and str(checks.ip(address))
+    files, host, read = Files(), name or hostname(), tokens.parse(token)
+    if files.is_member and not joining.is_of(files, read):
+        raise click.ClickException(
+            "this host is a member of another cluster: run 'plait cluster leave' first"
+        )
+    if files.is_manager and not files.is_member:
+        raise click.ClickException(
+            "'plait cluster init' has not finished on this host: run 'plait cluster leave' first"
+        )
+    check_machine()
+    with running(files, "join", is_dry=is_dry):
+        if files.is_member:
+            if not is_dry:
+                run(follow_managers(files, read))
+            host, may_manage = member_name(files), run(is_promotion_due(files, read.secret))
+            carry_out([starting.start_agent()], is_dry=is_dry)
+        else:
+            say(f"{'would ' if is_dry else ''}ask {read.address} to admit host {host!r}")
+            if is_dry:
+                return
+            admitted = run(join(files, read, host))
+            may_manage = admitted.may_manage
+            mesh = options.MeshOptions(admitted.mesh_port, admitted.mesh_network)
+            mesh_options.refuse_overlap(
+                host, admitted.encryption, mesh, "remove that route, then run this again"
+            )
+            carry_out(
+                starting.as_member(files, host, admitted.managers, admitted.encryption, address, mesh=mesh)
+            )
+        if not leaves_docker:
+            carry_out(docker.setup_steps(say), is_dry=is_dry)
+        is_manager = may_manage or files.is_manager
+        firewall.open_for({}, is_manager=is_manager, is_dry=is_dry, is_left=leaves_firewall)
+        firewall.say_ports({})
+        if may_manage:
+            own = manager_address(files, address, options.read(files)["store"])
+            carry_out(NewManager(files, host, own, read.secret).steps(), is_dry=is_dry)
+    session.send(named({"name": host}))
+
+
+@local_command("plait cluster set-address 192.0.2.7", name="set-address")
+@click.argument("address", required=False)
+@dry_run_option
+def set_address(session: Session, address: str | None, is_dry: bool) -> None:
+    """Move this member to another ADDRESS of its host [default: the one that it has now].
+
+    Run this after the address has changed on a manager, or on a host that joined with --address.
+    """
+    from plait.cluster import local_faults, options
+    from plait.cluster.address_change import NewAddress
+    from plait.cluster.files import Files
+    from plait.net.netlink import device_with_address
+
+    files = Files()
+    if not files.is_member:
+        raise click.ClickException("this host is not a member of a cluster: run 'plait cluster join TOKEN'")
+    check_machine()
+    former = local_faults.etcd_address(files.folder)
+    kept = former if former and device_with_address(former) else None
+    own, name = own_address(address or kept, session.store_url), member_name(files)
+    with running(files, "set-address", is_dry=is_dry):
+        carry_out(NewAddress(files, name, own, is_named=address is not None).steps(), is_dry=is_dry)
+    if former is None or is_dry or len(options.managers(files)) > 1:
+        session.send(named({"name": name}))
+    else:
+        # The other hosts know no manager that could give them the new address.
+        invite(session, own, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
+
+
+@local_command("plait cluster leave")
+@click.option(
+    "--force", is_flag=True, help="Leave even if this host has endpoints or the only copy of the store."
+)
+@dry_run_option
+def leave(session: Session, force: bool, is_dry: bool) -> None:
+    """Remove this host from the cluster, and revoke its certificate."""
+    from plait.cli.cluster.removal import leave_mesh
+    from plait.cluster import docker, etcd, local_faults
+    from plait.cluster.files import Files
+    from plait.cluster.leaving import Leaver, undo_steps
+
+    files = Files()
+    with refusals():
+        unfinished = local_faults.unfinished(files.folder)
+    stays = "the data of the etcd that 'plait cluster init' took over" if etcd.has_earlier_data(files) else ""
+    if files.is_member:
+        name, options = member_name(files), options_with({})
+        steps = Leaver(files, name, is_forced=force, leave_mesh=lambda: leave_mesh(options)).steps()
+    elif unfinished:
+        name, steps = hostname(), undo_steps(files, is_forced=force)
+        if unfinished == "join":
+            stays = (
+                "this host's name, if 'plait cluster status' on a manager lists it: 'plait host delete' it"
+            )
+    else:
+        raise click.ClickException("this host is not a member of a cluster")
+    with running(files, "leave", is_dry=is_dry):
+        carry_out([*steps, *docker.undo_steps(say)], is_dry=is_dry)
+    if not stays and not is_dry and os.path.exists(etcd.DATA):
+        stays = f"etcd's data, which the next 'plait cluster init' would use: 'rm -r {etcd.DATA}' removes it"
+    if stays:
+        say(f"stays: {stays}")
+    session.send(named({"name": name}))
+
+
+@click.command(hidden=True)
+def uninstall() -> None:
+    """Undo Plait's changes to this host. Removing the package runs this, after it has stopped the agent."""
+    from plait.cli.cluster.removal import clear_switch, leave_mesh
+    from plait.cluster import docker
+
+    if networks := docker.own_networks():
+        say(f"stays: Docker's networks with the driver 'plait': 'docker network rm {' '.join(networks)}'")
+    carry_out(docker.undo_steps(say))
+    options = options_with({})
+    leave_mesh(options)
+    clear_switch(options)
+
 
 _COMMANDS = (
-    *(joining.init, joining.join, managers.token, members, joining.set_address),
+    *(init, join, managers.token, members, set_address),
     *(managers.promote, managers.demote, managers.etcdctl, managers.replace_authority),
-    *(encrypt, firewall.firewall, joining.leave, joining.uninstall),
+    *(encrypt, firewall.firewall, leave, uninstall),
     *(managers.renew, managers.serve, managers.update_units),
 )
 

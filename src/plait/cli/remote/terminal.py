@@ -15,7 +15,7 @@ from plait.cli.main import cli, failure_of
 from plait.cli.output import Printer
 from plait.cli.remote.client import find_command
 from plait.cli.session import Session
-from plait.operations.files import File, Files
+from plait.operations.parameters import File, Files
 from plait.operations.results import Remark, Result
 
 

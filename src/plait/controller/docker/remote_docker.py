@@ -14,7 +14,7 @@ from plait.controller.docker.channel import Channel
 from plait.controller.listener import HostConnections
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.plugin import DockerPlugin
-from plait.frontends.engines.settling import ServiceReconciler
+from plait.frontends.engines.serving import ServiceReconciler
 from plait.net.host_links import HostLinks
 from plait.net.links import Reached
 

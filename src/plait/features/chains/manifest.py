@@ -10,8 +10,7 @@ from plait.features.chains.fields import ChainFields, FunctionFields
 from plait.features.chains.model import Chain, Function, OnFailure
 from plait.fields.table import settings_of
 from plait.intent import Intent
-from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.objects import Key, NamedObject, World
+from plait.manifest.kinds.objects import Entities, Key, NamedObject, World
 from plait.model.entities import Port
 
 

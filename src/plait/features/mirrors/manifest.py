@@ -9,8 +9,7 @@ from plait.features.mirrors.fields import MirrorFields
 from plait.features.mirrors.model import Mirror
 from plait.fields.table import settings_of
 from plait.intent import Intent
-from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.objects import Key, NamedObject, World
+from plait.manifest.kinds.objects import Entities, Key, NamedObject, World
 from plait.model.entities import Network, Port
 
 

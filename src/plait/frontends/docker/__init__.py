@@ -2,12 +2,10 @@
 
 protocol        calls and answers of Docker's plugin protocol, as types
 plugin          answers the calls
-networks        the network in Plait behind each Docker network of this host
-pools           Docker's address pools, which it requests before their network
+networks        the network in Plait behind each Docker network of this host, and Docker's address pools
 endpoints       a container's endpoint is an attachment of this host
 published       `docker run -p`
-swarm           addresses that a swarm's managers give
-virtual         services at their virtual addresses
+swarm           addresses that a swarm's managers give, and services at their virtual addresses
 package         the plugin for swarms
 
 engine          the Docker Engine API: containers and events, as types

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.frontends.docker import virtual
+from plait.frontends.docker import swarm
 from plait.frontends.docker.dns_servers import DnsServers
 from plait.frontends.docker.endpoints import Endpoints
 from plait.frontends.docker.engine import Container, EndpointSettings, Engine, Event
@@ -236,8 +236,8 @@ class LabelReconciler:
     async def _serve_at(
         self, place: _Endpoint, asking: LabelledContainer, settings: ContainerSettings, applied: AppliedLabels
     ) -> None:
-        if virtual.SERVICE in asking.container.labels:
-            service = await virtual.service_for(self.site, place.docker, place.port, settings)
+        if swarm.SERVICE in asking.container.labels:
+            service = await swarm.service_for(self.site, place.docker, place.port, settings)
         else:
             service = await serving.service_for(self.site.intent(place.port.project), place.port, settings)
         backends = applied.backends.setdefault(asking.container.id, [])
@@ -258,15 +258,15 @@ class LabelReconciler:
     async def _answer(self, task: LabelledContainer, place: _Endpoint, applied: AppliedLabels) -> None:
         """Make a swarm's task a backend at the virtual address of its service."""
         container = task.container
-        if (name := container.labels.get(virtual.SERVICE)) is None:
+        if (name := container.labels.get(swarm.SERVICE)) is None:
             return
-        settings = virtual.settings_of(container)
-        service = await virtual.find(self.site, place.port, name)
+        settings = swarm.settings_of(container)
+        service = await swarm.find(self.site, place.port, name)
         may_create = service is None and task.readiness is Readiness.READY
         if may_create and (address := await self._virtual_address(place.joined, name)):
-            service = await virtual.create(self.site, place.docker, container, address)
+            service = await swarm.create(self.site, place.docker, container, address)
         if service is not None and settings.ports:
-            await virtual.note(self.site, place.docker, service)
+            await swarm.note_service(self.site, place.docker, service)
             applied.backends.setdefault(container.id, []).append((service, place.port.id))
             await serving.serve(self.site, place.port, service, settings, readiness=task.readiness)
 

@@ -1,17 +1,32 @@
-"""The network in Plait of each Docker network on this host.
+"""The network in Plait of each Docker network on this host, and Docker's pools of addresses.
 
 Hosts agree by the name in Plait (`-o plait.network=web`); a Docker network that names none has one of its
 own. Docker repeats neither after a restart, so the store has the assignment.
+
+Docker asks for a pool before it names the network, and for an address with nothing but the pool's
+id. So the id is one that the network will have, too: the prefix, counted among those of this host's Docker
+networks that have the same. Nothing has to be remembered between the two calls, and nothing is left of a
+network that never came.
+
+    RequestPool 10.0.0.0/24                -> 10.0.0.0/24, or 10.0.0.0/24#2 if a network here has it
+    CreateNetwork with the pool 10.0.0.0/24   has that id from now on
+
+A pool that Docker leaves to us may turn out to be for a network that exists, with other subnets. It is a mere
+name then: containers have addresses of the network's subnets.
+
+Docker repeats RequestPool until it likes the prefix, and holds every one that it did not like. So prefixes
+that the host reaches otherwise are not proposed, and `ProposedPrefixes` ends the loop where Docker likes
+none. Source: moby, daemon/libnetwork/ipams/remote and netutils.InferReservedNetworks.
 """
 
 import random
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
 
 import msgspec
 
 from plait.agent.frontend import Site
-from plait.frontends.docker import pools
 from plait.frontends.docker.engine import ListedNetwork
 from plait.frontends.docker.protocol import DOCKERS_OWN, NetworkRequest, Pool, PoolRequest
 from plait.frontends.engines import options
@@ -36,6 +51,64 @@ from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.entities import Subnet
 from plait.store import keys
 
+OF_SWARM = "swarm:"
+"""Prefix of the ids of pools that a swarm's managers requested."""
+MOST_PROPOSED = 64
+"""Limit of prefixes that Docker may hold at a time without a network."""
+
+
+class ProposedPrefixes:
+    """Prefixes chosen for Docker, until Docker releases them or makes a network of them."""
+
+    def __init__(self) -> None:
+        self._held = Counter[str]()
+
+    def __contains__(self, prefix: str) -> bool:
+        return prefix in self._held
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._held)
+
+    def add(self, prefix: str) -> None:
+        """Raises Invalid if Docker holds too many: an error is all that ends its loop."""
+        if self._held.total() >= MOST_PROPOSED:
+            raise Invalid(
+                f"Docker takes {prefix} for no new network, because this host reaches it otherwise: use "
+                f"'--subnet {prefix}' if the network is to have it all the same, or choose another prefix"
+            )
+        self._held[prefix] += 1
+
+    def discard(self, prefix: str) -> None:
+        """Forget one proposal of the prefix, if there is any."""
+        self._held -= Counter([prefix])
+
+    def clear(self) -> None:
+        """Forget all: the Docker that held them has ended."""
+        self._held.clear()
+
+
+def id_of(prefix: str, taken: AbstractSet[str]) -> str:
+    """The id that the next pool with this prefix has, beside those that are taken."""
+    id, number = prefix, 1
+    while id in taken:
+        number += 1
+        id = f"{prefix}#{number}"
+    return id
+
+
+def prefix_of(id: str) -> str:
+    """The prefix of a pool. Raises Invalid for what is no id of ours."""
+    return str(checks.prefix(id.removeprefix(OF_SWARM).partition("#")[0]))
+
+
+def refuse_range(sub_pool: str) -> None:
+    """Raise Invalid if `--ip-range` was given."""
+    if sub_pool:
+        raise Invalid(
+            f"--ip-range {sub_pool} is for hosts that don't know of each other: leave it out, or "
+            "restrict the addresses with 'plait subnet set --pool'"
+        )
+
 
 class GivenPool(msgspec.Struct, frozen=True):
     """A pool with the id that Docker will know it by; `gateway` with prefix length, or ""."""
@@ -53,7 +126,7 @@ class Networks:
         self._host = site.config.host
         self._chance = random.Random()
         self._young: set[str] = set()
-        self._proposed = pools.ProposedPrefixes()
+        self._proposed = ProposedPrefixes()
         self._seen: dict[str, DockerNetwork] = {}
         self.names: dict[str, str] = {}
         """Ids of all networks that Docker has, also of other drivers, by its names for them."""
@@ -113,7 +186,7 @@ class Networks:
 
         `--ipam-opt plait.network=NAME` asks for what that network has. Raises Invalid, StoreError, OSError.
         """
-        pools.refuse_range(wanted.sub_pool)
+        refuse_range(wanted.sub_pool)
         taken = await self._pools()
         subnet = await self._named(options.read(wanted.options or {}), version=6 if wanted.v6 else 4)
         if wanted.pool:
@@ -121,7 +194,7 @@ class Networks:
         elif subnet is not None:
             prefix = subnet.prefix
         else:
-            used = {*map(pools.prefix_of, taken), *self._proposed}
+            used = {*map(prefix_of, taken), *self._proposed}
             prefix = await propose_prefix(6 if wanted.v6 else 4, used, self._chance, self._site.links)
         if not wanted.pool:
             self._proposed.add(prefix)
@@ -129,11 +202,11 @@ class Networks:
         if subnet is not None and subnet.prefix == prefix:
             gateway = subnet.gateway
         length = checks.prefix(prefix).prefixlen
-        return GivenPool(pools.id_of(prefix, taken), prefix, "" if gateway is None else f"{gateway}/{length}")
+        return GivenPool(id_of(prefix, taken), prefix, "" if gateway is None else f"{gateway}/{length}")
 
     def release_pool(self, id: str) -> None:
         """Docker has no use for a pool that it got. Raises Invalid for what is no id of ours."""
-        self._proposed.discard(pools.prefix_of(id))
+        self._proposed.discard(prefix_of(id))
 
     async def create(self, request: NetworkRequest) -> None:
         """Let a Docker network stand for the one that it names, which is made if there is none.
@@ -157,7 +230,7 @@ class Networks:
                 id=request.network_id,
                 network=provided.network.id,
                 project=requested.project,
-                pools=tuple(DockerPool(pools.id_of(prefix, taken), at.id, at.prefix) for prefix, at in of),
+                pools=tuple(DockerPool(id_of(prefix, taken), at.id, at.prefix) for prefix, at in of),
                 groups=provided.groups,
                 external=provided.external,
                 is_internal=request.is_internal,

@@ -23,8 +23,7 @@ from plait.frontends.docker import swarm
 from plait.frontends.docker.containers import Containers
 from plait.frontends.docker.endpoints import Endpoints
 from plait.frontends.docker.engine import Engine, ListedContainer
-from plait.frontends.docker.networks import Networks
-from plait.frontends.docker.pools import prefix_of
+from plait.frontends.docker.networks import Networks, prefix_of
 from plait.frontends.docker.protocol import (
     FIXED,
     GATEWAY,

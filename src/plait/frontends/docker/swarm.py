@@ -1,40 +1,55 @@
-"""Addresses that a swarm's managers give to tasks and services, before these have a host.
+"""Addresses that a swarm's managers give to tasks, and the services at its virtual addresses.
 
     manager   RequestPool, AllocateNetwork, RequestAddress   an address belongs to the swarm
     host      CreateNetwork, RequestAddress for that one     it belongs to a port, as everywhere
 
 The store records the given addresses for the swarm's next leader. A new leader requests again all that
-its swarm has, and gets it. A service's virtual address is stored with the service that answers there
-(virtual.py), and removed with it.
+its swarm has, and gets it. A service's virtual address is stored with the service that answers there,
+and removed with it.
 
 Limit: these addresses are not compared with ports that others create. After a clash the task is refused, and
 the swarm tries again.
+
+That service is one of Plait's, with the tasks behind it; for its own driver Docker uses IPVS in every
+container. Managers choose the address, and don't name its service; dockerd on a task's host knows it.
+
+Docker reports a task's service only after the start, and without an event, so the agent asks several times.
 """
 
 import random
 from collections.abc import Mapping
 from contextlib import suppress
 
+from msgspec.structs import replace
+
 from plait.agent.frontend import Site
-from plait.frontends.docker import pools
-from plait.frontends.docker.networks import GivenPool
+from plait.frontends.docker import networks, swarm
+from plait.frontends.docker.engine import Container
+from plait.frontends.docker.networks import OF_SWARM, GivenPool
 from plait.frontends.docker.protocol import NetworkRequest, PoolRequest
-from plait.frontends.engines import options
+from plait.frontends.engines import options, serving
+from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.provisioning import propose_prefix
-from plait.intent import Full, Intent, IntentError, NotFound
+from plait.intent import Full, Intent, IntentError, NotFound, Taken
 from plait.intent.commit.allocation import Search, SpaceExhausted
 from plait.intent.commit.transactions import Failed, Plan, carry_out, remove_all
+from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.model import addresses, checks
-from plait.model.entities import Subnet
+from plait.model.checks import Invalid
+from plait.model.docker import DockerNetwork
+from plait.model.entities import Port, Subnet
 from plait.model.services import Service
 from plait.net.host_links import HostLinks
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, Item, KeyAt, Put, Store
 
+SERVICE = "com.docker.swarm.service.name"
+"""The label of a task's container that names its service."""
+
 
 def is_swarm_s(pool: str) -> bool:
     """Whether a pool's id is that of a manager's pool."""
-    return pool.startswith(pools.OF_SWARM)
+    return pool.startswith(networks.OF_SWARM)
 
 
 class SwarmPools:
@@ -57,9 +72,9 @@ class SwarmPools:
             prefix = await propose_prefix(6 if wanted.v6 else 4, taken, self._chance, HostLinks())
         # A new leader requests the pools of existing networks again, and those must keep working.
         if not (await self._store.first(keys.swarm_prefix(prefix), 1)).items:
-            pools.refuse_range(wanted.sub_pool)
+            networks.refuse_range(wanted.sub_pool)
             options.read(wanted.options or {})
-        return GivenPool(pools.OF_SWARM + prefix, prefix, "")
+        return GivenPool(networks.OF_SWARM + prefix, prefix, "")
 
     async def request(self, pool: str, address: str) -> str:
         """`address` (the swarm knows that it has it), or one that is free; with its prefix length.
@@ -163,6 +178,92 @@ def _cursor(subnet: Subnet) -> str:
 
 
 def _subnet(pool: str) -> Subnet:
-    prefix = pools.prefix_of(pool)
+    prefix = networks.prefix_of(pool)
     gateway = addresses.default_gateway(checks.prefix(prefix))
     return Subnet(id="swarm", name="swarm", network="swarm", prefix=prefix, gateway=gateway)
+
+
+def settings_of(task: Container) -> ContainerSettings:
+    """Return what a task declares at its virtual address: the ports that its image exposes."""
+    return ContainerSettings(ports=tuple(map(parse_port, sorted(task.config.exposed_ports or ()))))
+
+
+async def find(site: Site, port: Port, name: str) -> Service | None:
+    """Return the service at the virtual address of a swarm's service in the port's network.
+
+    Raises IntentError, StoreError.
+    """
+    intent = site.intent(port.project)
+    return await serving.find(intent, called(name, (await intent.networks.get(port.network)).name))
+
+
+async def create(site: Site, docker: DockerNetwork, task: Container, address: str) -> Service:
+    """Create the service at a task's virtual address, unless another task was faster.
+
+    It is found by its name in Docker. Raises IntentError, Invalid, StoreError.
+    """
+    name, ports = task.labels[SERVICE], settings_of(task).ports
+    if not ports:
+        raise Invalid(
+            f"service {name!r} does not answer at its address {address}, because its image exposes no port: "
+            "add EXPOSE to the image, or create the service with '--endpoint-mode dnsrr'"
+        )
+    intent = site.intent(docker.project)
+    network = await intent.networks.get(docker.network)
+    spec = ServiceSpec(
+        name=called(name, network.name),
+        network=network.id,
+        ports=ports,
+        addresses=(address,),
+        aliases=(name,),
+        is_declared=True,
+    )
+    try:
+        service = await _create(intent, spec)
+    except Taken:
+        # The name is another's, such as a service's that labels made. Docker resolves it to this address for
+        # its own containers.
+        service = await _create(intent, replace(spec, aliases=()))
+    return service
+
+
+async def note_service(site: Site, docker: DockerNetwork, service: Service) -> None:
+    """Have the service removed when the swarm releases its address. Raises StoreError."""
+    of = {pool.subnet: pool.prefix for pool in docker.pools}
+    for fixed in service.addresses:
+        await swarm.note(site.store, of[fixed.subnet], fixed.address, service)
+
+
+async def service_for(site: Site, docker: DockerNetwork, port: Port, settings: ContainerSettings) -> Service:
+    """As `serving.service_for`, for a task: a service that its labels create has an address of the swarm's.
+
+    Managers give addresses without asking what else is in the network: any other would be given twice.
+    """
+    intent, given = site.intent(docker.project), SwarmPools(site.store)
+    if not docker.pools or await serving.find_service(intent, port, settings.service or "") is not None:
+        return await serving.service_for(intent, port, settings)
+    prefix = docker.pools[0].prefix
+    address = (await given.request(OF_SWARM + prefix, "")).partition("/")[0]
+    try:
+        return await serving.service_for(intent, port, replace(settings, addresses=(address,)))
+    finally:
+        service = await serving.find_service(intent, port, settings.service or "")
+        if service is not None and address in service.ips:
+            await swarm.note(site.store, prefix, address, service)
+        else:
+            # A task on another host was faster, or it can't be.
+            await given.release(OF_SWARM + prefix, address)
+
+
+def called(service: str, network: str) -> str:
+    """The name in Plait of a swarm's service, which is one for each of its networks: NAME.NETWORK."""
+    return serving.shortened(f"{service}.{network}")
+
+
+async def _create(intent: Intent, spec: ServiceSpec) -> Service:
+    try:
+        return await intent.services.create(spec)
+    except Taken:
+        if (service := await serving.find(intent, spec.name)) is None:
+            raise
+        return service

@@ -1,9 +1,10 @@
 """All kinds of objects, the features' too, in their order."""
 
 from plait import features
+from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
+from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.networks import NetworkObject, SubnetObject
 from plait.manifest.kinds.objects import Object
-from plait.manifest.kinds.outside import FloatingObject, PublishedObject
 from plait.manifest.kinds.policy import (
     AddressGroupObject,
     ConnectionObject,
@@ -11,9 +12,7 @@ from plait.manifest.kinds.policy import (
     PrefixObject,
     RuleObject,
 )
-from plait.manifest.kinds.ports import PortObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, PeerObject, RouteObject, RouterObject
-from plait.manifest.kinds.services import BackendObject, ServiceObject
 
 _CORE: tuple[type[Object], ...] = (
     NetworkObject,

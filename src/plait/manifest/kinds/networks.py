@@ -12,8 +12,7 @@ from plait.intent import Intent
 from plait.intent.networks.qos import Kind
 from plait.intent.networks.subnets import FIRST_ADDRESS
 from plait.intent.ports.dhcp_options import check_options, option_text, parse_option
-from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.objects import NamedObject, Object, World, differing, qos_change
+from plait.manifest.kinds.objects import Entities, NamedObject, Object, World, differing, qos_change
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
 from plait.model.entities import Ipv6Mode, Network, Subnet

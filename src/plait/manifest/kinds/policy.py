@@ -16,9 +16,8 @@ from plait.intent.policy.connections import GROUP, PORT, Pair, pair_policy
 from plait.intent.policy.groups import MEMBERS_RULE, joins_members
 from plait.intent.policy.labels import effect_text
 from plait.intent.policy.rules import RuleSettings, first_name, make_rule, numbered_name, rule_name
-from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.objects import Key, NamedObject, Object, World, differing
-from plait.manifest.kinds.ports import PortObject
+from plait.manifest.kinds.endpoints import PortObject
+from plait.manifest.kinds.objects import Entities, Key, NamedObject, Object, World, differing
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port

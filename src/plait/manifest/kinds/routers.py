@@ -8,14 +8,13 @@ from plait.fields import table
 from plait.fields.routers import RouterFields
 from plait.fields.table import REQUIRED, option
 from plait.intent import Intent
-from plait.manifest.kinds.entities import Entities
 from plait.manifest.kinds.networks import (
     NetworkObject,
     NumberedObject,
     SubnetObject,
     find_subnets,
 )
-from plait.manifest.kinds.objects import Key, Object, World, covers, external
+from plait.manifest.kinds.objects import Entities, Key, Object, World, covers, external
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Subnet

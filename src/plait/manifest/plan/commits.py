@@ -11,12 +11,11 @@ from functools import cached_property
 from itertools import takewhile
 from typing import NamedTuple
 
-from plait.manifest.kinds.entities import Entities, decoded
-from plait.manifest.kinds.objects import Key
-from plait.manifest.plan.bounds import Bounds
-from plait.manifest.plan.disturbance import disturbance
+from plait.manifest.kinds.objects import Entities, Key, decoded
 from plait.manifest.plan.rehearsal import Commit
 from plait.manifest.plan.scope import Scopes, Writes
+from plait.manifest.plan.shifts import Bounds
+from plait.manifest.plan.traffic import disturbance
 from plait.model.entities import Port, PortAnnex
 from plait.model.external import FloatingAddress, Publication
 from plait.model.services import Backend, Service

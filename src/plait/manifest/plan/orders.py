@@ -1,7 +1,7 @@
 """Orders in which the objects of a difference may be changed.
 
 No order suits every change. If a rule is replaced by a wider one, the new rule has to come first; if a port
-leaves a group that gains a rule, the port has to leave first. So there are several, and `disturbance.py`
+leaves a group that gains a rule, the port has to leave first. So there are several, and `traffic.py`
 judges them.
 """
 
@@ -11,13 +11,11 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from plait.manifest.kinds.catalogue import RANK
-from plait.manifest.kinds.entities import Entities
+from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
 from plait.manifest.kinds.networks import SubnetObject
-from plait.manifest.kinds.objects import Key, Object, Objects
+from plait.manifest.kinds.objects import Entities, Key, Object, Objects
 from plait.manifest.kinds.policy import ConnectionObject, GroupObject, PrefixObject, RuleObject
-from plait.manifest.kinds.ports import PortObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, PeerObject, RouteObject
-from plait.manifest.kinds.services import BackendObject, ServiceObject
 from plait.manifest.plan.changes import differing_keys
 from plait.model.entities import Port
 from plait.model.policy import Action, Group, Rule

@@ -14,13 +14,12 @@ from typing import NamedTuple
 from plait.intent import Clash, Full, Intent, IntentError, InUse, Taken
 from plait.intent.lookup.names import record_key
 from plait.manifest.kinds.catalogue import RANK
+from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
+from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.networks import SubnetObject
 from plait.manifest.kinds.objects import Key, Object, Objects
-from plait.manifest.kinds.outside import FloatingObject, PublishedObject
 from plait.manifest.kinds.policy import ConnectionObject
-from plait.manifest.kinds.ports import PortObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, RouteObject
-from plait.manifest.kinds.services import BackendObject, ServiceObject
 from plait.manifest.plan.desired import Desired
 from plait.manifest.plan.orders import Order, Stage, Step
 from plait.model.addresses import mac_of

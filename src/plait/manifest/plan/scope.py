@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
-from plait.manifest.kinds.entities import Entities
+from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.traffic import Traffic, enclosing
 from plait.model.entities import Entity, Network, Port
 from plait.model.external import FloatingAddress, Publication

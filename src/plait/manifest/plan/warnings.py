@@ -4,9 +4,9 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby
 
+from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import Key, World
 from plait.manifest.kinds.policy import GroupObject, RuleObject
-from plait.manifest.kinds.ports import PortObject
 from plait.manifest.plan.desired import Desired
 from plait.manifest.plan.traffic import enclosing, matched
 from plait.model.policy import Action

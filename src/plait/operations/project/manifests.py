@@ -13,14 +13,14 @@ import click
 from plait.input_file import decoded
 from plait.intent import Intent
 from plait.manifest.applying import Application
-from plait.manifest.kinds.entities import Entities
+from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.changes import Change, Kept, Report, key_of
 from plait.manifest.plan.desired import LEFT_OUT, UNLISTED, Prune
 from plait.manifest.project import Project
 from plait.manifest.text import reading, writing
 from plait.manifest.text.nodes import Place
-from plait.operations.files import File, FileContent
 from plait.operations.operation import Context, Decorated, operation
+from plait.operations.parameters import File, FileContent
 from plait.operations.results import Block, Headline, Result
 from plait.operations.yaml_text import to_yaml
 from plait.store.api import StoreUnavailable

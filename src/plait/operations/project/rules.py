@@ -1,13 +1,16 @@
-"""`plait rule`: the traffic that ports of a security group may receive and send."""
+"""`plait rule`, and `connect`, `disconnect` and `connections`, which write the rules for a pair."""
 
 from collections.abc import Sequence
 from functools import partial
+from operator import itemgetter
+from typing import TypedDict
 
 import click
 
 from plait.fields.policy import RuleRow, rule_rows
 from plait.intent import Intent
 from plait.intent.policy.barriers import wait_in_force
+from plait.intent.policy.connections import Connection, Pair
 from plait.intent.policy.labels import effect_text, labels
 from plait.intent.policy.rules import RuleSettings
 from plait.model import spelling
@@ -19,13 +22,14 @@ from plait.operations.operation import (
     agent_socket,
     names_of,
     object_option,
+    operation,
     wait_options,
 )
 from plait.operations.parameters import PORT_LIST, CommaList, OneOf, ProtocolName
 from plait.operations.project.counters import RULE_COLUMNS, counted, counters_option, with_counters
-from plait.operations.results import Remark, Result, deleted
+from plait.operations.results import Columns, Remark, Result, deleted
 
-LIST = ListOf(RuleRow, RULE_COLUMNS, filters={"address": ("cidr",)}, key=("group", "id"))
+RULE_LIST = ListOf(RuleRow, RULE_COLUMNS, filters={"address": ("cidr",)}, key=("group", "id"))
 _wait_options = partial(wait_options, until="the change is in force on all hosts with a port in the group")
 
 
@@ -34,6 +38,8 @@ rule = Operations(
     "Manage the firewall rules of security groups.",
     "The matching rule with the highest priority decides. At equal priority, deny wins.",
 )
+FORGOTTEN = "neither connected nor disconnected"
+STATES = {Pair.CONNECT: "connected", Pair.DISCONNECT: "disconnected"}
 
 
 @rule.operation(
@@ -180,7 +186,7 @@ async def remove(
 @agent_socket
 @counters_option
 @click.argument("group", required=False, shell_complete=names_of("group"))
-@list_options(LIST)
+@list_options(RULE_LIST)
 async def list_(listed: Listing, group: str | None, counters: bool) -> Result[list[RuleRow]]:
     """List the rules of one security group or of all, in the order in which they are evaluated."""
     if group is not None and listed.all_projects:
@@ -204,3 +210,83 @@ async def list_(listed: Listing, group: str | None, counters: bool) -> Result[li
 
 def _order_of_evaluation(row: RuleRow) -> tuple[str, str, int, str, str]:
     return row["group"], row["direction"], -row["priority"], row["action"], row["name"]
+
+
+class ConnectionRow(TypedDict):
+    """Two groups or ports that were connected or disconnected."""
+
+    one: str
+    other: str
+    state: str
+    project: str
+
+
+CONNECTION_LIST = ListOf(
+    ConnectionRow,
+    Columns(("one", "other", "state")),
+    filters={"state": ("state",)},
+    states=tuple(STATES.values()),
+    key=("one", "other"),
+    name="one other",
+)
+
+
+def _ends(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    return sorted({name for kind in ("group", "port") for name in names_of(kind)(ctx, param, incomplete)})
+
+
+@operation("connect", "plait connect web db", "plait connect port:admin group:db")
+@click.argument("one", metavar="A", shell_complete=_ends)
+@click.argument("other", metavar="B", shell_complete=_ends)
+async def connect(context: Context, one: str, other: str) -> Result[ConnectionRow]:
+    """Allow traffic between two security groups or ports, effective at once.
+
+    If a group and a port have the same name, write group:NAME or port:NAME.
+    """
+    return _result(_row(context.intent, await context.intent.connections.connect(one, other)))
+
+
+@operation("disconnect", "plait disconnect web db", "plait disconnect web db --forget")
+@click.argument("one", metavar="A", shell_complete=_ends)
+@click.argument("other", metavar="B", shell_complete=_ends)
+@click.option(
+    "--forget",
+    is_flag=True,
+    help="Remove what 'connect' and 'disconnect' set between them, and deny nothing.",
+)
+async def disconnect(context: Context, one: str, other: str, forget: bool) -> Result[ConnectionRow]:
+    """Deny traffic between two security groups or ports, and cut their open connections.
+
+    This removes what 'connect' allowed. If 'connect' had allowed nothing, or if one side accepts everything
+    by default, a rule above all others denies the traffic until you connect them.
+    """
+    intent = context.intent
+    if forget:
+        await intent.connections.forget(one, other)
+        return _result({"one": one, "other": other, "state": FORGOTTEN, "project": intent.project})
+    return _result(_row(intent, await intent.connections.disconnect(one, other)))
+
+
+@operation("connections", "plait connections --state disconnected")
+@list_options(CONNECTION_LIST)
+async def connections(listed: Listing) -> Result[list[ConnectionRow]]:
+    """List which security groups and ports were connected or disconnected."""
+
+    async def rows(intent: Intent, pairs: Sequence[Connection]) -> list[ConnectionRow]:
+        return [_row(intent, each) for each in pairs]
+
+    listed.order = itemgetter("one", "other")
+    return await listed.run(lambda intent: intent.connections.list(), lambda walk: walk.connections(), rows)
+
+
+def _row(intent: Intent, connection: Connection) -> ConnectionRow:
+    return {
+        "one": connection.one,
+        "other": connection.other,
+        "state": STATES[connection.policy],
+        "project": intent.project,
+    }
+
+
+def _result(row: ConnectionRow) -> Result[ConnectionRow]:
+    return Result(row, [f"{row['one']} and {row['other']} {row['state']}"], CONNECTION_LIST.name)

@@ -1,29 +1,99 @@
-"""`plait publish`, `plait unpublish` and `plait published`."""
+"""Ingress from external networks: `plait floating`, `publish`, `unpublish` and `published`."""
 
 from collections.abc import Iterable
 from dataclasses import replace
 
 import click
 
-from plait.fields.outside import PublishedRow, published_rows
+from plait.fields.external import (
+    INSIDE_HELP,
+    FloatingFields,
+    FloatingRow,
+    PublishedRow,
+    floating_rows,
+    published_rows,
+)
 from plait.intent import Intent
 from plait.intent.external.publishing import parse_numbers
 from plait.intent.lookup.outside import find_host_uplink
 from plait.model.checks import Invalid
-from plait.model.external import Publication
+from plait.model.external import FloatingAddress, Publication
 from plait.model.host_uplink import listen_addresses
 from plait.operations.lists import Listing, ListOf, list_options
-from plait.operations.objects import Collection
+from plait.operations.objects import Collection, Settings, create_flags
 from plait.operations.operation import Context, Operations, names_of, object_option, operation
 from plait.operations.results import Columns, Result, deleted, named, tabulated
 
-LIST = ListOf(
+FLOATING_LIST = ListOf(
+    FloatingRow,
+    Columns(("address", "network", "port", "inside", "name", "id"), wide=("mac", "qos")),
+    filters={"network": ("network", "network_id"), "address": ("address", "inside"), "mac": ("mac",)},
+)
+
+floating = Operations(
+    "floating",
+    "Manage floating IPs: external addresses that are mapped to one port each by 1:1 NAT.",
+    "FLOATING is a name, an id or the address itself.",
+)
+FLOATING = Collection(
+    floating,
+    FloatingAddress,
+    lambda intent: intent.floating,
+    floating_rows,
+    FloatingRow,
+    noun="floating IP",
+    named_by="address",
+)
+PUBLISHED_LIST = ListOf(
     PublishedRow,
     Columns(
         ("published", "network", "host", "address", "leads_to", "target_port", "inside", "name", "id"),
         spare=("id", "name", "inside"),
     ),
     filters={"network": ("network", "network_id"), "address": ("address", "inside")},
+)
+
+
+@floating.operation("create", "plait floating create --network wan --port web-1")
+@create_flags(
+    FloatingFields,
+    "network address name port inside",
+    click.Option(["--name"], metavar="NAME", help="A name for the floating IP [default: the id]."),
+)
+async def create(context: Context, name: str | None, settings: Settings) -> Result[FloatingRow]:
+    """Allocate a floating IP from an external network."""
+    if "inside" in settings and "port" not in settings:
+        raise click.UsageError("--inside belongs to a --port: name it too")
+    version = 6 if settings.pop("v6") else None
+    made = await context.intent.floating.create(name=name, version=version, **settings)
+    return await FLOATING.named(context, made)
+
+
+@floating.operation("assign", "plait floating assign 203.0.113.20 web-2")
+@FLOATING.argument
+@click.argument("port", shell_complete=names_of("port"))
+@click.option("--inside", metavar="ADDRESS", help=INSIDE_HELP)
+async def assign(context: Context, floating: str, port: str, inside: str | None) -> Result[FloatingRow]:
+    """Assign a floating IP to PORT, for inbound and outbound traffic."""
+    return await FLOATING.named(context, await context.intent.floating.assign(floating, port, inside=inside))
+
+
+@floating.operation("release", "plait floating release 203.0.113.20")
+@FLOATING.argument
+async def release(context: Context, floating: str) -> Result[FloatingRow]:
+    """Detach a floating IP from its port. The project keeps the address."""
+    return await FLOATING.named(context, await context.intent.floating.release(floating))
+
+
+FLOATING.plain_list(
+    "List the project's floating IPs.",
+    FLOATING_LIST,
+    "plait floating list",
+    "plait floating list --filter port=",
+)
+FLOATING.plain_show("Show one floating IP.", "plait floating show 203.0.113.20")
+FLOATING.plain_delete(
+    "Delete floating IPs, even if they are assigned to a port.", "plait floating delete 203.0.113.20"
 )
 
 
@@ -96,7 +166,7 @@ async def publish(
         address=address,
     )
     rows = await published_rows(intent, made)
-    return named(rows[0], of="published") if len(rows) == 1 else tabulated(rows, LIST.columns)
+    return named(rows[0], of="published") if len(rows) == 1 else tabulated(rows, PUBLISHED_LIST.columns)
 
 
 async def _host_uplink(intent: Intent) -> str:
@@ -137,7 +207,7 @@ published = Operations(
 
 @published.operation("list", "plait published list --host h1")
 @object_option("--host", help="Only ports that are published on this host.")
-@list_options(LIST)
+@list_options(PUBLISHED_LIST)
 async def list_(listed: Listing, host: str | None) -> Result[list[PublishedRow]]:
     """List the project's published ports."""
     if host is not None:

@@ -7,15 +7,14 @@ from dataclasses import dataclass, field, replace
 from typing import Self
 
 from plait.fields import table
-from plait.fields.outside import FloatingFields
+from plait.fields.external import FloatingFields
 from plait.fields.table import NO_LIMITS, REQUIRED, option, settings_of
 from plait.intent import Intent
 from plait.intent.external.publishing import parse_number, parse_numbers
 from plait.intent.networks.qos import Kind
 from plait.intent.services.declarations import is_declared
-from plait.manifest.kinds.entities import Entities
-from plait.manifest.kinds.objects import NamedObject, Object, World, external, qos_change
-from plait.manifest.kinds.ports import PortObject
+from plait.manifest.kinds.endpoints import PortObject
+from plait.manifest.kinds.objects import Entities, NamedObject, Object, World, external, qos_change
 from plait.model.checks import Invalid
 from plait.model.entities import Network
 from plait.model.external import FloatingAddress, Publication

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from plait.api.access import tokens
-from plait.api.access.gate import Authenticator
+from plait.api.access.authentication import Authenticator
 from plait.api.access.tokens import Caller, Role
 from plait.api.problems import Unauthenticated, Unavailable
 from plait.store.open import open_store
