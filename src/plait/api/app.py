@@ -20,8 +20,8 @@ from plait.api.http import (
     COOKIE,
     SESSION,
     AdmittedRequest,
-    Endpoint,
     Handler,
+    PathEndpoint,
     error_response,
     is_encrypted,
     json_response,
@@ -31,7 +31,7 @@ from plait.api.problems import Malformed
 from plait.api.resources import RESOURCES, ROOT
 from plait.api.rest import handlers, openapi
 from plait.api.rest.operations import RestOperation
-from plait.api.running.job import Runner, Terminals
+from plait.api.running.job import OperationRunner, Terminals
 from plait.intent.errors import NotFound
 from plait.operations.operation import Context
 from plait.store.api import Store
@@ -56,7 +56,7 @@ class Api:
     def __init__(
         self, settings: Context, terminals: Terminals, store: Store, audit: AuditLog, rate: int
     ) -> None:
-        self.runner = Runner(settings, store, audit)
+        self.runner = OperationRunner(settings, store, audit)
         self.stopping = asyncio.Event()
         self._terminals = terminals
         self._authenticator = Authenticator(store, rate)
@@ -82,7 +82,7 @@ class Api:
         paths[f"{ROOT}/problems"] = {"GET": self._problems}
         paths[f"{ROOT}/events"] = {"GET": self._events}
         routes = [
-            Route(path, Endpoint(methods, self._authenticator, anonymous, self.stopping))
+            Route(path, PathEndpoint(methods, self._authenticator, anonymous, self.stopping))
             for path, methods in paths.items()
         ]
         routes += [Route(f"{ROOT}/openapi.json", self._openapi), *_page()]

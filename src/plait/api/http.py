@@ -45,7 +45,7 @@ class AdmittedRequest:
 Handler = Callable[[AdmittedRequest], Awaitable[Response]]
 
 
-class Endpoint:
+class PathEndpoint:
     """The ASGI application of one path. `anonymous`: the caller of requests without a token."""
 
     def __init__(

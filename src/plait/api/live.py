@@ -54,23 +54,23 @@ class Topology(msgspec.Struct, frozen=True):
     rows: list[AnySummary]
 
 
-class Events(msgspec.Struct, frozen=True):
+class ChangeEvents(msgspec.Struct, frozen=True):
     """Event `changes`: the events of one or more whole commits."""
 
     revision: int
     events: list[Event]
 
 
-class Reset(msgspec.Struct, frozen=True):
+class ResetEvent(msgspec.Struct, frozen=True):
     """Event `reset`: events up to `revision` are lost. Read the topology again; the stream goes on."""
 
     revision: int
 
 
-_NAMES = {StoreState: b"store", Events: b"changes", Reset: b"reset"}
+_NAMES = {StoreState: b"store", ChangeEvents: b"changes", ResetEvent: b"reset"}
 
 
-def frame(message: StoreState | Events | Reset, revision: int) -> bytes:
+def frame(message: StoreState | ChangeEvents | ResetEvent, revision: int) -> bytes:
     """Return a server-sent event (HTML standard, 9.2.5). JSON escapes line breaks, so data is one line."""
     return b"event: %s\nid: %d\ndata: %s\n\n" % (
         _NAMES[type(message)],
@@ -94,7 +94,7 @@ class EventBatch:
             seen = visible_events(self.events, project)
             if not seen:
                 return b""
-            self._frames[project] = frame(Events(self.revision, seen), self.revision)
+            self._frames[project] = frame(ChangeEvents(self.revision, seen), self.revision)
         return self._frames[project]
 
 
@@ -316,7 +316,7 @@ class LiveTopology:
             if position != history.end:
                 if position is None or (batch := history.at(position)) is None:
                     position = history.end
-                    yield frame(Reset(history.revision), history.revision)
+                    yield frame(ResetEvent(history.revision), history.revision)
                 else:
                     position += 1
                     if encoded := batch.frame(project):

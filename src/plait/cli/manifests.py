@@ -12,8 +12,8 @@ from plait.cli.output import remark
 from plait.cli.session import Session
 from plait.intent import Intent
 from plait.manifest import applying
-from plait.manifest.applying import Application, Unapproved
-from plait.manifest.kinds.objects import Key
+from plait.manifest.applying import Applier, Unapproved
+from plait.manifest.kinds.objects import ObjectKey
 from plait.manifest.plan.changes import Report, is_destructive, key_of
 from plait.manifest.text.writing import schema as json_schema
 from plait.operations.project import manifests
@@ -88,11 +88,11 @@ def schema(session: Session) -> None:
 
 
 def _applied(
-    session: Session, application: Callable[[Intent], Application], *, force: bool, asks: bool
+    session: Session, application: Callable[[Intent], Applier], *, force: bool, asks: bool
 ) -> Report:
     """Apply the files. If it `asks`, every destructive change that is made was approved."""
-    approved: set[Key] | None = set() if asks else None
-    progress = manifests.Progress(session)
+    approved: set[ObjectKey] | None = set() if asks else None
+    progress = manifests.CommitProgress(session)
     try:
         with progress:
             while True:
@@ -109,7 +109,7 @@ def _applied(
         raise Interrupted(f"interrupted: {progress.text or 'nothing was changed'}") from None
 
 
-def _ask(report: Report) -> list[Key]:
+def _ask(report: Report) -> list[ObjectKey]:
     """Return the objects with destructive changes, once the user has approved them. Raises ClickException."""
     destructive = [each for each in report["changes"] if is_destructive(each)]
     if not destructive:

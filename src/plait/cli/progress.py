@@ -24,10 +24,10 @@ _ERASE = "\r\033[K"
 def shown(activity: Callable[[], str]) -> Iterator[None]:
     """Show the line on standard error, a terminal, during the block. Of nested blocks the outer counts."""
     is_on_server = threading.current_thread() is not threading.main_thread()
-    if is_on_server or isinstance(sys.stderr, _Erasing) or os.environ.get("TERM") == "dumb":
+    if is_on_server or isinstance(sys.stderr, _ErasingStream) or os.environ.get("TERM") == "dumb":
         yield
         return
-    line, is_done = _Line(sys.stderr, activity), threading.Event()
+    line, is_done = _ProgressLine(sys.stderr, activity), threading.Event()
 
     def draw() -> None:
         # The terminal may hang up while the command undoes its work.
@@ -36,7 +36,7 @@ def shown(activity: Callable[[], str]) -> Iterator[None]:
                 line.draw()
             line.erase()
 
-    out, err = (cast(TextIO, _Erasing(stream, line)) for stream in (sys.stdout, sys.stderr))
+    out, err = (cast(TextIO, _ErasingStream(stream, line)) for stream in (sys.stdout, sys.stderr))
     thread = threading.Thread(target=draw, daemon=True)
     thread.start()
     try:
@@ -47,7 +47,7 @@ def shown(activity: Callable[[], str]) -> Iterator[None]:
         thread.join()
 
 
-class _Line:
+class _ProgressLine:
     def __init__(self, terminal: TextIO, activity: Callable[[], str]) -> None:
         self._terminal = terminal
         self._activity = activity
@@ -90,10 +90,10 @@ class _Line:
         return False
 
 
-class _Erasing:
+class _ErasingStream:
     """A stream that erases the line before it writes."""
 
-    def __init__(self, stream: TextIO, line: _Line) -> None:
+    def __init__(self, stream: TextIO, line: _ProgressLine) -> None:
         self._stream = stream
         self._line = line
 

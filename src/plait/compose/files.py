@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from plait.input_file import MAX_CONFIGURATION_BYTES, decoded, read_text
-from plait.manifest.text.nodes import MAX_DEPTH, Place
+from plait.manifest.text.nodes import MAX_DEPTH, Position
 from plait.model.checks import Invalid
 
 STANDARD_INPUT = Path("-")
@@ -37,7 +37,7 @@ _MAX_CHARACTERS = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Sources:
+class ComposeSources:
     """The files of a project in their order, its folder, and the variables for them."""
 
     files: tuple[Path, ...]
@@ -45,7 +45,7 @@ class Sources:
     variables: Mapping[str, str]
 
 
-def find(files: Sequence[Path], env_files: Sequence[Path], environment: Mapping[str, str]) -> Sources:
+def find(files: Sequence[Path], env_files: Sequence[Path], environment: Mapping[str, str]) -> ComposeSources:
     """Return the sources for Compose's options `--file` and `--env-file`. Raises Invalid."""
     variables = dict(environment)
     for file in env_files:
@@ -56,7 +56,7 @@ def find(files: Sequence[Path], env_files: Sequence[Path], environment: Mapping[
         files = [Path(each) for each in named if each] or _default_files()
     folder = next((each.parent for each in files if each != STANDARD_INPUT), Path())
     variables = variables if env_files else _with_dot_env(folder, variables)
-    return Sources(tuple(files), Path(os.path.abspath(folder)), variables)
+    return ComposeSources(tuple(files), Path(os.path.abspath(folder)), variables)
 
 
 def text_of(file: Path) -> str:
@@ -134,7 +134,7 @@ def with_env_file(file: str, text: str, known: Mapping[str, str], *, fixed: Cont
     """Return the `known` variables and those of an env file; it changes no `fixed` one. Raises Invalid."""
     variables, at = dict(known), 0
     while (at := _behind_comments(text, at)) < len(text):
-        place = Place(file, text.count("\n", 0, at) + 1)
+        place = Position(file, text.count("\n", 0, at) + 1)
         found = _ASSIGNMENT.match(text, at)
         if found is None:
             raise place.error("the line sets no variable: write NAME=VALUE, and close its quotes")

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from plait.compose.project import OVERRIDE, Network, Project
+from plait.compose.project import OVERRIDE, ComposeNetwork, ComposeProject
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.host_address import RESOLVERS, any_resolver
@@ -23,14 +23,14 @@ _PLAIN = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class Override:
+class OverrideFile:
     """The file's lines, and a line for each thing that is not moved."""
 
     lines: tuple[str, ...]
     remarks: tuple[str, ...]
 
 
-def override_of(project: Project) -> Override:
+def override_of(project: ComposeProject) -> OverrideFile:
     """Return the override file. Raises Invalid if no network can be moved."""
     stays = {key: reason for key, network in project.networks.items() if (reason := _obstacle(network))}
     moved = {key: network for key, network in project.networks.items() if key not in stays}
@@ -45,7 +45,9 @@ def override_of(project: Project) -> Override:
     ]
     networks = [line for key, network in moved.items() for line in _network_lines(key, network)]
     services = list(_service_lines(project, moved))
-    return Override(("networks:", *networks, *(["services:", *services] if services else [])), tuple(remarks))
+    return OverrideFile(
+        ("networks:", *networks, *(["services:", *services] if services else [])), tuple(remarks)
+    )
 
 
 def plait_name(docker_name: str) -> str:
@@ -57,7 +59,7 @@ def plait_name(docker_name: str) -> str:
     return f"{stem}-{digest}" if stem else digest
 
 
-def _obstacle(network: Network) -> str | None:
+def _obstacle(network: ComposeNetwork) -> str | None:
     if network.is_external:
         return "it is external: create it by 'docker network create -d plait --ipam-driver plait'"
     if network.driver not in ("", "bridge", _DRIVER):
@@ -67,7 +69,7 @@ def _obstacle(network: Network) -> str | None:
     return None
 
 
-def _network_lines(key: str, network: Network) -> Iterator[str]:
+def _network_lines(key: str, network: ComposeNetwork) -> Iterator[str]:
     options = {_NAME_OPTION: network.options.get(_NAME_OPTION) or plait_name(network.name)}
     tag = ""
     if _BRIDGE_NAME in network.options:
@@ -80,7 +82,7 @@ def _network_lines(key: str, network: Network) -> Iterator[str]:
     yield f"    ipam: {{driver: {_DRIVER}}}"
 
 
-def _service_lines(project: Project, moved: Mapping[str, Network]) -> Iterator[str]:
+def _service_lines(project: ComposeProject, moved: Mapping[str, ComposeNetwork]) -> Iterator[str]:
     """A service's own DNS servers replace Docker's, and know no container of another host."""
     for key, service in project.services.items():
         networks = [moved[each] for each in service.networks if each in moved]

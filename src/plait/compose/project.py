@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from plait.compose.files import STANDARD_INPUT, Sources, interpolated, text_of
-from plait.manifest.text.nodes import MAX_DEPTH, Node, Parser, Place
+from plait.compose.files import STANDARD_INPUT, ComposeSources, interpolated, text_of
+from plait.manifest.text.nodes import MAX_DEPTH, Node, Position, YamlParser
 from plait.model.checks import Invalid
 
 DEFAULT = "default"
@@ -33,7 +33,7 @@ RESET, OVERRIDE = "!reset", "!override"
 
 
 @dataclass(frozen=True, slots=True)
-class Network:
+class ComposeNetwork:
     """`name` is the one in Docker. A driver is "" if the files name none."""
 
     name: str
@@ -45,7 +45,7 @@ class Network:
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class ComposeService:
     """`networks` is empty with a `network_mode`. `dns`: each server as it is written, and its address."""
 
     networks: tuple[str, ...]
@@ -53,27 +53,27 @@ class Service:
 
 
 @dataclass(frozen=True, slots=True)
-class Project:
+class ComposeProject:
     """Networks and services by their keys in the files; with those of all profiles."""
 
     name: str
-    networks: Mapping[str, Network]
-    services: Mapping[str, Service]
+    networks: Mapping[str, ComposeNetwork]
+    services: Mapping[str, ComposeService]
 
 
-def read(sources: Sources, name: str | None = None) -> Project:
+def read(sources: ComposeSources, name: str | None = None) -> ComposeProject:
     """Return the project; `name` is Compose's `--project-name`. Raises Invalid."""
-    return _Reader(sources).project(name or sources.variables.get(_NAME_VARIABLE))
+    return _ProjectReader(sources).project(name or sources.variables.get(_NAME_VARIABLE))
 
 
-class _Reader:
-    def __init__(self, sources: Sources) -> None:
+class _ProjectReader:
+    def __init__(self, sources: ComposeSources) -> None:
         self._sources = sources
         self._variables = dict(sources.variables)
-        self._parser = Parser(own_tags=(RESET, OVERRIDE))
+        self._parser = YamlParser(own_tags=(RESET, OVERRIDE))
         self._documents: dict[Path, list[Node]] = {}
 
-    def project(self, given: str | None) -> Project:
+    def project(self, given: str | None) -> ComposeProject:
         documents = [(file, each) for file in self._sources.files for each in self._parsed(file)]
         name = self._variables[_NAME_VARIABLE] = self._name(given, documents)
         services = networks = _NOTHING
@@ -110,7 +110,7 @@ class _Reader:
             return name
         raise Invalid(f"the folder {str(self._sources.folder)!r} gives no project name: say --project-name")
 
-    def _section(self, document: Node, name: str, place: Place) -> Node:
+    def _section(self, document: Node, name: str, place: Position) -> Node:
         section = _fields(document).get(name, _NOTHING)
         place = place.below(name, section)
         for key, node in _mapping(section, place).items():
@@ -120,7 +120,7 @@ class _Reader:
     def _extended(self, file: Path, document: Node, key: str, *, depth: int) -> Node:
         """Return a service over the one that it extends."""
         service = _fields(_fields(document)["services"])[key]
-        place = Place(_shown(file), service.line, f"services.{key}")
+        place = Position(_shown(file), service.line, f"services.{key}")
         own, extends = self._service(service, place), _mapping(service, place).get("extends", _NOTHING)
         if extends.value is None or extends.tag == RESET:
             return merged(_NOTHING, own)
@@ -137,7 +137,7 @@ class _Reader:
                 return merged(self._extended(file, candidate, base, depth=depth + 1), own)
         raise place.error(f"{_shown(file)} has no service {base!r}: correct the name")
 
-    def _service(self, service: Node, place: Place) -> Node:
+    def _service(self, service: Node, place: Position) -> Node:
         """Return the fields about networks, each in the one form in which it is merged."""
         dns, networks = (_fields(service).get(each, _NOTHING) for each in ("dns", "networks"))
         servers = dns.value if isinstance(dns.value, list) else [dns][: dns.value is not None]
@@ -158,10 +158,10 @@ class _Reader:
         }
         return service._replace(value=fields)
 
-    def _networks(self, document: Node, place: Place) -> Node:
+    def _networks(self, document: Node, place: Position) -> Node:
         section = self._section(document, "networks", place)
         for key, network in _fields(section).items():
-            at = Place(place.file, network.line, f"networks.{key}")
+            at = Position(place.file, network.line, f"networks.{key}")
             ipam, options, external = (
                 _fields(network).get(each, _NOTHING) for each in ("ipam", "driver_opts", "external")
             )
@@ -177,11 +177,11 @@ class _Reader:
                     raise at.below("external", external).error(f"{truth!r} is neither true nor false")
         return section
 
-    def _field(self, of: Node, name: str, place: Place) -> Node:
+    def _field(self, of: Node, name: str, place: Position) -> Node:
         node = _fields(of).get(name, _NOTHING)
         return self._text(node, place.below(name, node))
 
-    def _text(self, node: Node, place: Place) -> Node:
+    def _text(self, node: Node, place: Position) -> Node:
         """Return a node that is a text whose variables have values. Raises Misstated."""
         if node.tag == RESET:
             return node._replace(value=None)
@@ -196,7 +196,9 @@ class _Reader:
     def _value(self, node: Node) -> str:
         return interpolated(_written(node), self._variables)
 
-    def _assembled(self, name: str, services: Mapping[str, Node], networks: Mapping[str, Node]) -> Project:
+    def _assembled(
+        self, name: str, services: Mapping[str, Node], networks: Mapping[str, Node]
+    ) -> ComposeProject:
         found = {}
         for key, service in services.items():
             fields = _fields(service)
@@ -204,7 +206,7 @@ class _Reader:
             has_mode = bool(self._value(fields.get("network_mode", _NOTHING)))
             servers = fields.get("dns", _NOTHING).value
             dns = {_written(each): self._value(each) for each in servers} if isinstance(servers, list) else {}
-            found[key] = Service(() if has_mode else named or (DEFAULT,), dns)
+            found[key] = ComposeService(() if has_mode else named or (DEFAULT,), dns)
             if unknown := sorted({*named} - {DEFAULT, *networks}):
                 raise Invalid(
                     f"service {key!r} is in network {unknown[0]!r}, which no file declares: add one by -f"
@@ -215,16 +217,16 @@ class _Reader:
             )
         if any(DEFAULT in each.networks for each in found.values()):
             networks = {DEFAULT: _NOTHING, **networks}
-        return Project(
+        return ComposeProject(
             name, {key: self._network(f"{name}_{key}", node) for key, node in networks.items()}, found
         )
 
-    def _network(self, default_name: str, network: Node) -> Network:
+    def _network(self, default_name: str, network: Node) -> ComposeNetwork:
         name, driver, ipam, options, external = (
             _fields(network).get(each, _NOTHING)
             for each in ("name", "driver", "ipam", "driver_opts", "external")
         )
-        return Network(
+        return ComposeNetwork(
             name=self._value(name) or default_name,
             is_external=isinstance(external.value, dict) or _TRUTHS.get(self._value(external).lower(), False),
             driver=self._value(driver),
@@ -242,8 +244,8 @@ def _shown(file: Path) -> str:
     return "<stdin>" if file == STANDARD_INPUT else str(file)
 
 
-def _place(file: Path, document: Node) -> Place:
-    return Place(_shown(file), document.line)
+def _place(file: Path, document: Node) -> Position:
+    return Position(_shown(file), document.line)
 
 
 def _written(node: Node) -> str:
@@ -254,7 +256,7 @@ def _fields(node: Node) -> dict[str, Node]:
     return node.value if isinstance(node.value, dict) else {}
 
 
-def _mapping(node: Node, place: Place) -> dict[str, Node]:
+def _mapping(node: Node, place: Position) -> dict[str, Node]:
     """Return the fields of a node that has to be a mapping, or nothing. Raises Misstated."""
     if node.tag != RESET and not isinstance(node.value, dict | None):
         raise place.error("this is a text or a list: write a mapping, with a line 'NAME: ...' for each entry")

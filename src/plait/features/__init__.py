@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from plait.features.chains.intent import Chains, Functions
     from plait.features.metadata.intent import GuestMetadata
     from plait.features.mirrors.intent import Mirrors
-    from plait.manifest.kinds.objects import AnnexFields, Object
+    from plait.manifest.kinds.objects import AnnexFields, ManifestObject
     from plait.model.numbers import Space
     from plait.model.view.extension import ViewExtension
     from plait.operations.operation import Work
@@ -85,7 +85,7 @@ OPTIONS: "Hook[type[FeatureOptions]]" = Hook("options:OPTIONS")
 """Options of the agent."""
 API: "Hook[ApiExtension]" = Hook("operations:API")
 """REST resources, and the changes that only admins may make."""
-MANIFEST: "Hook[Sequence[Placed[type[Object]]]]" = Hook("manifest:KINDS")
+MANIFEST: "Hook[Sequence[Placed[type[ManifestObject]]]]" = Hook("manifest:KINDS")
 """Kinds of objects in the files of `plait apply`."""
 PORT_FIELDS: "Hook[type[AnnexFields]]" = Hook("manifest:PORT_FIELD")
 """An annex of a port, as a field of the port in such files."""

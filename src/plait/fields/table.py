@@ -69,8 +69,8 @@ class Field(NamedTuple):
 
     For manifests only: `is_chosen`: Plait chooses a value that is left out. `is_pruned`: pruning resets a
     value that is left out, unless it was chosen. `follows`: such a value is not kept if one of these fields
-    changes. `is_joined`: files may have a list, which is joined by commas until `Object.identified` takes it
-    apart.
+    changes. `is_joined`: files may have a list, which is joined by commas until `ManifestObject.identified`
+    takes it apart.
     """
 
     default: Any

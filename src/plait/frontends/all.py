@@ -4,7 +4,7 @@ from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.attachments import Attachments
 from plait.frontends.cni.calls import Cni
-from plait.frontends.connectivity.participant import Participant
+from plait.frontends.connectivity.participant import ConnectivityTester
 from plait.frontends.engines.serving import ServiceReconciler
 from plait.frontends.host_networks import HostNetworks
 from plait.frontends.netavark import Netavark
@@ -18,7 +18,7 @@ def frontends(site: Site) -> list[Part]:
     parts = [
         attachments,
         HostNetworks(site, attachments),
-        Participant(site, attachments),
+        ConnectivityTester(site, attachments),
         ServiceReconciler(site),
     ]
     if site.config.docker:

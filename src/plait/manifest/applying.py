@@ -14,14 +14,22 @@ from plait.fields.table import fields_of
 from plait.intent import Intent, IntentError, Stale
 from plait.intent.policy.barriers import confirming_hosts, wait_for_members
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
-from plait.manifest.kinds.objects import HOST_UPLINK, Entities, Key, Object
-from plait.manifest.plan.changes import Growth, Report, add_growths, growths, is_destructive, key_of, report
+from plait.manifest.kinds.objects import HOST_UPLINK, Entities, ManifestObject, ObjectKey
+from plait.manifest.plan.changes import (
+    Report,
+    SubnetGrowth,
+    add_growths,
+    growths,
+    is_destructive,
+    key_of,
+    report,
+)
 from plait.manifest.plan.commits import MergedCommit, Schedule, commit_all, schedule
-from plait.manifest.plan.desired import Desired, Prune, desired
-from plait.manifest.plan.orders import PAUSES, Order, Pause, Regrouping, orders, regrouping_order
+from plait.manifest.plan.desired import DesiredState, Prune, desired
+from plait.manifest.plan.orders import PAUSES, HostPause, Order, Regrouping, orders, regrouping_order
 from plait.manifest.plan.rehearsal import Rehearsal, StoreCopy
-from plait.manifest.project import Project
-from plait.manifest.text.reading import Blank, Statement
+from plait.manifest.project import StoredProject
+from plait.manifest.text.reading import BlankKey, Statement
 from plait.model import host_uplink
 from plait.model.checks import Invalid
 from plait.model.entities import MAX_VNI
@@ -47,13 +55,13 @@ class Unapproved(IntentError):
         self.report = report
 
 
-class Plan(NamedTuple):
+class ApplyPlan(NamedTuple):
     """A difference, and the commits that remove it from the store as it was in `snapshot`, up to `pause`."""
 
     report: Report
     commits: Sequence[MergedCommit] = ()
     snapshot: Snapshot = Snapshot(ABSENT, {})
-    pause: Pause | None = None
+    pause: HostPause | None = None
 
     def refuse_disturbance(self) -> None:
         if lost := self.report["readdressed"]:
@@ -69,20 +77,20 @@ class Plan(NamedTuple):
                 "apply it in smaller parts, or accept the brief disruption with --force",
             )
 
-    def refuse_unapproved(self, approved: Container[Key]) -> None:
+    def refuse_unapproved(self, approved: Container[ObjectKey]) -> None:
         if any(is_destructive(each) and key_of(each) not in approved for each in self.report["changes"]):
             raise Unapproved(self.report)
 
 
 @dataclass(frozen=True, slots=True)
-class Application:
+class Applier:
     """Files for the project of `intent`. `guard` gives a copy of the store the real one's checks of rights.
 
     The methods raise Invalid (Misstated, if a file is to blame), IntentError and StoreError.
     """
 
     intent: Intent
-    statements: Sequence[Statement | Blank]
+    statements: Sequence[Statement | BlankKey]
     prune: Prune = Prune.NOTHING
     guard: Callable[[Store], Store] = lambda store: store
 
@@ -90,7 +98,7 @@ class Application:
         self,
         *,
         force: bool = False,
-        approved: Container[Key] | None = None,
+        approved: Container[ObjectKey] | None = None,
         count: Callable[[int, int], None] = lambda made, planned: None,
     ) -> Report:
         """Make the project as the files describe it; with `force` even if that disturbs a connection.
@@ -117,23 +125,23 @@ class Application:
             f"other clients changed the same objects during {ATTEMPTS} attempts", "apply the files again"
         )
 
-    async def _commit(self, plan: Plan, earlier: int, count: Callable[[int, int], None]) -> int:
+    async def _commit(self, plan: ApplyPlan, earlier: int, count: Callable[[int, int], None]) -> int:
         planned = earlier + len(plan.commits) + (plan.pause is not None)
         return await commit_all(
             self.intent.store, plan.commits, plan.snapshot, lambda made: count(earlier + made, planned)
         )
 
-    async def plan(self) -> Plan:
+    async def plan(self) -> ApplyPlan:
         """Find and rehearse the change; write nothing."""
         store, name = self.intent.store, self.intent.project
-        project = Project(await Entities.read(store, name))
+        project = StoredProject(await Entities.read(store, name))
         if not growths(self.statements, project.objects):
             wanted = desired(self.statements, project, prune=self.prune)
             if wanted.objects == project.objects:
-                return Plan(report(project.objects, wanted))
+                return ApplyPlan(report(project.objects, wanted))
         # Only a rehearsal needs the claims and indexes, which are most of the store.
         snapshot = await store.snapshot(keys.ROOT)
-        project = Project(Entities(name, snapshot.items))
+        project = StoredProject(Entities(name, snapshot.items))
         if not (grown := growths(self.statements, project.objects)):
             return await self._plan(snapshot, project)
         try:
@@ -144,36 +152,38 @@ class Application:
                 return await self._plan(snapshot, project)
             raise
 
-    async def _until_grown(self, snapshot: Snapshot, grown: Sequence[Growth]) -> Plan:
+    async def _until_grown(self, snapshot: Snapshot, grown: Sequence[SubnetGrowth]) -> ApplyPlan:
         """Return the plan that widens subnets, with the report of the whole change."""
         copy = StoreCopy(snapshot, self.intent.project, ())
         for each in grown:
             await each.make(self.intent.on(self.guard(copy)))
         later = await copy.snapshot(keys.ROOT)
-        rest = await self._plan(later, Project(Entities(self.intent.project, later.items)))
+        rest = await self._plan(later, StoredProject(Entities(self.intent.project, later.items)))
         add_growths(rest.report, grown)
         commits = [MergedCommit([each]) for each in copy.commits]
-        return Plan(rest.report, commits, snapshot, Pause((), ()) if rest.commits else None)
+        return ApplyPlan(rest.report, commits, snapshot, HostPause((), ()) if rest.commits else None)
 
-    async def _plan(self, snapshot: Snapshot, project: Project) -> Plan:
+    async def _plan(self, snapshot: Snapshot, project: StoredProject) -> ApplyPlan:
         wanted = desired(self.statements, project, prune=self.prune)
         if wanted.objects == project.objects:
-            return Plan(report(project.objects, wanted))
+            return ApplyPlan(report(project.objects, wanted))
         if (paused := await self._until_pause(snapshot, project, wanted)) is not None:
             return paused
         found = await self._best(snapshot, project, wanted)
         result = report(project.objects, wanted)
         result["disturbance"] = found.disturbance
-        return Plan(result, found.commits, snapshot)
+        return ApplyPlan(result, found.commits, snapshot)
 
-    async def _wait(self, pause: Pause) -> set[str]:
+    async def _wait(self, pause: HostPause) -> set[str]:
         if not pause.groups:
             return set()
         return await wait_for_members(
             self.intent.store, self.intent.project, groups=pause.groups, ports=pause.ports, timeout_s=PAUSE_S
         )
 
-    async def _until_pause(self, snapshot: Snapshot, project: Project, wanted: Desired) -> Plan | None:
+    async def _until_pause(
+        self, snapshot: Snapshot, project: StoredProject, wanted: DesiredState
+    ) -> ApplyPlan | None:
         """Return the plan up to the first pause that disturbs nothing, if running ports change groups."""
         regrouping = Regrouping(project.objects, wanted.objects, await confirming_hosts(self.intent.store))
         if not regrouping.ports(project.entities):
@@ -188,12 +198,12 @@ class Application:
             found = await schedule(commits, rehearsal.stops, project.entities, pause=end)
             if found.disturbance is None:
                 then = project.entities.after(write for each in commits[:end] for write in each.writes)
-                return Plan(
+                return ApplyPlan(
                     report(project.objects, wanted), found.commits, snapshot, regrouping.pause_at(then)
                 )
         return None
 
-    async def _best(self, snapshot: Snapshot, project: Project, wanted: Desired) -> Schedule:
+    async def _best(self, snapshot: Snapshot, project: StoredProject, wanted: DesiredState) -> Schedule:
         """Return the schedule of the first order that disturbs nothing, or else of the very first."""
 
         async def scheduled(order: Order) -> Schedule:
@@ -210,7 +220,7 @@ class Application:
         return closing
 
     async def _rehearse(
-        self, order: Order, snapshot: Snapshot, project: Project, wanted: Desired
+        self, order: Order, snapshot: Snapshot, project: StoredProject, wanted: DesiredState
     ) -> Rehearsal:
         reserved = {claim for each in wanted.objects.values() for claim in each.claims()}
         copy = StoreCopy(snapshot, self.intent.project, reserved)
@@ -231,7 +241,7 @@ def _joined(first: Report, later: Report) -> Report:
     return first
 
 
-async def validate(read: Sequence[Statement | Blank], project: str) -> Report:
+async def validate(read: Sequence[Statement | BlankKey], project: str) -> Report:
     """Return the report of creating the objects of files in an empty project in memory. Raises Misstated.
 
     The hosts that the files name and the host uplink are taken to exist. Other projects can't be known, so
@@ -257,7 +267,7 @@ async def validate(read: Sequence[Statement | Blank], project: str) -> Report:
             has_foreign_address and isinstance(each.object, PublishedObject) and each.object.address
         )
         (unchecked if is_at_foreign or _is_foreign(each.object) else checked).append(each)
-    report = (await Application(intent, checked).plan()).report
+    report = (await Applier(intent, checked).plan()).report
     report["warnings"] += (
         f"{each.place}: this depends on another project, so only 'plait diff' can check it"
         for each in unchecked
@@ -265,10 +275,10 @@ async def validate(read: Sequence[Statement | Blank], project: str) -> Report:
     return report
 
 
-def _hosts(thing: Object) -> Iterator[str]:
+def _hosts(thing: ManifestObject) -> Iterator[str]:
     yield from filter(None, (getattr(thing, "host", None), *getattr(thing, "via_hosts", ())))
 
 
-def _is_foreign(thing: Object) -> bool:
+def _is_foreign(thing: ManifestObject) -> bool:
     values = (getattr(thing, each.attribute) for each in fields_of(type(thing)).values() if each.refers_to)
     return any(isinstance(each, str) and "/" in each and each != HOST_UPLINK for each in values)

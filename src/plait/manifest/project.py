@@ -11,7 +11,7 @@ from plait.manifest.kinds.catalogue import KINDS, RANK
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.networks import NetworkObject, SubnetObject
-from plait.manifest.kinds.objects import Entities, Key, Object, Objects
+from plait.manifest.kinds.objects import Entities, ManifestObject, ObjectKey, Objects
 from plait.manifest.kinds.policy import GroupObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject
 from plait.model.docker import DockerNetwork
@@ -23,7 +23,7 @@ _ENGINE_ROUTER = re.compile(r"docker-[0-9a-f]{8}")
 _OWN_GROUP = re.compile(r"plait-(closed|hosts|log-.+)")
 
 
-class Project:
+class StoredProject:
     """`objects`: all of the project. `attached`: the ports of running endpoints that an agent plugged in."""
 
     def __init__(self, entities: Entities) -> None:
@@ -35,12 +35,12 @@ class Project:
             if isinstance(each, PortObject) and ATTACHED_DEVICE.fullmatch(each.device or "")
         }
 
-    def is_tied(self, thing: Object) -> bool:
+    def is_tied(self, thing: ManifestObject) -> bool:
         """Whether an object is a running endpoint's port, or refers to one, also by a subport or function."""
         ports = (self.objects[key] for key in thing.needs if KINDS[RANK[key.kind]].is_endpoint)
         return thing.key in self.attached or any(map(self.is_tied, ports))
 
-    def exported(self) -> Iterator[Object]:
+    def exported(self) -> Iterator[ManifestObject]:
         """Yield the objects that outlive the running endpoints."""
         for each in self.objects.values():
             if not self.is_tied(each):
@@ -48,10 +48,10 @@ class Project:
             elif isinstance(each, FloatingObject):
                 yield replace(each, port=None, inside=None)
 
-    def managed(self, stated: Collection[Key]) -> set[Key]:
+    def managed(self, stated: Collection[ObjectKey]) -> set[ObjectKey]:
         """Return the objects that engines or Neutron made or use. `stated`: those that files describe."""
         found = {key for key, each in self.objects.items() if self._is_managed(each)}
-        served = {Key(ServiceObject.kind, key.owner) for key in found if key.kind == BackendObject.kind}
+        served = {ObjectKey(ServiceObject.kind, key.owner) for key in found if key.kind == BackendObject.kind}
         found |= {
             key
             for key, each in self.objects.items()
@@ -59,7 +59,7 @@ class Project:
         }
         return found.union(self._provided(stated)) & self.objects.keys()
 
-    def _provided(self, stated: Collection[Key]) -> Iterator[Key]:
+    def _provided(self, stated: Collection[ObjectKey]) -> Iterator[ObjectKey]:
         """Yield the objects that the networks of engines consist of (`frontends/engines/provisioning.py`)."""
         networks, groups = self.entities.names(Network), self.entities.names(Group)
         in_use, led_out = {each.network for each in self.attached.values()}, set()
@@ -67,19 +67,19 @@ class Project:
             if (name := networks.get(docker.network)) is None:
                 continue
             in_use.add(name)
-            yield Key(NetworkObject.kind, name)
+            yield ObjectKey(NetworkObject.kind, name)
             if docker.external is not None:
                 led_out.add(name)
-            yield from (Key(SubnetObject.kind, pool.prefix, name) for pool in docker.pools)
-            yield from (Key(GroupObject.kind, groups[id]) for id in docker.groups if id in groups)
+            yield from (ObjectKey(SubnetObject.kind, pool.prefix, name) for pool in docker.pools)
+            yield from (ObjectKey(GroupObject.kind, groups[id]) for id in docker.groups if id in groups)
         for key, each in self.objects.items():
             if isinstance(each, InterfaceObject) and each.network in in_use:
                 # A file that describes a network decides on its routers, unless an engine gives it egress.
                 is_engines = each.network in led_out or _ENGINE_ROUTER.fullmatch(each.owner)
-                if is_engines or Key(NetworkObject.kind, each.network) not in stated:
-                    yield from (key, Key(GatewayObject.kind, "", each.owner))
+                if is_engines or ObjectKey(NetworkObject.kind, each.network) not in stated:
+                    yield from (key, ObjectKey(GatewayObject.kind, "", each.owner))
 
-    def _is_managed(self, thing: Object) -> bool:
+    def _is_managed(self, thing: ManifestObject) -> bool:
         if _NEUTRON_NAME.match(getattr(thing, "name", None) or "") or _NEUTRON_NAME.match(thing.owner):
             return True
         if isinstance(thing, GroupObject):

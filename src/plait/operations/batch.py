@@ -14,7 +14,7 @@ MOST_LINES = 100_000
 LONGEST_LINE = 255
 
 
-class Names(FileContent):
+class NamesFile(FileContent):
     """A file with one name a line."""
 
     most_bytes = 4 * MOST_LINES * (LONGEST_LINE + 2)
@@ -29,7 +29,7 @@ class Names(FileContent):
 from_option = click.option(
     "--from",
     "lines",
-    type=Names(),
+    type=NamesFile(),
     metavar="FILE",
     help="A file with more of them, one on each line; - is standard input.",
 )
@@ -61,7 +61,7 @@ class Counts(TypedDict):
     removed: NotRequired[int]
 
 
-class Members(NamedTuple):
+class MemberNouns(NamedTuple):
     """The nouns for the members of a group and for the group, and the error if no member is named."""
 
     one: str

@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
 
-from plait.compose.files import Sources, interpolated, with_env_file
+from plait.compose.files import ComposeSources, interpolated, with_env_file
 from plait.compose.override import override_of, plait_name
 from plait.compose.project import read
 from plait.model import checks
@@ -192,4 +192,4 @@ _TREES = st.recursive(
 def test_any_tree_is_moved_or_refused(write: Write, documents: list[tuple[str, str]]) -> None:
     write("---\n".join(f"services: {{a: {a}}}\nnetworks: {{a: {b}}}\n" for a, b in documents))
     with suppress(Invalid):
-        assert override_of(read(Sources((Path("compose.yaml"),), Path("p"), {}))).lines
+        assert override_of(read(ComposeSources((Path("compose.yaml"),), Path("p"), {}))).lines

@@ -8,7 +8,7 @@ import pytest
 from plait.agent.engine import Engine
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
-from plait.frontends.docker.networks import MOST_PROPOSED, Networks
+from plait.frontends.docker.networks import MOST_PROPOSED, DockerNetworks
 from plait.frontends.docker.protocol import GENERIC, INTERNAL, NetworkRequest, Pool, PoolRequest
 from plait.intent import Intent, IntentError, InUse, PortSpec, audit
 from plait.model.checks import Invalid
@@ -25,16 +25,22 @@ class Cluster:
         self.intent = Intent(self.store)
         self._number = 0
 
-    def host(self, name: str) -> Networks:
+    def host(self, name: str) -> DockerNetworks:
         ports = None  # Networks ask for none.
-        return Networks(Site(Config(host=name), self.store, Engine(name), ports))
+        return DockerNetworks(Site(Config(host=name), self.store, Engine(name), ports))
 
     def new_id(self) -> str:
         self._number += 1
         return f"{self._number:064x}"
 
     async def create(
-        self, at: Networks, *, subnet: str = "", gateway: str = "", internal: bool = False, **options: str
+        self,
+        at: DockerNetworks,
+        *,
+        subnet: str = "",
+        gateway: str = "",
+        internal: bool = False,
+        **options: str,
     ) -> str:
         """`docker network create`; returns Docker's id."""
         pool = await at.pool(PoolRequest(pool=subnet))

@@ -7,11 +7,11 @@ from typing import Any
 from tests.unit.manifest.worlds import HOSTS, Document
 
 from plait.intent import Intent
-from plait.manifest.applying import Application
+from plait.manifest.applying import Applier
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.changes import Report
 from plait.manifest.plan.desired import Prune
-from plait.manifest.project import Project
+from plait.manifest.project import StoredProject
 from plait.manifest.text import reading, writing
 from plait.store.api import Committed, Compare, Conflict, Write
 from plait.store.memory import MemoryStore
@@ -44,11 +44,11 @@ async def apply(
     text = file if isinstance(file, str) else json.dumps(file, indent=1)
     statements = reading.read([("net.yaml", text)], intent.project)
     extent = Prune.PROJECT if prune else Prune.LISTS if lists else Prune.NOTHING
-    return await Application(intent, statements, prune=extent).apply(force=force)
+    return await Applier(intent, statements, prune=extent).apply(force=force)
 
 
 async def export(intent: Intent) -> Document:
-    return writing.document(Project(await Entities.read(intent.store, intent.project)).exported())
+    return writing.document(StoredProject(await Entities.read(intent.store, intent.project)).exported())
 
 
 async def revision(intent: Intent) -> int:

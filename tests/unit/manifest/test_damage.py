@@ -12,10 +12,10 @@ from tests.unit.manifest.verdicts import passing
 from tests.unit.manifest.worlds import SEEDS, world
 
 from plait.intent import Intent
-from plait.manifest.applying import Application
+from plait.manifest.applying import Applier
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.desired import Prune
-from plait.manifest.project import Project
+from plait.manifest.project import StoredProject
 from plait.manifest.text import reading
 from plait.model.checks import Invalid
 from plait.model.entities import Port
@@ -57,14 +57,14 @@ DAMAGES = (lost, doubled, indented, dashed, blanked)
 async def harm(intent: Intent, before: Entities, open_before: set[tuple], text: str, prune: Prune) -> str:
     """Assert that the output has all effects of a file; return the worst one."""
     try:
-        plan = await Application(intent, reading.read([("net.yaml", text)], intent.project), prune).plan()
+        plan = await Applier(intent, reading.read([("net.yaml", text)], intent.project), prune).plan()
     except Invalid:
         return "refused"
     if not plan.commits:
         return "nothing"
     output = list(manifests.applied_lines(plan.report))
     after = before.after(write for each in plan.commits for write in each.writes.values())
-    deleted = Project(before).objects.keys() - Project(after).objects.keys()
+    deleted = StoredProject(before).objects.keys() - StoredProject(after).objects.keys()
     assert {f"{key} deleted" for key in deleted} <= set(output), text
     ports = {each.name: each for each in after.own(Port)}
     losses = {word for line in output if line.startswith("    loses: ") for word in line[11:].split(", ")}
@@ -117,8 +117,8 @@ async def test_a_plan_without_pruning_reports_all_that_pruning_would_change(seed
                 if dice.random() < 0.5:
                     body.pop(name, None)
     statements = reading.read([("net.yaml", yaml.safe_dump(file))], intent.project)
-    kept = (await Application(intent, statements).plan()).report["kept"]
-    pruned = (await Application(intent, statements, Prune.PROJECT).plan()).report["changes"]
+    kept = (await Applier(intent, statements).plan()).report["kept"]
+    pruned = (await Applier(intent, statements, Prune.PROJECT).plan()).report["changes"]
     assert pruned
     assert {(each["kind"], each["name"], each["owner"], each.get("field")) for each in kept} == {
         (each["kind"], each["name"], each["owner"], field)

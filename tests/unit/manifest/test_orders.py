@@ -4,7 +4,7 @@ import pytest
 
 from plait.features.mirrors.manifest import MirrorObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
-from plait.manifest.kinds.objects import Object
+from plait.manifest.kinds.objects import ManifestObject
 from plait.manifest.plan.orders import Stage, orders
 
 
@@ -17,8 +17,8 @@ from plait.manifest.plan.orders import Stage, orders
     ],
     ids=lambda thing: thing.kind,
 )
-def test_an_object_that_exposes_traffic_is_created_last_and_deleted_first(thing: Object) -> None:
-    def stages(actual: list[Object], wanted: list[Object]) -> set[Stage]:
+def test_an_object_that_exposes_traffic_is_created_last_and_deleted_first(thing: ManifestObject) -> None:
+    def stages(actual: list[ManifestObject], wanted: list[ManifestObject]) -> set[Stage]:
         found = orders(*({each.key: each for each in objects} for objects in (actual, wanted)))
         return {stage for order in found for stage, steps in order.items() if steps}
 

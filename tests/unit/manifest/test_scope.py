@@ -11,13 +11,13 @@ from tests.unit.manifest.verdicts import disturbed_by
 from tests.unit.manifest.worlds import SEEDS, Document, world
 
 from plait.manifest import applying
-from plait.manifest.applying import Application
+from plait.manifest.applying import Applier
 from plait.manifest.kinds.objects import Entities, decoded
 from plait.manifest.plan import commits
 from plait.manifest.plan.desired import Prune
-from plait.manifest.plan.rehearsal import Commit
+from plait.manifest.plan.rehearsal import RehearsedCommit
 from plait.manifest.plan.scope import Scopes
-from plait.manifest.plan.shifts import Bounds
+from plait.manifest.plan.shifts import ShiftBounds
 from plait.manifest.plan.traffic import Traffic, disturbance
 from plait.manifest.text import reading
 
@@ -139,7 +139,7 @@ async def test_the_number_of_compared_records_grows_at_most_with_the_edit(
         monkeypatch.setattr(Scopes, "traffic", counted)
         compared.append(0)
         statements = reading.read([("net.json", json.dumps(tenants(count, edit, is_edited=True)))], "default")
-        plan = await Application(intent, statements, Prune.PROJECT).plan()
+        plan = await Applier(intent, statements, Prune.PROJECT).plan()
         assert (len(plan.commits) > count // 5, plan.report["disturbance"]) == (True, None)
     assert compared[1] <= 2.3 * compared[0]
 
@@ -157,7 +157,7 @@ async def test_editing_twice_the_objects_costs_twice_the_calls(
         monkeypatch.setattr(commits, "MAX_COMMIT_OPS", 6)
         statements = reading.read([("net.json", json.dumps(shape(count, is_edited=True)))], intent.project)
         with cProfile.Profile() as profile:
-            report = await Application(intent, statements, Prune.LISTS).apply()
+            report = await Applier(intent, statements, Prune.LISTS).apply()
         assert report["commits"] >= count // 10
         calls.append(sum(each.callcount for each in profile.getstats()))
     assert calls[1] <= 2.3 * calls[0]
@@ -167,7 +167,9 @@ async def judged(old: Document, new: Document, *, stride: int, orders: int) -> l
     """Compare scopes and bounds with the whole project; return for each step: is harmless, is proven so."""
     verdicts, tried = [], []
 
-    async def compare(made: Sequence[Commit], stops: dict, now: Entities, **more: int) -> commits.Schedule:
+    async def compare(
+        made: Sequence[RehearsedCommit], stops: dict, now: Entities, **more: int
+    ) -> commits.Schedule:
         final = Traffic(now.after(write for each in made for write in each.writes))
         ends = [0, *sorted(end for end, lifted in stops.items() if lifted is None)[::stride]]
         parts = [
@@ -175,7 +177,7 @@ async def judged(old: Document, new: Document, *, stride: int, orders: int) -> l
             for a, b in zip(ends, [*ends[1:], None], strict=True)
         ]
         scopes = Scopes(now, [decoded(each.writes) for each in made])
-        bounds = Bounds(scopes)
+        bounds = ShiftBounds(scopes)
         for writes in parts:
             then = now.after(writes)
             whole = disturbance(Traffic(now), Traffic(then), final)
@@ -191,7 +193,7 @@ async def judged(old: Document, new: Document, *, stride: int, orders: int) -> l
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(applying, "schedule", compare)
         statements = reading.read([("net.json", json.dumps(new))], intent.project)
-        await Application(intent, statements, Prune.PROJECT).plan()
+        await Applier(intent, statements, Prune.PROJECT).plan()
     return verdicts
 
 

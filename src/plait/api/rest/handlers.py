@@ -18,9 +18,9 @@ from plait.api.running.job import (
     Frame,
     Frames,
     Invocation,
+    OperationRunner,
     Outcome,
     ParsedLine,
-    Runner,
     Terminal,
     Terminals,
     failed,
@@ -41,7 +41,7 @@ _DECODER = msgspec.json.Decoder(float_hook=lambda text: int(n) if (n := float(te
 """For JSON Schema, 1400.0 is an integer."""
 
 
-async def resource(runner: Runner, operation: RestOperation, admitted: AdmittedRequest) -> Response:
+async def resource(runner: OperationRunner, operation: RestOperation, admitted: AdmittedRequest) -> Response:
     """Answer with the operation's value; if it follows or watches, with an event for each value."""
     request, known = admitted.request, operation.query
     refuse_misplaced(admitted, query=known, body=operation.field_names if operation.has_body else None)
@@ -117,7 +117,7 @@ class _JsonEncoder:
         return str(error), 1
 
 
-async def command_line(runner: Runner, terminals: Terminals, admitted: AdmittedRequest) -> Response:
+async def command_line(runner: OperationRunner, terminals: Terminals, admitted: AdmittedRequest) -> Response:
     """Run a command line, as `plait` does with PLAIT_SERVER. Each line of the answer is one object."""
     refuse_misplaced(admitted, body=Call.__struct_fields__)
     _refuse_conditions(admitted, "If-Match", "If-None-Match")
@@ -126,7 +126,7 @@ async def command_line(runner: Runner, terminals: Terminals, admitted: AdmittedR
     return StreamingResponse(_encoded(await anext(frames), frames, _line), media_type="application/x-ndjson")
 
 
-def _of_call(runner: Runner, terminal: Terminal, call: Call, admitted: AdmittedRequest) -> Frames:
+def _of_call(runner: OperationRunner, terminal: Terminal, call: Call, admitted: AdmittedRequest) -> Frames:
     """Return the output of a command line. It has the rights of the resource of its operation."""
     try:
         line = terminal.parse()

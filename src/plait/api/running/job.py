@@ -27,8 +27,8 @@ from plait.api.protocol import HEARTBEAT_S, Call, Exit, Output
 from plait.api.resource import Resource
 from plait.api.rights import check_call
 from plait.api.running.concealment import ConcealingStore
-from plait.diagnose.bundle.archive import Recording
 from plait.api.running.stores import AuditedStore, CrossThreadStore, Precondition, RestrictedStore, versioned
+from plait.diagnose.bundle.archive import Recording
 from plait.intent.ports.ports import Ports
 from plait.model.numbers import Space
 from plait.operations.operation import Context, Operation, Page, is_endless
@@ -45,7 +45,6 @@ MAX_BACKLOG_BYTES = 32 << 20
 INTERRUPTED = 130
 _FIRST_HEARTBEAT_S = 0.5
 _REMEMBERED_CALLERS = 64
-
 
 
 class Encoder(Protocol):
@@ -129,7 +128,7 @@ def failed(
     return Outcome(Exit(code, conceal(message)), reworded(problem, conceal))
 
 
-class Job(Context):
+class InvocationContext(Context):
     """The context of one invocation. `server`: the settings of `plait api` itself. `emit` takes the output.
 
     `ports` returns the part of `Intent` that remembers a project's networks from one request to the next.
@@ -240,7 +239,7 @@ Frames = AsyncGenerator[Frame, None]
 """An operation's output, then its outcome. None marks a silence: time for a sign of life."""
 
 
-class Runner:
+class OperationRunner:
     """`server`: the settings of `plait api` itself."""
 
     def __init__(self, server: Context, store: Store, audit: AuditLog) -> None:
@@ -268,7 +267,9 @@ class Runner:
             return
         outputs: list[Output] = []
         try:
-            job = Job(invocation, self._server, self._store, self._audit, outputs.append, self._ports)
+            job = InvocationContext(
+                invocation, self._server, self._store, self._audit, outputs.append, self._ports
+            )
             outcome = await job.run()
         finally:
             end()
@@ -304,7 +305,9 @@ class Runner:
 
         try:
             runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
-            job = Job(invocation, self._server, CrossThreadStore(self._store), self._audit, emit)
+            job = InvocationContext(
+                invocation, self._server, CrossThreadStore(self._store), self._audit, emit
+            )
             task = runner.get_loop().create_task(job.run())
             threading.Thread(target=work, daemon=True).start()
         except BaseException:

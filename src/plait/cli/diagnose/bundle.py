@@ -71,7 +71,7 @@ def bundle(session: Session, file: Path | None) -> None:
     if file.exists():
         raise click.ClickException(f"{file} exists: name another file")
     session.activity = "collecting"
-    parts = _Parts(session)
+    parts = _BundleParts(session)
     session.wait(parts.collect())
     members, missing = parts.redacted(now)
     try:
@@ -86,7 +86,7 @@ def bundle(session: Session, file: Path | None) -> None:
     session.printer.answer(Bundled(name=str(file), parts=list(members), missing=missing), lines)
 
 
-class _Parts:
+class _BundleParts:
     """The parts as their sources give them; only `redacted` hands them out."""
 
     def __init__(self, session: Session) -> None:

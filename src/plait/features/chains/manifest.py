@@ -10,7 +10,7 @@ from plait.features.chains.fields import ChainFields, FunctionFields
 from plait.features.chains.model import Chain, Function, OnFailure
 from plait.fields.table import settings_of
 from plait.intent import Intent
-from plait.manifest.kinds.objects import Entities, Key, NamedObject, World
+from plait.manifest.kinds.objects import Entities, NamedObject, ObjectIndex, ObjectKey
 from plait.model.entities import Port
 
 
@@ -22,8 +22,8 @@ class FunctionObject(FunctionFields, NamedObject):
     entity, collection = Function, "functions"
     is_endpoint = True
 
-    def _references(self) -> Iterator[tuple[Key, str]]:
-        return ((Key("port", port), "members") for pair in self._pairs() for port in pair)
+    def _references(self) -> Iterator[tuple[ObjectKey, str]]:
+        return ((ObjectKey("port", port), "members") for pair in self._pairs() for port in pair)
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
@@ -33,7 +33,7 @@ class FunctionObject(FunctionFields, NamedObject):
             )
             yield cls.of(each, entities, members=tuple(sorted(members)))
 
-    def canonical(self, world: World) -> Self:
+    def canonical(self, world: ObjectIndex) -> Self:
         return replace(self, members=tuple(sorted(self.members)))
 
     @property
@@ -41,7 +41,7 @@ class FunctionObject(FunctionFields, NamedObject):
         is_lenient = self.on_failure is OnFailure.BYPASS
         return "lets packets bypass it while no member is alive" if is_lenient else None
 
-    def without(self, deleted: Key, *, returns: bool) -> Self:
+    def without(self, deleted: ObjectKey, *, returns: bool) -> Self:
         kept = (pair for pair in self._pairs() if deleted.name not in pair)
         return replace(self, members=tuple(map(":".join, kept)))
 

@@ -9,7 +9,7 @@ from plait.features.mirrors.fields import MirrorFields
 from plait.features.mirrors.model import Mirror
 from plait.fields.table import settings_of
 from plait.intent import Intent
-from plait.manifest.kinds.objects import Entities, Key, NamedObject, World
+from plait.manifest.kinds.objects import Entities, NamedObject, ObjectIndex, ObjectKey
 from plait.model.entities import Network, Port
 
 
@@ -37,7 +37,7 @@ class MirrorObject(MirrorFields, NamedObject):
                 to=None if each.target is None else entities.name(Port, each.target.port),
             )
 
-    def canonical(self, world: World) -> Self:
+    def canonical(self, world: ObjectIndex) -> Self:
         return replace(self, ports=tuple(sorted(set(self.ports))), networks=tuple(sorted(set(self.networks))))
 
     @property
@@ -45,14 +45,14 @@ class MirrorObject(MirrorFields, NamedObject):
         sources = ", ".join((*self.ports, *self.networks)) or "nothing"
         return f"copies the packets of {sources} to {self.to or self.collector}" if self.enabled else None
 
-    def without(self, deleted: Key, *, returns: bool) -> Self | None:
+    def without(self, deleted: ObjectKey, *, returns: bool) -> Self | None:
         if not returns:
             return None
         return replace(
             self,
-            ports=tuple(each for each in self.ports if Key("port", each) != deleted),
-            networks=tuple(each for each in self.networks if Key("network", each) != deleted),
-            to=None if Key("port", self.to or "") == deleted else self.to,
+            ports=tuple(each for each in self.ports if ObjectKey("port", each) != deleted),
+            networks=tuple(each for each in self.networks if ObjectKey("network", each) != deleted),
+            to=None if ObjectKey("port", self.to or "") == deleted else self.to,
         )
 
     def can_update(self, before: Self) -> bool:

@@ -45,7 +45,7 @@ _SMALL_BYTES = 64
 
 
 @dataclass(frozen=True, slots=True)
-class Checks:
+class ConnectivityChecks:
     """The checks of the `client` of `host`, which is in `namespace`.
 
     `has_names`: whether the host runs a resolver. `has_uplink`: whether it has one to the network of `ways`.

@@ -20,7 +20,7 @@ from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.attachments import REFUSALS, TROUBLE, Attached, Attachments, AttachmentSpec, Veth
 from plait.frontends.connectivity import exchanges
-from plait.frontends.connectivity.checks import Checks
+from plait.frontends.connectivity.checks import ConnectivityChecks
 from plait.frontends.connectivity.exchanges import INTERFACE
 from plait.intent import Intent, PortSpec
 from plait.intent.connectivity import leftovers, read_ways, remove_leftovers
@@ -64,7 +64,7 @@ _LISTENERS = (
 )
 
 
-class Participant(Part):
+class ConnectivityTester(Part):
     """Runs this host's part of each requested connectivity test."""
 
     abilities = (TESTS_CONNECTIVITY,)
@@ -199,7 +199,9 @@ class Participant(Part):
         async with asyncio.TaskGroup() as tasks:
             families = [
                 tasks.create_task(
-                    Checks(request, self._host, version, namespace, client, ways, has_names, has_uplink).run()
+                    ConnectivityChecks(
+                        request, self._host, version, namespace, client, ways, has_names, has_uplink
+                    ).run()
                 )
                 for version in VERSIONS
             ]

@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.frontends.docker import swarm
 from plait.frontends.docker.dns_servers import DnsServers
-from plait.frontends.docker.endpoints import Endpoints
-from plait.frontends.docker.engine import Container, EndpointSettings, Engine, Event
-from plait.frontends.docker.networks import Networks
+from plait.frontends.docker.endpoints import DockerEndpoints
+from plait.frontends.docker.engine import Container, DockerEngine, DockerEvent, EndpointSettings
+from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.engines import labels, serving
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.publishing import is_routed_out
@@ -88,15 +88,15 @@ class LabelReconciler:
     """Writes a container's names, security groups, services and published ports to the store."""
 
     site: Site
-    engine: Engine
-    networks: Networks
-    endpoints: Endpoints
+    engine: DockerEngine
+    networks: DockerNetworks
+    endpoints: DockerEndpoints
     dns_servers: DnsServers
 
     async def apply(self, owner: LabelledContainer, guests: Sequence[LabelledContainer]) -> AppliedLabels:
         """Apply the names and labels of a container and its guests.
 
-        Raises StoreError, and what `Engine` raises.
+        Raises StoreError, and what `DockerEngine` raises.
         """
         container, applied = owner.container, AppliedLabels()
         ours = [
@@ -311,7 +311,7 @@ class BackendDrainer:
         else:
             self._watched[id] = container.stop_signals, backends
 
-    def hear(self, id: str, event: Event) -> None:
+    def hear(self, id: str, event: DockerEvent) -> None:
         """Take note of a container's event."""
         if event.action in ("start", "die", "destroy"):
             self._signals.pop(id, None)

@@ -20,9 +20,9 @@ from plait.agent.frontend import Site
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.applying import BackendDrainer, LabelledContainer, LabelReconciler
 from plait.frontends.docker.dns_servers import DnsServers
-from plait.frontends.docker.endpoints import PREFIX, Endpoints, key_of
-from plait.frontends.docker.engine import Container, Engine, Event
-from plait.frontends.docker.networks import Networks
+from plait.frontends.docker.endpoints import PREFIX, DockerEndpoints, key_of
+from plait.frontends.docker.engine import Container, DockerEngine, DockerEvent
+from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.docker.service_labels import SERVICE_ID, ServiceLabels
 from plait.frontends.engines import labels
 from plait.frontends.http import HttpError
@@ -43,15 +43,15 @@ _ENGINE = "Docker engine"
 _TROUBLE = (OSError, HttpError, msgspec.DecodeError)
 
 
-class Containers:
+class ContainerFollower:
     """Inspects this host's containers, applies their names and labels, and reports their problems."""
 
     def __init__(
         self,
         site: Site,
         attachments: Attachments,
-        networks: Networks,
-        endpoints: Endpoints,
+        networks: DockerNetworks,
+        endpoints: DockerEndpoints,
         service_labels: ServiceLabels,
     ) -> None:
         self._site = site
@@ -59,7 +59,7 @@ class Containers:
         self._networks = networks
         self._endpoints = endpoints
         self._service_labels = service_labels
-        self._engine = Engine.of(site)
+        self._engine = DockerEngine.of(site)
         self._to_inspect = [asyncio.Queue[str]() for _ in range(AT_ONCE)]
         self._applying = LabelReconciler(site, self._engine, networks, endpoints, DnsServers(site))
         self._stops = BackendDrainer(site)
@@ -127,7 +127,7 @@ class Containers:
             else:
                 faults.clear(_ENGINE)
 
-    def _changed(self, container: str, event: Event) -> None:
+    def _changed(self, container: str, event: DockerEvent) -> None:
         self._stops.hear(container, event)
         self._inspect_later(container)
 
@@ -224,7 +224,7 @@ class Containers:
     # -- one container
 
     async def _follow(self, id: str) -> None:
-        """Inspect a container, and apply what has changed. Raises StoreError, and what `Engine` raises."""
+        """Inspect a container, and apply what has changed. Raises StoreError, and as `DockerEngine`."""
         container = await self._engine.container(id)
         if await self._note_guest(id, container):
             self._note(id, None)

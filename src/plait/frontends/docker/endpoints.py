@@ -18,7 +18,7 @@ from ipaddress import ip_network
 
 from plait.agent.frontend import Site
 from plait.frontends.attachments import Attached, Attachments, AttachmentSpec, Veth
-from plait.frontends.docker.networks import Networks
+from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.docker.protocol import Interface
 from plait.frontends.docker.starting import StartingContainers
 from plait.frontends.endpoint_config import interface_config, refuse_small_mtu
@@ -41,11 +41,11 @@ _NAMED = "docker-"
 """Begins the name of a port until its container's name is known."""
 
 
-class Endpoints:
+class DockerEndpoints:
     """The endpoints of this host's containers, by Docker's ids."""
 
     def __init__(
-        self, site: Site, attachments: Attachments, networks: Networks, starting: StartingContainers
+        self, site: Site, attachments: Attachments, networks: DockerNetworks, starting: StartingContainers
     ) -> None:
         self._site = site
         self._attachments = attachments

@@ -183,18 +183,18 @@ class _InspectedNetwork(_EngineObject, frozen=True, kw_only=True):
     services: dict[str, _Service] | None = None
 
 
-class _Listed(_EngineObject, frozen=True, kw_only=True):
+class _ListedObject(_EngineObject, frozen=True, kw_only=True):
     id: str
 
 
-class ListedNetwork(_Listed, frozen=True, kw_only=True):
+class ListedNetwork(_ListedObject, frozen=True, kw_only=True):
     """A network as `docker network ls` shows it."""
 
     name: str
     labels: dict[str, str] | None = None
 
 
-class _Spec(_EngineObject, frozen=True, kw_only=True):
+class _ServiceSpec(_EngineObject, frozen=True, kw_only=True):
     labels: dict[str, str] | None = None
 
 
@@ -202,7 +202,7 @@ class ListedService(msgspec.Struct, frozen=True, kw_only=True):
     """A swarm's service as its managers show it."""
 
     id: str = msgspec.field(name="ID")
-    spec: _Spec = msgspec.field(name="Spec")
+    spec: _ServiceSpec = msgspec.field(name="Spec")
 
     @property
     def labels(self) -> dict[str, str]:
@@ -217,7 +217,7 @@ class _ListedNetworking(_EngineObject, frozen=True, kw_only=True):
     networks: dict[str, EndpointSettings] | None = None
 
 
-class ListedContainer(_Listed, frozen=True, kw_only=True):
+class ListedContainer(_ListedObject, frozen=True, kw_only=True):
     """A container as `docker ps --all` shows it, also one that Docker is starting."""
 
     state: str
@@ -254,17 +254,17 @@ class ListedContainer(_Listed, frozen=True, kw_only=True):
         return network in ids or network in map(known.get, self.networks)
 
 
-class Actor(msgspec.Struct, frozen=True, kw_only=True):
+class EventActor(msgspec.Struct, frozen=True, kw_only=True):
     id: str = msgspec.field(name="ID", default="")
     attributes: dict[str, str] = msgspec.field(name="Attributes", default_factory=dict)
 
 
-class Event(msgspec.Struct, frozen=True, kw_only=True):
+class DockerEvent(msgspec.Struct, frozen=True, kw_only=True):
     """Something that happened to a container, a network or, at managers, to a swarm's service."""
 
     kind: str = msgspec.field(name="Type", default="")
     action: str = msgspec.field(name="Action", default="")
-    actor: Actor = msgspec.field(name="Actor", default_factory=Actor)
+    actor: EventActor = msgspec.field(name="Actor", default_factory=EventActor)
 
     @property
     def container(self) -> str | None:
@@ -284,7 +284,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
         return int(number) if self.action == "kill" and number.isdecimal() else None
 
 
-class Engine:
+class DockerEngine:
     """dockerd, asked by `listen`. Everything raises OSError, HttpError and DecodeError."""
 
     def __init__(self, listen: Ask, socket: EngineSocket | None = None) -> None:
@@ -293,7 +293,7 @@ class Engine:
         self._socket = socket
 
     @classmethod
-    def of(cls, site: Site) -> "Engine":
+    def of(cls, site: Site) -> "DockerEngine":
         """Return the engine of a host."""
         if site.ask_docker is not None:
             return cls(site.ask_docker)
@@ -352,7 +352,7 @@ class Engine:
         known = (msgspec.json.decode(found, type=_InspectedNetwork).services or {}).get(service)
         return None if known is None else known.address
 
-    async def events(self) -> AsyncGenerator[Event | None, None]:
+    async def events(self) -> AsyncGenerator[DockerEvent | None, None]:
         """Yield None once Docker's event stream is open, then each new event."""
         rest = b""
         async with aclosing(self._listen("GET", f"/events?filters={_EVENTS}")) as portions:
@@ -364,4 +364,4 @@ class Engine:
                 if len(rest) > _MAX_EVENT_BYTES:
                     raise HttpError(200, f"an event has more than {_MAX_EVENT_BYTES} bytes")
                 for line in filter(bytes.strip, lines):
-                    yield msgspec.json.decode(line, type=Event)
+                    yield msgspec.json.decode(line, type=DockerEvent)

@@ -118,7 +118,7 @@ class GivenPool(msgspec.Struct, frozen=True):
     gateway: str
 
 
-class Networks:
+class DockerNetworks:
     """The Docker networks of this host."""
 
     def __init__(self, site: Site) -> None:

@@ -20,10 +20,10 @@ from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker import swarm
-from plait.frontends.docker.containers import Containers
-from plait.frontends.docker.endpoints import Endpoints
-from plait.frontends.docker.engine import Engine, ListedContainer
-from plait.frontends.docker.networks import Networks, prefix_of
+from plait.frontends.docker.containers import ContainerFollower
+from plait.frontends.docker.endpoints import DockerEndpoints
+from plait.frontends.docker.engine import DockerEngine, ListedContainer
+from plait.frontends.docker.networks import DockerNetworks, prefix_of
 from plait.frontends.docker.protocol import (
     FIXED,
     GATEWAY,
@@ -90,14 +90,16 @@ class DockerPlugin(Part):
 
     def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site
-        self._engine = Engine.of(site)
+        self._engine = DockerEngine.of(site)
         self._starting = StartingContainers(self._engine)
-        self.networks = Networks(site)
-        self.endpoints = Endpoints(site, attachments, self.networks, self._starting)
+        self.networks = DockerNetworks(site)
+        self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting)
         self.swarm = SwarmPools(site.store)
         self.service_labels = ServiceLabels(site, self._engine)
         self.restarts = ContainerRestarter(site, self._engine)
-        self._containers = Containers(site, attachments, self.networks, self.endpoints, self.service_labels)
+        self._containers = ContainerFollower(
+            site, attachments, self.networks, self.endpoints, self.service_labels
+        )
         self._calls: Mapping[str, PluginCall] = {
             "/NetworkDriver.AllocateNetwork": (NetworkRequest, self._allocate_network),
             "/NetworkDriver.CreateNetwork": (NetworkRequest, self._create_network),

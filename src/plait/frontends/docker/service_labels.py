@@ -18,7 +18,7 @@ import msgspec
 import structlog
 
 from plait.agent.frontend import Site
-from plait.frontends.docker.engine import Engine
+from plait.frontends.docker.engine import DockerEngine
 from plait.frontends.engines import labels
 from plait.frontends.http import HttpError
 from plait.intent.commit.transactions import Failed, Plan, carry_out
@@ -41,7 +41,7 @@ _Record = dict[str, dict[str, str]]
 class ServiceLabels:
     """Writes the labels of a swarm's services to the store, and reads them for tasks."""
 
-    def __init__(self, site: Site, engine: Engine) -> None:
+    def __init__(self, site: Site, engine: DockerEngine) -> None:
         self._store = site.store
         self._engine = engine
         self._is_late = asyncio.Event()

@@ -15,7 +15,7 @@ import msgspec
 import structlog
 
 from plait.agent.frontend import Site
-from plait.frontends.docker.engine import Engine, ListedContainer
+from plait.frontends.docker.engine import DockerEngine, ListedContainer
 from plait.frontends.docker.service_labels import SERVICE_ID
 from plait.frontends.engines import labels
 from plait.frontends.http import HttpError
@@ -45,7 +45,7 @@ PROMISE = "Plait starts it when the store is back, if it is to restart"
 class StartingContainers:
     """Finds the containers that a call of the plugin may be about."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: DockerEngine) -> None:
         self._engine = engine
         self._sandboxes: dict[frozenset[str], str] = {}
         """The network namespaces of running containers, by their endpoints: one inspection is enough."""
@@ -186,7 +186,7 @@ class ContainerRestarter:
     The reason of a failed start stays with the container, so no agent has to remember anything.
     """
 
-    def __init__(self, site: Site, engine: Engine) -> None:
+    def __init__(self, site: Site, engine: DockerEngine) -> None:
         self._site = site
         self._engine = engine
         self._refused = asyncio.Event()

@@ -4,7 +4,7 @@ from plait import features
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.networks import NetworkObject, SubnetObject
-from plait.manifest.kinds.objects import Object
+from plait.manifest.kinds.objects import ManifestObject
 from plait.manifest.kinds.policy import (
     AddressGroupObject,
     ConnectionObject,
@@ -14,7 +14,7 @@ from plait.manifest.kinds.policy import (
 )
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, PeerObject, RouteObject, RouterObject
 
-_CORE: tuple[type[Object], ...] = (
+_CORE: tuple[type[ManifestObject], ...] = (
     NetworkObject,
     SubnetObject,
     RouterObject,
@@ -40,7 +40,7 @@ KINDS = features.merged(
 
 RANK = {each.kind: rank for rank, each in enumerate(KINDS)}
 
-PARTS: dict[str, dict[str, type[Object]]] = {
+PARTS: dict[str, dict[str, type[ManifestObject]]] = {
     owner: {each.section: each for each in KINDS if each.part_of == owner} for owner in ("", *RANK)
 }
 """Kind -> the kinds of its parts, by their sections. The file itself is the kind ""."""

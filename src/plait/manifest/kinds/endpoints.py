@@ -20,9 +20,9 @@ from plait.manifest.kinds.networks import SubnetObject, canonical_options, find_
 from plait.manifest.kinds.objects import (
     AnnexFields,
     Entities,
+    ManifestObject,
     NamedObject,
-    Object,
-    World,
+    ObjectIndex,
     covers,
     differing,
     qos_change,
@@ -49,7 +49,7 @@ class AddressedObject(NamedObject):
     def claims(self) -> Iterable[tuple[str, str]]:
         return [(self.network, each) for each in self.addresses or ()]
 
-    def inheritance(self, wanted: Self, world: World) -> Self:
+    def inheritance(self, wanted: Self, world: ObjectIndex) -> Self:
         """An address whose subnet is removed is chosen anew."""
         prefixes = world.section(SubnetObject, self.network)
         present = self.addresses or ()
@@ -59,11 +59,11 @@ class AddressedObject(NamedObject):
         lost = {span(each).version for each in present} - {span(each).version for each in kept}
         return replace(self, addresses=kept, subnets=self._first_subnets(world, lost))
 
-    def _first_subnets(self, world: World, versions: set[int]) -> tuple[str, ...]:
+    def _first_subnets(self, world: ObjectIndex, versions: set[int]) -> tuple[str, ...]:
         first = {span(each).version: each for each in reversed(world.section(SubnetObject, self.network))}
         return tuple(first[version] for version in sorted(versions & first.keys()))
 
-    def canonical(self, world: World) -> Self:
+    def canonical(self, world: ObjectIndex) -> Self:
         if self.addresses is None and not self.subnets and world.has_lost(SubnetObject, self.network):
             # The subnet that is removed may still exist when the addresses are chosen.
             return replace(self, addresses=(), subnets=self._first_subnets(world, {4, 6}))
@@ -123,7 +123,7 @@ class PortObject(_AllFields, AddressedObject):
         shared = (parse_pair(each).address for each in self.address_pairs)
         return [*super().claims(), *((self.network, each) for each in shared if each is not None)]
 
-    def canonical(self, world: World) -> Self:
+    def canonical(self, world: ObjectIndex) -> Self:
         if self.parent is not None and (self.host or self.device):
             raise Invalid(
                 f"a subport has the host and the device of its parent {self.parent!r}: leave them out"
@@ -178,14 +178,14 @@ class ServiceObject(ServiceFields, AddressedObject):
     def stored(cls, entities: Entities) -> Iterator[Self]:
         return (cls.of(each, entities, **_check_fields(each.health)) for each in entities.own(Service))
 
-    def canonical(self, world: World) -> Self:
+    def canonical(self, world: ObjectIndex) -> Self:
         if self.addresses == () and not self.subnets:
             raise Invalid(
                 "a service needs addresses: name some, or leave them out and have a subnet for them"
             )
         return replace(super().canonical(world), **_check_fields(self._check()))
 
-    def shortened(self, world: World) -> Self:
+    def shortened(self, world: ObjectIndex) -> Self:
         """An address of SLAAC follows from the service's MAC, which a file can't state."""
         subnets = world.section(SubnetObject, self.network).values()
         prefixes = [
@@ -252,7 +252,7 @@ def _check_fields(check: HealthCheck | None) -> dict[str, Any]:
 
 
 @dataclass(frozen=True, kw_only=True)
-class BackendObject(Object):
+class BackendObject(ManifestObject):
     """An endpoint of the service."""
 
     kind, section, part_of, shorthand = "backend", "backends", "service", "port"

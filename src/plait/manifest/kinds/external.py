@@ -14,7 +14,14 @@ from plait.intent.external.publishing import parse_number, parse_numbers
 from plait.intent.networks.qos import Kind
 from plait.intent.services.declarations import is_declared
 from plait.manifest.kinds.endpoints import PortObject
-from plait.manifest.kinds.objects import Entities, NamedObject, Object, World, external, qos_change
+from plait.manifest.kinds.objects import (
+    Entities,
+    ManifestObject,
+    NamedObject,
+    ObjectIndex,
+    external,
+    qos_change,
+)
 from plait.model.checks import Invalid
 from plait.model.entities import Network
 from plait.model.external import FloatingAddress, Publication
@@ -32,15 +39,15 @@ class FloatingObject(FloatingFields, NamedObject):
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.address is None else ((self.network, self.address),)
 
-    def identified(self, world: World) -> Iterable[Self]:
+    def identified(self, world: ObjectIndex) -> Iterable[Self]:
         return (replace(self, network=external(self.network, world)),)
 
-    def inheritance(self, wanted: Self, world: World) -> Self:
+    def inheritance(self, wanted: Self, world: ObjectIndex) -> Self:
         if wanted.v6 and ":" not in (self.address or ""):
             return replace(self, address=None, inside=None)
         return self if self.inside in _addresses(self.port, world) else replace(self, inside=None)
 
-    def canonical(self, world: World) -> Self:
+    def canonical(self, world: ObjectIndex) -> Self:
         if self.inside is not None and self.port is None:
             raise Invalid(f"inside address {self.inside} belongs to a port: name it, too")
         if self.v6 and self.address is not None and ":" not in self.address:
@@ -73,7 +80,7 @@ def _listen_address(text: str) -> str:
 
 
 @dataclass(frozen=True, kw_only=True)
-class PublishedObject(Object):
+class PublishedObject(ManifestObject):
     """A port number on an external network that is forwarded (DNAT) to a port or a service."""
 
     kind, section = "published port", "published"
@@ -129,7 +136,7 @@ class PublishedObject(Object):
             is_unnamed = found.is_anonymous or each.name == found._usual_name
             yield found if is_unnamed else replace(found, name=each.name)
 
-    def identified(self, world: World) -> Iterable[Self]:
+    def identified(self, world: ObjectIndex) -> Iterable[Self]:
         numbers = parse_numbers(self.number)
         if self.name is not None and len(numbers) > 1:
             raise Invalid(f"{self.number} are {len(numbers)} ports, which can't have one name: leave it out")
@@ -141,7 +148,7 @@ class PublishedObject(Object):
             for each in numbers
         )
 
-    def _at_floating(self, ref: str, world: World) -> Self:
+    def _at_floating(self, ref: str, world: ObjectIndex) -> Self:
         """Return it with the name of its floating IP, which determines the network. Raises Invalid."""
         floating = world.section(FloatingObject)
         with suppress(Invalid):
@@ -151,10 +158,10 @@ class PublishedObject(Object):
             raise Invalid(f"floating IP {ref} is not on network {self.network!r}: leave out the network")
         return replace(self, address=ref, network=None)
 
-    def inheritance(self, wanted: Self, world: World) -> Self:
+    def inheritance(self, wanted: Self, world: ObjectIndex) -> Self:
         return self if set(self.inside) <= _addresses(self.port, world) else replace(self, inside=())
 
-    def canonical(self, world: World) -> Self:
+    def canonical(self, world: ObjectIndex) -> Self:
         name = None if self.name == self._usual_name else self.name
         inside, listen = tuple(dict.fromkeys(self.inside)), listen_addresses(self.listen)
         return replace(self, name=name, inside=inside, listen=listen)
@@ -176,7 +183,7 @@ class PublishedObject(Object):
         await intent.published.unpublish(self.id)
 
 
-def _addresses(port: str | None, world: World) -> set[str]:
+def _addresses(port: str | None, world: ObjectIndex) -> set[str]:
     """Return the addresses that a port is known to have."""
     found = world.section(PortObject).get(port or "")
     return set() if found is None else {address for _, address in found.claims()}

@@ -12,7 +12,14 @@ from plait.intent import Intent
 from plait.intent.networks.qos import Kind
 from plait.intent.networks.subnets import FIRST_ADDRESS
 from plait.intent.ports.dhcp_options import check_options, option_text, parse_option
-from plait.manifest.kinds.objects import Entities, NamedObject, Object, World, differing, qos_change
+from plait.manifest.kinds.objects import (
+    Entities,
+    ManifestObject,
+    NamedObject,
+    ObjectIndex,
+    differing,
+    qos_change,
+)
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
 from plait.model.entities import Ipv6Mode, Network, Subnet
@@ -59,7 +66,7 @@ class NetworkObject(NetworkFields, NumberedObject):
         """All segments that it is on."""
         return self.segments if self.physical is None else (segment_of(self.physical, self.vlan),)
 
-    def canonical(self, world: World) -> Self:
+    def canonical(self, world: ObjectIndex) -> Self:
         if self.segments and self.physical is not None:
             raise Invalid("segments replace physical and vlan: leave these out")
         if self.vlan is not None and self.physical is None:
@@ -95,7 +102,7 @@ def canonical_options(options: Iterable[str], version: int = 4) -> tuple[str, ..
 
 
 @dataclass(frozen=True, kw_only=True)
-class SubnetObject(SubnetFields, Object):
+class SubnetObject(SubnetFields, ManifestObject):
     """A prefix that the addresses of ports come from."""
 
     kind, section, part_of, shorthand = "subnet", "subnets", "network", "prefix"
@@ -118,7 +125,7 @@ class SubnetObject(SubnetFields, Object):
                 gateway=_gateway_text(each.gateway, each.prefix),
             )
 
-    def canonical(self, world: World) -> Self:
+    def canonical(self, world: ObjectIndex) -> Self:
         return replace(
             self,
             gateway=_gateway_text(self.gateway_address, self.prefix),
@@ -126,10 +133,10 @@ class SubnetObject(SubnetFields, Object):
             options=canonical_options(self.options, checks.prefix(self.prefix).version),
         )
 
-    def shortened(self, world: World) -> Self:
+    def shortened(self, world: ObjectIndex) -> Self:
         return replace(self, ipv6_mode=None) if self.ipv6_mode is self._usual_mode(world) else self
 
-    def _usual_mode(self, world: World) -> Ipv6Mode:
+    def _usual_mode(self, world: ObjectIndex) -> Ipv6Mode:
         return Ipv6Mode.OFF if world.section(NetworkObject)[self.owner].places else Ipv6Mode.STATEFUL
 
     async def create(self, intent: Intent) -> str:
@@ -156,7 +163,7 @@ def _gateway_text(gateway: str | None, prefix: str) -> str:
     )
 
 
-def find_subnets(world: World, networks: Iterable[str], ref: str) -> list[SubnetObject]:
+def find_subnets(world: ObjectIndex, networks: Iterable[str], ref: str) -> list[SubnetObject]:
     """Return the subnets of these networks that have `ref` as their name or prefix. Raises Invalid."""
     wanted = table.prefix(ref) if "/" in ref else ref
     subnets = (each for network in networks for each in world.section(SubnetObject, network).values())

@@ -112,7 +112,7 @@ def decoded(writes: Iterable[Write]) -> dict[str, Entity | None]:
     }
 
 
-class Key(NamedTuple):
+class ObjectKey(NamedTuple):
     """The identity of an object in its project. `owner` names the object that it is a part of."""
 
     kind: str
@@ -124,7 +124,7 @@ class Key(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Object:
+class ManifestObject:
     """An object. Methods that take an `Intent` raise IntentError and Invalid."""
 
     kind: ClassVar[str]
@@ -157,24 +157,24 @@ class Object:
         return str(getattr(self, self.shorthand))
 
     @cached_property
-    def key(self) -> Key:
-        return Key(self.kind, self.label, self.owner)
+    def key(self) -> ObjectKey:
+        return ObjectKey(self.kind, self.label, self.owner)
 
     @cached_property
-    def needs(self) -> Mapping[Key, str]:
+    def needs(self) -> Mapping[ObjectKey, str]:
         """The objects of the project that it refers to, each with the field that names it."""
         return dict(self._references())
 
-    def _references(self) -> Iterator[tuple[Key, str]]:
+    def _references(self) -> Iterator[tuple[ObjectKey, str]]:
         if self.part_of:
-            yield Key(self.part_of, self.owner), ""
+            yield ObjectKey(self.part_of, self.owner), ""
         for name, each in fields_of(type(self)).items():
             if each.refers_to and (value := getattr(self, each.attribute)):
                 names = value if each.is_list else (value,)
-                yield from ((Key(each.refers_to, one), name) for one in names if "/" not in one)
+                yield from ((ObjectKey(each.refers_to, one), name) for one in names if "/" not in one)
 
     @property
-    def leader(self) -> Key | None:
+    def leader(self) -> ObjectKey | None:
         """The object whose statement also describes this one, or deletes it."""
         return None
 
@@ -192,7 +192,7 @@ class Object:
         """The traffic that a feature's object restricts by its existence, likewise."""
         return None
 
-    def without(self, deleted: Key, *, returns: bool) -> Self | None:
+    def without(self, deleted: ObjectKey, *, returns: bool) -> Self | None:
         """Return the object as the deletion of one that it needs leaves it; None if that is of no concern.
 
         `returns`: the deleted object is going to be created again.
@@ -232,19 +232,19 @@ class Object:
             values["name"] = record.name
         return cls(**values)
 
-    def identified(self, world: "World") -> Iterable[Self]:
+    def identified(self, world: "ObjectIndex") -> Iterable[Self]:
         """Return the objects that a file means by this one, each with its final key. Raises Invalid."""
         return (self,)
 
-    def inheritance(self, wanted: Self, world: "World") -> Self:
+    def inheritance(self, wanted: Self, world: "ObjectIndex") -> Self:
         """Return a stored object without the chosen values that `wanted` can't keep."""
         return self
 
-    def canonical(self, world: "World") -> Self:
+    def canonical(self, world: "ObjectIndex") -> Self:
         """Return the object as `stored` will yield it. `world` still has its predecessor. Raises Invalid."""
         return self
 
-    def shortened(self, world: "World") -> Self:
+    def shortened(self, world: "ObjectIndex") -> Self:
         """Return a stored object without the values that `canonical` would fill in."""
         return self
 
@@ -266,7 +266,7 @@ class Object:
 
 
 @dataclass(frozen=True, kw_only=True)
-class NamedObject(Object):
+class NamedObject(ManifestObject):
     """An object whose section is a mapping by names."""
 
     collection: ClassVar[str]
@@ -315,42 +315,42 @@ class AnnexFields:
         return None
 
 
-Objects = Mapping[Key, Object]
-T = TypeVar("T", bound=Object)
+Objects = Mapping[ObjectKey, ManifestObject]
+T = TypeVar("T", bound=ManifestObject)
 
 
-class World:
+class ObjectIndex:
     """Objects of a project by kind and owner, for those that refer to them."""
 
-    def __init__(self, objects: Iterable[Object]) -> None:
-        self.stated: set[Key] = set()
+    def __init__(self, objects: Iterable[ManifestObject]) -> None:
+        self.stated: set[ObjectKey] = set()
         """The objects that files describe."""
         self._sections: defaultdict[tuple[str, str], dict[str, Any]] = defaultdict(dict)
         for each in objects:
             self.put(each)
         self._at_first = {section: set(found) for section, found in self._sections.items()}
 
-    def __contains__(self, key: Key) -> bool:
+    def __contains__(self, key: ObjectKey) -> bool:
         return key.name in self._sections[key.kind, key.owner]
 
-    def __iter__(self) -> Iterator[Object]:
+    def __iter__(self) -> Iterator[ManifestObject]:
         return iter([each for section in self._sections.values() for each in section.values()])
 
     def section(self, kind: type[T], owner: str = "") -> dict[str, T]:
         """Return the objects of a kind and an owner, by their labels."""
         return self._sections[kind.kind, owner]
 
-    def has_lost(self, kind: type[Object], owner: str) -> bool:
+    def has_lost(self, kind: type[ManifestObject], owner: str) -> bool:
         """Whether an object that a section had at first is missing now."""
         return not self._at_first.get((kind.kind, owner), set()) <= self.section(kind, owner).keys()
 
-    def put(self, thing: Object) -> None:
+    def put(self, thing: ManifestObject) -> None:
         self._sections[thing.kind, thing.owner][thing.key.name] = thing
 
 
-def external(network: str, world: World) -> str:
+def external(network: str, world: ObjectIndex) -> str:
     """Return the name of an external network. `host` is the host uplink, unless the project has its own."""
-    is_uplink = network == host_uplink.NAME and Key("network", network) not in world
+    is_uplink = network == host_uplink.NAME and ObjectKey("network", network) not in world
     return HOST_UPLINK if is_uplink else network
 
 

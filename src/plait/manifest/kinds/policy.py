@@ -17,7 +17,14 @@ from plait.intent.policy.groups import MEMBERS_RULE, joins_members
 from plait.intent.policy.labels import effect_text
 from plait.intent.policy.rules import RuleSettings, first_name, make_rule, numbered_name, rule_name
 from plait.manifest.kinds.endpoints import PortObject
-from plait.manifest.kinds.objects import Entities, Key, NamedObject, Object, World, differing
+from plait.manifest.kinds.objects import (
+    Entities,
+    ManifestObject,
+    NamedObject,
+    ObjectIndex,
+    ObjectKey,
+    differing,
+)
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port
@@ -47,7 +54,7 @@ class AddressGroupObject(AddressGroupFields, NamedObject):
 
 
 @dataclass(frozen=True, kw_only=True)
-class PrefixObject(Object):
+class PrefixObject(ManifestObject):
     """A prefix of an address group."""
 
     kind, section, part_of, shorthand = "prefix", "prefixes", "address group", "prefix"
@@ -55,7 +62,7 @@ class PrefixObject(Object):
 
     prefix: str = option(REQUIRED, "Prefix or address.", table.prefix)
 
-    def identified(self, world: World) -> Iterable[Self]:
+    def identified(self, world: ObjectIndex) -> Iterable[Self]:
         """Lists that are put together from several sources repeat prefixes."""
         return () if self.key in world.stated else (self,)
 
@@ -107,7 +114,7 @@ def _range_text(first: int, last: int) -> str:
 
 
 @dataclass(frozen=True, kw_only=True)
-class RuleObject(Object):
+class RuleObject(ManifestObject):
     """A rule. Without cidr, group and addresses it matches any other side. Lists expand to several rules."""
 
     kind, section, part_of = "rule", "rules", "group"
@@ -156,9 +163,9 @@ class RuleObject(Object):
         return f"({' '.join(words)})" + (f" #{self.twins + 1}" if self.twins else "")
 
     @property
-    def leader(self) -> Key | None:
+    def leader(self) -> ObjectKey | None:
         first = first_name(self.name or "")
-        return Key(self.kind, first, self.owner) if first and first != self.name else None
+        return ObjectKey(self.kind, first, self.owner) if first and first != self.name else None
 
     @property
     def other_side(self) -> str | None:
@@ -197,7 +204,7 @@ class RuleObject(Object):
             yield replace(rule, twins=seen[rule]) if seen[rule] else rule
             seen[rule] += 1
 
-    def identified(self, world: World) -> Iterable[Self]:
+    def identified(self, world: ObjectIndex) -> Iterable[Self]:
         if self.protocol is None and self._allows_all:
             raise Invalid(
                 "this rule would allow every protocol for everybody: write 'protocol: any' if that is meant, "
@@ -213,7 +220,7 @@ class RuleObject(Object):
             rule = replace(self, name=name, cidr=cidr, group=group, addresses=addresses)
             yield rule._of_packets(packets, world)
 
-    def shortened(self, world: World) -> Self:
+    def shortened(self, world: ObjectIndex) -> Self:
         return (
             replace(self, protocol=None) if self.protocol == Protocol.ANY and not self._allows_all else self
         )
@@ -222,7 +229,7 @@ class RuleObject(Object):
     def _allows_all(self) -> bool:
         return self.action is Action.ALLOW and not (self.other_side or self.port or self.icmp_type)
 
-    def _of_packets(self, packets: spelling.Packets, world: World) -> Self:
+    def _of_packets(self, packets: spelling.Packets, world: ObjectIndex) -> Self:
         """Return one of the rules of a statement, with its final key. Raises Invalid."""
         known = packets.known
         family = self.family or known.family
@@ -272,7 +279,7 @@ class RuleObject(Object):
 
 
 @dataclass(frozen=True, kw_only=True)
-class ConnectionObject(Object):
+class ConnectionObject(ManifestObject):
     """Two groups or ports that reach each other, or are cut off from each other."""
 
     kind, section = "connection", "connections"
@@ -292,7 +299,7 @@ class ConnectionObject(Object):
     def label(self) -> str:
         return " and ".join(self.ends)
 
-    def _references(self) -> Iterator[tuple[Key, str]]:
+    def _references(self) -> Iterator[tuple[ObjectKey, str]]:
         return ((_key(end), "connect" if self.connect else "disconnect") for end in self.ends)
 
     @classmethod
@@ -313,7 +320,7 @@ class ConnectionObject(Object):
                 else cls(disconnect=both)
             )
 
-    def identified(self, world: World) -> Iterable[Self]:
+    def identified(self, world: ObjectIndex) -> Iterable[Self]:
         if sorted((len(self.connect), len(self.disconnect))) != [0, 2]:
             raise Invalid("a connection has two ends: write 'connect: [A, B]' or 'disconnect: [A, B]'")
         connect, disconnect, egress = (
@@ -327,7 +334,7 @@ class ConnectionObject(Object):
         leaving = _silent(connect, world) if self.egress is None else tuple(dict.fromkeys(egress))
         return (replace(self, connect=connect, egress=leaving),)
 
-    def shortened(self, world: World) -> Self:
+    def shortened(self, world: ObjectIndex) -> Self:
         return replace(self, egress=None) if self.egress == _silent(self.connect, world) else self
 
     async def create(self, intent: Intent) -> None:
@@ -341,12 +348,12 @@ class ConnectionObject(Object):
         await intent.connections.forget(*self.ends)
 
 
-def _key(end: str) -> Key:
+def _key(end: str) -> ObjectKey:
     kind, _, name = end.partition(":")
-    return Key(kind, name)
+    return ObjectKey(kind, name)
 
 
-def _end(ref: str, world: World) -> str:
+def _end(ref: str, world: ObjectIndex) -> str:
     """Return group:NAME or port:NAME. Raises Invalid."""
     meant = [ref] if ref.startswith((GROUP, PORT)) else [GROUP + ref, PORT + ref]
     found = [end for end in meant if _key(end) in world]
@@ -358,11 +365,11 @@ def _end(ref: str, world: World) -> str:
     return found[0]
 
 
-def _silent(ends: Iterable[str], world: World) -> tuple[str, ...]:
+def _silent(ends: Iterable[str], world: ObjectIndex) -> tuple[str, ...]:
     """Return the ends that deny outgoing packets by default."""
     groups, ports = world.section(GroupObject), world.section(PortObject)
 
-    def is_silent(end: Key) -> bool:
+    def is_silent(end: ObjectKey) -> bool:
         names = ports[end.name].groups if end.kind == PortObject.kind else (end.name,)
         return any(groups[name].egress is Action.DENY for name in names)
 

@@ -14,7 +14,7 @@ from plait.manifest.kinds.networks import (
     SubnetObject,
     find_subnets,
 )
-from plait.manifest.kinds.objects import Entities, Key, Object, World, covers, external
+from plait.manifest.kinds.objects import Entities, ManifestObject, ObjectIndex, ObjectKey, covers, external
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Subnet
@@ -39,7 +39,7 @@ class RouterObject(RouterFields, NumberedObject):
 
 
 @dataclass(frozen=True, kw_only=True)
-class InterfaceObject(Object):
+class InterfaceObject(ManifestObject):
     """A subnet that the router is on."""
 
     kind, section, part_of, shorthand = "interface", "interfaces", "router", "subnet"
@@ -58,9 +58,9 @@ class InterfaceObject(Object):
     def label(self) -> str:
         return f"{self.subnet} in {self.network}"
 
-    def _references(self) -> Iterator[tuple[Key, str]]:
+    def _references(self) -> Iterator[tuple[ObjectKey, str]]:
         yield from super()._references()
-        yield Key(SubnetObject.kind, self.subnet, self.network), "subnet"
+        yield ObjectKey(SubnetObject.kind, self.subnet, self.network), "subnet"
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.address is None else ((self.network, self.address),)
@@ -71,7 +71,7 @@ class InterfaceObject(Object):
             is_gateway = each.address == entities.get(Subnet, each.subnet).gateway
             yield cls.of(each, entities, owner=router, address=None if is_gateway else each.address)
 
-    def identified(self, world: World) -> Iterable[Self]:
+    def identified(self, world: ObjectIndex) -> Iterable[Self]:
         networks = [self.network] if self.network else world.section(NetworkObject)
         found = find_subnets(world, networks, self.subnet)
         found = [each for each in found if each.key in world.stated] or found
@@ -85,7 +85,7 @@ class InterfaceObject(Object):
             raise Invalid(f"there is no subnet {missing}: name a subnet, or a network that has some")
         return [replace(self, network=each.owner, subnet=each.prefix) for each in found]
 
-    def canonical(self, world: World) -> Self:
+    def canonical(self, world: ObjectIndex) -> Self:
         subnet = world.section(SubnetObject, self.network)[self.subnet]
         return replace(self, address=None) if self.address == subnet.gateway_address else self
 
@@ -98,7 +98,7 @@ class InterfaceObject(Object):
 
 
 @dataclass(frozen=True, kw_only=True)
-class PeerObject(Object):
+class PeerObject(ManifestObject):
     """A router that this one is joined to, once both name each other."""
 
     kind, section, part_of, shorthand = "peer", "peers", "router", "router"
@@ -116,7 +116,7 @@ class PeerObject(Object):
 
 
 @dataclass(frozen=True, kw_only=True)
-class GatewayObject(Object):
+class GatewayObject(ManifestObject):
     """The router's gateway to an external network."""
 
     kind, section, part_of, shorthand = "gateway", "gateway", "router", "network"
@@ -154,10 +154,10 @@ class GatewayObject(Object):
                 addresses = tuple(each.address for each in gateway.addresses)
                 yield cls.of(gateway, entities, owner=router.name, v6=v6, addresses=addresses)
 
-    def identified(self, world: World) -> Iterable[Self]:
+    def identified(self, world: ObjectIndex) -> Iterable[Self]:
         return (replace(self, network=external(self.network, world)),)
 
-    def inheritance(self, wanted: Self, world: World) -> Self:
+    def inheritance(self, wanted: Self, world: ObjectIndex) -> Self:
         return self if wanted.via_hosts else replace(self, addresses=(), mac=None)
 
     async def create(self, intent: Intent) -> None:
@@ -176,7 +176,7 @@ class GatewayObject(Object):
 
 
 @dataclass(frozen=True, kw_only=True)
-class RouteObject(Object):
+class RouteObject(ManifestObject):
     """A static route."""
 
     kind, section, part_of = "route", "routes", "router"
@@ -190,7 +190,7 @@ class RouteObject(Object):
     def label(self) -> str:
         return self.prefix
 
-    def identified(self, world: World) -> Iterable[Self]:
+    def identified(self, world: ObjectIndex) -> Iterable[Self]:
         return (replace(self, prefix=str(spelling.destination(self.prefix, self.next_hops))),)
 
     def leaves_by(self, interface: InterfaceObject) -> bool:

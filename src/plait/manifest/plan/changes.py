@@ -13,12 +13,12 @@ from plait.manifest.kinds.catalogue import RANK
 from plait.manifest.kinds.endpoints import ANNEXES, BackendObject, PortObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.networks import NetworkObject, SubnetObject
-from plait.manifest.kinds.objects import Key, Object, Objects, World
+from plait.manifest.kinds.objects import ManifestObject, ObjectIndex, ObjectKey, Objects
 from plait.manifest.kinds.policy import ConnectionObject, GroupObject, PrefixObject, RuleObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, PeerObject, RouteObject
-from plait.manifest.plan.desired import Desired
+from plait.manifest.plan.desired import DesiredState
 from plait.manifest.plan.warnings import warnings
-from plait.manifest.text.reading import Blank, Statement
+from plait.manifest.text.reading import BlankKey, Statement
 from plait.model.checks import Invalid
 from plait.model.policy import Action
 from plait.model.topology import span
@@ -79,17 +79,17 @@ class Report(TypedDict):
     warnings: list[str]
 
 
-def differing_keys(actual: Objects, wanted: Objects) -> list[Key]:
+def differing_keys(actual: Objects, wanted: Objects) -> list[ObjectKey]:
     """Return the objects to create, change or delete: by kind, then in the order of the files."""
     found = (key for key in {**wanted, **actual} if actual.get(key) != wanted.get(key))
     return sorted(found, key=lambda key: RANK[key.kind])
 
 
-def report(actual: Objects, desired: Desired) -> Report:
+def report(actual: Objects, desired: DesiredState) -> Report:
     """Return the difference, before anything is committed."""
     keys = differing_keys(actual, desired.objects)
-    old, new = World(actual.values()), World(desired.objects.values())
-    changes, effects = [], Effects(old, new)
+    old, new = ObjectIndex(actual.values()), ObjectIndex(desired.objects.values())
+    changes, effects = [], TrafficEffects(old, new)
     for key in keys:
         change = Change(kind=key.kind, name=key.name, owner=key.owner, action="update", before={}, after={})
         before, after = actual.get(key), desired.objects.get(key)
@@ -119,11 +119,13 @@ def is_destructive(change: Change) -> bool:
     return change["action"] == "delete" or "lost_addresses" in change or is_new_port
 
 
-def key_of(subject: Subject) -> Key:
-    return Key(subject["kind"], subject["name"], subject["owner"])
+def key_of(subject: Subject) -> ObjectKey:
+    return ObjectKey(subject["kind"], subject["name"], subject["owner"])
 
 
-def _add_effects(change: Change, before: Object | None, after: Object | None, effects: "Effects") -> None:
+def _add_effects(
+    change: Change, before: ManifestObject | None, after: ManifestObject | None, effects: "TrafficEffects"
+) -> None:
     if before is not None and after is not None and not after.can_update(before):
         change["is_replaced"] = True
     if isinstance(rule := after or before, RuleObject):
@@ -137,12 +139,12 @@ def _add_effects(change: Change, before: Object | None, after: Object | None, ef
         change["lost_addresses"] = lost
 
 
-def _lost_addresses(before: Object, after: Object | None) -> list[str]:
+def _lost_addresses(before: ManifestObject, after: ManifestObject | None) -> list[str]:
     staying = () if after is None else set(after.claims())
     return [value for network, value in before.claims() if network and (network, value) not in staying]
 
 
-def _readdressed(key: Key, old: World, wanted: Objects) -> Iterator[str]:
+def _readdressed(key: ObjectKey, old: ObjectIndex, wanted: Objects) -> Iterator[str]:
     ports = old.section(PortObject)
     if key.kind == PortObject.kind and key in wanted and (port := ports.get(key.name)) is not None:
         host = ports.get(port.parent or "", port).host
@@ -151,14 +153,14 @@ def _readdressed(key: Key, old: World, wanted: Objects) -> Iterator[str]:
             yield f"{key} on host {host} loses {' and '.join(lost)}"
 
 
-def _kept(thing: Object, reason: str) -> Kept:
+def _kept(thing: ManifestObject, reason: str) -> Kept:
     kept = Kept(kind=thing.kind, name=thing.label, owner=thing.owner, reason=reason)
     if isinstance(thing, RuleObject):
         kept["matches"] = thing.effect
     return kept
 
 
-def _kept_fields(desired: Desired) -> Iterator[Kept]:
+def _kept_fields(desired: DesiredState) -> Iterator[Kept]:
     for key, names in desired.kept_fields.items():
         thing = desired.objects[key]
         for name in names:
@@ -169,7 +171,7 @@ def _kept_fields(desired: Desired) -> Iterator[Kept]:
             yield kept
 
 
-def _unlike(one: Object, other: Object) -> dict[str, Any]:
+def _unlike(one: ManifestObject, other: ManifestObject) -> dict[str, Any]:
     return {
         name: plain(value)
         for name, field in fields_of(type(one)).items()
@@ -177,7 +179,7 @@ def _unlike(one: Object, other: Object) -> dict[str, Any]:
     }
 
 
-class Growth(NamedTuple):
+class SubnetGrowth(NamedTuple):
     """A stored subnet, and the wider one that a statement has in its place.
 
     A subnet is known by its prefix, so it grows before the rest is planned.
@@ -195,7 +197,7 @@ class Growth(NamedTuple):
             raise self.statement.error(error) from error
 
 
-def growths(statements: Sequence[Statement | Blank], actual: Objects) -> list[Growth]:
+def growths(statements: Sequence[Statement | BlankKey], actual: Objects) -> list[SubnetGrowth]:
     """Return the new subnets of the files that contain exactly one stored subnet, which the files lack."""
     stated = [
         (each.object, each)
@@ -203,18 +205,20 @@ def growths(statements: Sequence[Statement | Blank], actual: Objects) -> list[Gr
         if isinstance(each, Statement) and isinstance(each.object, SubnetObject)
     ]
     keys = {subnet.key for subnet, _ in stated}
-    lacking = World(each for key, each in actual.items() if key.kind == SubnetObject.kind and key not in keys)
+    lacking = ObjectIndex(
+        each for key, each in actual.items() if key.kind == SubnetObject.kind and key not in keys
+    )
     found = []
     for subnet, statement in stated:
         others = lacking.section(SubnetObject, subnet.owner).values() if subnet.key not in actual else ()
         inside = [each for each in others if span(subnet.prefix).covers(span(each.prefix))]
         if len(inside) == 1:
             del lacking.section(SubnetObject, subnet.owner)[inside[0].prefix]
-            found.append(Growth(inside[0], subnet, statement))
+            found.append(SubnetGrowth(inside[0], subnet, statement))
     return found
 
 
-def add_growths(report: Report, grown: Sequence[Growth]) -> None:
+def add_growths(report: Report, grown: Sequence[SubnetGrowth]) -> None:
     """Add the new prefixes to the report of the changes that follow them."""
     changes = {key_of(each): each for each in report["changes"]}
     for before, after, statement in reversed(grown):
@@ -231,25 +235,25 @@ def add_growths(report: Report, grown: Sequence[Growth]) -> None:
         )
 
 
-class _Fact(NamedTuple):
+class _TrafficFact(NamedTuple):
     opens: bool
     text: str
 
 
-class Effects:
+class TrafficEffects:
     """The effects of changes from the `old` objects to the `new` ones."""
 
-    def __init__(self, old: World, new: World) -> None:
-        self._old, self._new = _State(old), _State(new)
+    def __init__(self, old: ObjectIndex, new: ObjectIndex) -> None:
+        self._old, self._new = _PolicyState(old), _PolicyState(new)
 
-    def of(self, before: Object | None, after: Object | None) -> tuple[list[str], list[str]]:
+    def of(self, before: ManifestObject | None, after: ManifestObject | None) -> tuple[list[str], list[str]]:
         """Return sentences without a subject: those that open, and those that close."""
         old = [] if before is None else list(self._old.facts(before))
         new = [] if after is None else list(self._new.facts(after))
         if isinstance(before, PortObject) and isinstance(after, PortObject):
             old += (*_place(before), *self._restrictions(before, after))
             new += _place(after)
-            new += (_Fact(True, f"gets {each}") for each in _new_addresses(before, after))
+            new += (_TrafficFact(True, f"gets {each}") for each in _new_addresses(before, after))
         elif isinstance(before, PortObject):
             old = []
         thing = before or after
@@ -257,12 +261,12 @@ class Effects:
         if (before is None or after is None) and not is_barrier:
             old, new = ([each for each in facts if each.opens] for facts in (old, new))
         changed = [each for each in new if each not in old]
-        changed += (_Fact(not each.opens, f"no longer {each.text}") for each in old if each not in new)
+        changed += (_TrafficFact(not each.opens, f"no longer {each.text}") for each in old if each not in new)
         return [each.text for each in changed if each.opens], [
             each.text for each in changed if not each.opens
         ]
 
-    def _restrictions(self, before: PortObject, after: PortObject) -> Iterator[_Fact]:
+    def _restrictions(self, before: PortObject, after: PortObject) -> Iterator[_TrafficFact]:
         """Yield the groups that a port leaves, if they deny packets that its other groups do not."""
         others = [self._new.groups[name] for name in after.groups]
         for name in before.groups:
@@ -273,13 +277,13 @@ class Effects:
                 for way in ("ingress", "egress")
             )
             if name not in after.groups and (is_stricter or group.key in self._old.denying):
-                yield _Fact(False, f"has its packets denied by group {name}")
+                yield _TrafficFact(False, f"has its packets denied by group {name}")
 
 
-def _place(port: PortObject) -> Iterator[_Fact]:
-    yield _Fact(True, f"belongs to network {port.network}")
-    yield from (_Fact(True, f"belongs to group {name}") for name in port.groups)
-    yield from (_Fact(True, f"sends from {pair}") for pair in port.address_pairs)
+def _place(port: PortObject) -> Iterator[_TrafficFact]:
+    yield _TrafficFact(True, f"belongs to network {port.network}")
+    yield from (_TrafficFact(True, f"belongs to group {name}") for name in port.groups)
+    yield from (_TrafficFact(True, f"sends from {pair}") for pair in port.address_pairs)
 
 
 def _new_addresses(before: PortObject, after: PortObject) -> Iterator[str]:
@@ -287,13 +291,13 @@ def _new_addresses(before: PortObject, after: PortObject) -> Iterator[str]:
     yield from (f"an address of {prefix}" for prefix in after.subnets)
 
 
-class _State:
+class _PolicyState:
     """The objects before or after the change. `allowing` and `denying`: those that such rules refer to."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: ObjectIndex) -> None:
         self.groups = world.section(GroupObject)
-        self.allowing: set[Key] = set()
-        self.denying: set[Key] = set()
+        self.allowing: set[ObjectKey] = set()
+        self.denying: set[ObjectKey] = set()
         self._published = {each.service for each in world.section(PublishedObject).values()}
         for each in world:
             if isinstance(each, RuleObject):
@@ -301,44 +305,48 @@ class _State:
             elif isinstance(each, ConnectionObject) and each.disconnect:
                 self.denying.update(each.needs)
 
-    def facts(self, thing: Object) -> Iterator[_Fact]:
+    def facts(self, thing: ManifestObject) -> Iterator[_TrafficFact]:
         if not getattr(thing, "enabled", True) and not thing.exposes:
-            yield _Fact(False, "drops all packets")
+            yield _TrafficFact(False, "drops all packets")
         yield from self._filters(thing)
         if thing.closes is not None:
-            yield _Fact(False, thing.closes)
+            yield _TrafficFact(False, thing.closes)
         if (way := self._way(thing)) is not None:
-            yield _Fact(True, way)
+            yield _TrafficFact(True, way)
 
-    def _filters(self, thing: Object) -> Iterator[_Fact]:
+    def _filters(self, thing: ManifestObject) -> Iterator[_TrafficFact]:
         match thing:
             case RuleObject():
-                yield _Fact(thing.action is Action.ALLOW, thing.effect)
+                yield _TrafficFact(thing.action is Action.ALLOW, thing.effect)
             case GroupObject():
                 if thing.ingress is Action.ALLOW:
-                    yield _Fact(True, "allows incoming packets that no rule matches")
+                    yield _TrafficFact(True, "allows incoming packets that no rule matches")
                 if thing.egress is Action.DENY:
-                    yield _Fact(False, "denies outgoing packets that no rule matches")
+                    yield _TrafficFact(False, "denies outgoing packets that no rule matches")
                 if thing.isolated:
-                    yield _Fact(False, "isolates its members from each other")
+                    yield _TrafficFact(False, "isolates its members from each other")
             case PrefixObject():
-                if Key(thing.part_of, thing.owner) in self.allowing:
-                    yield _Fact(True, f"counts for the rules that allow addresses {thing.owner}")
-                if Key(thing.part_of, thing.owner) in self.denying:
-                    yield _Fact(False, f"counts for the rules that deny addresses {thing.owner}")
+                if ObjectKey(thing.part_of, thing.owner) in self.allowing:
+                    yield _TrafficFact(True, f"counts for the rules that allow addresses {thing.owner}")
+                if ObjectKey(thing.part_of, thing.owner) in self.denying:
+                    yield _TrafficFact(False, f"counts for the rules that deny addresses {thing.owner}")
             case ConnectionObject():
-                yield _Fact(bool(thing.connect), f"{'connects' if thing.connect else 'separates'} the two")
-                yield from (_Fact(True, f"lets {each} send to the other") for each in thing.egress or ())
+                yield _TrafficFact(
+                    bool(thing.connect), f"{'connects' if thing.connect else 'separates'} the two"
+                )
+                yield from (
+                    _TrafficFact(True, f"lets {each} send to the other") for each in thing.egress or ()
+                )
             case PortObject() if not thing.port_security:
-                yield _Fact(True, "passes every packet, because its port security is off")
+                yield _TrafficFact(True, "passes every packet, because its port security is off")
             case PortObject() if not thing.groups and self.groups:
-                yield _Fact(True, "passes every packet, because it is in no group")
+                yield _TrafficFact(True, "passes every packet, because it is in no group")
             case PortObject() if thing.groups:
-                yield _Fact(False, "filters packets")
+                yield _TrafficFact(False, "filters packets")
             case NetworkObject(internal=True):
-                yield _Fact(False, "keeps all packets inside")
+                yield _TrafficFact(False, "keeps all packets inside")
 
-    def _way(self, thing: Object) -> str | None:
+    def _way(self, thing: ManifestObject) -> str | None:
         match thing:
             case NetworkObject() if thing.places:
                 return f"joins the physical network {', '.join(thing.places)}"

@@ -11,10 +11,10 @@ from functools import cached_property
 from itertools import takewhile
 from typing import NamedTuple
 
-from plait.manifest.kinds.objects import Entities, Key, decoded
-from plait.manifest.plan.rehearsal import Commit
+from plait.manifest.kinds.objects import Entities, ObjectKey, decoded
+from plait.manifest.plan.rehearsal import RehearsedCommit
 from plait.manifest.plan.scope import Scopes, Writes
-from plait.manifest.plan.shifts import Bounds
+from plait.manifest.plan.shifts import ShiftBounds
 from plait.manifest.plan.traffic import disturbance
 from plait.model.entities import Port, PortAnnex
 from plait.model.external import FloatingAddress, Publication
@@ -41,7 +41,7 @@ _ENDPOINTS = (Port, PortAnnex, Service, Backend, FloatingAddress, Publication)
 class MergedCommit:
     """Several commits as one: the keys and prefixes that they compare, and the last write of each key."""
 
-    def __init__(self, commits: Iterable[Commit] = ()) -> None:
+    def __init__(self, commits: Iterable[RehearsedCommit] = ()) -> None:
         self.keys: set[str] = set()
         self.prefixes: set[str] = set()
         self.writes: dict[str, Write] = {}
@@ -49,7 +49,7 @@ class MergedCommit:
         for each in commits:
             self.add(each)
 
-    def add(self, commit: Commit) -> None:
+    def add(self, commit: RehearsedCommit) -> None:
         for compare in commit.compares:
             if isinstance(compare, PrefixUnchanged):
                 self.prefixes.add(compare.prefix)
@@ -77,7 +77,11 @@ class Schedule(NamedTuple):
 
 
 async def schedule(
-    commits: Sequence[Commit], stops: Mapping[int, Key | None], entities: Entities, *, pause: int = 0
+    commits: Sequence[RehearsedCommit],
+    stops: Mapping[int, ObjectKey | None],
+    entities: Entities,
+    *,
+    pause: int = 0,
 ) -> Schedule:
     """Merge the commits of a rehearsal that began at `entities`. `stops`: see `Rehearsal`.
 
@@ -106,7 +110,7 @@ async def schedule(
 class _DisturbanceCheck:
     """The judge of stops. Each is compared with the last one, as it will be after an interruption there."""
 
-    def __init__(self, commits: Sequence[Commit], entities: Entities) -> None:
+    def __init__(self, commits: Sequence[RehearsedCommit], entities: Entities) -> None:
         self._commits = commits
         self._entities = entities
         self._growing_from = len(commits) - len(list(takewhile(_only_adds_endpoints, reversed(commits))))
@@ -135,11 +139,11 @@ class _DisturbanceCheck:
         return Scopes(self._entities, self._writes)
 
     @cached_property
-    def _bounds(self) -> Bounds:
-        return Bounds(self._scopes)
+    def _bounds(self) -> ShiftBounds:
+        return ShiftBounds(self._scopes)
 
 
-def _only_adds_endpoints(commit: Commit) -> bool:
+def _only_adds_endpoints(commit: RehearsedCommit) -> bool:
     """Whether a commit can only add connections. A change that has none but such left disturbs nothing."""
     return all(
         write == undo
@@ -149,7 +153,7 @@ def _only_adds_endpoints(commit: Commit) -> bool:
     )
 
 
-def _limit(commits: Sequence[Commit], start: int, last: int) -> int:
+def _limit(commits: Sequence[RehearsedCommit], start: int, last: int) -> int:
     """Return the end of the longest run from `start` that fits into one commit, and is at most `last`."""
     merged = MergedCommit(commits[start : start + 1])
     for end in range(start + 1, last):

@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 from plait.fields.table import Field, fields_of
 from plait.manifest.kinds.catalogue import KINDS, PARTS, RANK
-from plait.manifest.kinds.objects import Key, Object, Objects, World
-from plait.manifest.project import Project
-from plait.manifest.text.reading import Blank, Statement, suggestion
+from plait.manifest.kinds.objects import ManifestObject, ObjectIndex, ObjectKey, Objects
+from plait.manifest.project import StoredProject
+from plait.manifest.text.reading import BlankKey, Statement, suggestion
 from plait.model.checks import Invalid
 
 MAX_OBJECTS = 100_000
@@ -33,24 +33,26 @@ class Prune(Enum):
     PROJECT = auto()
 
 
-class Desired(NamedTuple):
+class DesiredState(NamedTuple):
     """All objects, the statements of those in the files, and those that are reported as kept, and why.
 
     `kept_fields`: the fields of the files' objects that have other values than the files imply.
     """
 
     objects: Objects
-    statements: Mapping[Key, Statement]
-    kept: Mapping[Key, str]
-    kept_fields: Mapping[Key, Sequence[str]] = {}
+    statements: Mapping[ObjectKey, Statement]
+    kept: Mapping[ObjectKey, str]
+    kept_fields: Mapping[ObjectKey, Sequence[str]] = {}
 
 
-def desired(statements: Sequence[Statement | Blank], project: Project, *, prune: Prune) -> Desired:
+def desired(
+    statements: Sequence[Statement | BlankKey], project: StoredProject, *, prune: Prune
+) -> DesiredState:
     """Return the desired objects of the project. Raises Misstated."""
-    world = World(project.objects.values())
-    stated: dict[Key, Statement] = {}
-    in_lists: set[Key] = set()
-    kept_fields: dict[Key, Sequence[str]] = {}
+    world = ObjectIndex(project.objects.values())
+    stated: dict[ObjectKey, Statement] = {}
+    in_lists: set[ObjectKey] = set()
+    kept_fields: dict[ObjectKey, Sequence[str]] = {}
     for kind in KINDS:
         of_kind = [
             (thing, statement)
@@ -78,11 +80,11 @@ def desired(statements: Sequence[Statement | Blank], project: Project, *, prune:
     }
     kept = _kept(objects, project, world) | _left_out(objects, in_lists, project, world)
     objects = {key: objects[key] for key in stated} | objects | {key: project.objects[key] for key in kept}
-    _refuse_blanks([each for each in statements if isinstance(each, Blank)], project.objects, objects)
-    return Desired(objects, stated, kept, kept_fields)
+    _refuse_blanks([each for each in statements if isinstance(each, BlankKey)], project.objects, objects)
+    return DesiredState(objects, stated, kept, kept_fields)
 
 
-def _refuse_blanks(blanks: Sequence[Blank], actual: Objects, wanted: Objects) -> None:
+def _refuse_blanks(blanks: Sequence[BlankKey], actual: Objects, wanted: Objects) -> None:
     deleted = {(key.kind, key.owner): key for key in actual if key not in wanted} if blanks else {}
     for blank in blanks:
         harm = [f"delete {deleted[each]}" for each in blank.sections if each in deleted]
@@ -92,7 +94,9 @@ def _refuse_blanks(blanks: Sequence[Blank], actual: Objects, wanted: Objects) ->
             raise blank.place.error(f"nothing is described here, which would {harm[0]}: {blank.way_out}")
 
 
-def _identified(statement: Statement, world: World, stated: dict[Key, Statement]) -> list[Object]:
+def _identified(
+    statement: Statement, world: ObjectIndex, stated: dict[ObjectKey, Statement]
+) -> list[ManifestObject]:
     """Return the objects of a statement, and note them as stated."""
     try:
         things = list(statement.object.identified(world))
@@ -111,7 +115,7 @@ def _identified(statement: Statement, world: World, stated: dict[Key, Statement]
     return things
 
 
-def _refuse_unknown(thing: Object, statement: Statement, world: World) -> None:
+def _refuse_unknown(thing: ManifestObject, statement: Statement, world: ObjectIndex) -> None:
     for key, field in thing.needs.items():
         if key not in world and key not in world.stated:
             way_out = (
@@ -123,8 +127,8 @@ def _refuse_unknown(thing: Object, statement: Statement, world: World) -> None:
 
 
 def _completed(
-    thing: Object, statement: Statement, world: World, project: Project, *, prune: Prune
-) -> tuple[Object, list[str]]:
+    thing: ManifestObject, statement: Statement, world: ObjectIndex, project: StoredProject, *, prune: Prune
+) -> tuple[ManifestObject, list[str]]:
     """Return an object in canonical form, with the stored values of the fields that stay.
 
     The names that follow it are those of the fields among these that pruning resets.
@@ -149,7 +153,9 @@ def _completed(
     ]
 
 
-def _staying(thing: Object, before: Object, statement: Statement, *, resets: bool) -> list[Field]:
+def _staying(
+    thing: ManifestObject, before: ManifestObject, statement: Statement, *, resets: bool
+) -> list[Field]:
     """Return the fields that keep their stored values. A `null` does not ask Plait to choose again."""
     left_out, changed = [], set()
     for name, field in fields_of(type(thing)).items():
@@ -162,7 +168,7 @@ def _staying(thing: Object, before: Object, statement: Statement, *, resets: boo
     return [each for each in left_out if changed.isdisjoint(each.follows)]
 
 
-def _inheriting(thing: Object, before: Object, fields: Iterable[Field]) -> Object:
+def _inheriting(thing: ManifestObject, before: ManifestObject, fields: Iterable[Field]) -> ManifestObject:
     values = {each.attribute: getattr(before, each.attribute) for each in fields}
     return (
         thing
@@ -171,12 +177,14 @@ def _inheriting(thing: Object, before: Object, fields: Iterable[Field]) -> Objec
     )
 
 
-def _left_out(objects: Objects, in_lists: Container[Key], project: Project, world: World) -> dict[Key, str]:
+def _left_out(
+    objects: Objects, in_lists: Container[ObjectKey], project: StoredProject, world: ObjectIndex
+) -> dict[ObjectKey, str]:
     """Return the objects of rule 4, each with the reason. An object includes its parts."""
     lacking = [
         key
         for key, each in objects.items()
-        if key not in world.stated and (not key.owner or Key(each.part_of, key.owner) in world.stated)
+        if key not in world.stated and (not key.owner or ObjectKey(each.part_of, key.owner) in world.stated)
     ]
     needed = _kept({key: objects[key] for key in world.stated}, project, world) if lacking else {}
     return {
@@ -186,7 +194,7 @@ def _left_out(objects: Objects, in_lists: Container[Key], project: Project, worl
     }
 
 
-def _kept(objects: Objects, project: Project, world: World) -> dict[Key, str]:
+def _kept(objects: Objects, project: StoredProject, world: ObjectIndex) -> dict[ObjectKey, str]:
     """Return the stored objects that rule 3 adds to `objects`, each with the reason."""
     if project.objects.keys() <= objects.keys():
         return {}

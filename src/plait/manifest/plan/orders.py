@@ -13,7 +13,7 @@ from typing import NamedTuple
 from plait.manifest.kinds.catalogue import RANK
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
 from plait.manifest.kinds.networks import SubnetObject
-from plait.manifest.kinds.objects import Entities, Key, Object, Objects
+from plait.manifest.kinds.objects import Entities, ManifestObject, ObjectKey, Objects
 from plait.manifest.kinds.policy import ConnectionObject, GroupObject, PrefixObject, RuleObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, PeerObject, RouteObject
 from plait.manifest.plan.changes import differing_keys
@@ -21,11 +21,11 @@ from plait.model.entities import Port
 from plait.model.policy import Action, Group, Rule
 
 
-class Step(NamedTuple):
+class PlanStep(NamedTuple):
     """The state that an object is to reach; None: deleted. An interim step is dropped if it is refused."""
 
-    key: Key
-    target: Object | None
+    key: ObjectKey
+    target: ManifestObject | None
     is_interim: bool = False
 
 
@@ -68,7 +68,7 @@ PAUSES = (Stage.JOIN, Stage.OPEN, _REGROUPING[-1])
 _LINKS = (InterfaceObject, PeerObject, GatewayObject, RouteObject)
 _ENDPOINTS = (PortObject, ServiceObject, BackendObject)
 
-Order = dict[Stage, list[Step]]
+Order = dict[Stage, list[PlanStep]]
 """The steps of each stage."""
 
 
@@ -94,11 +94,11 @@ def _stages(actual: Objects, wanted: Objects) -> Order:
     }
     for key in differing_keys(actual, wanted):
         before, after = actual.get(key), wanted.get(key)
-        stages[_stage(key, actual, wanted, denied)].append(Step(key, after))
+        stages[_stage(key, actual, wanted, denied)].append(PlanStep(key, after))
         if isinstance(before, PortObject) and isinstance(after, PortObject):
             both = tuple(sorted({*before.groups, *after.groups}))
             if both != before.groups:
-                stages[Stage.JOIN].append(Step(key, replace(before, groups=both), is_interim=True))
+                stages[Stage.JOIN].append(PlanStep(key, replace(before, groups=both), is_interim=True))
     for stage in (Stage.HIDE, Stage.UNLINK, Stage.RETIRE, Stage.CLEAR):
         stages[stage].reverse()
     for stage in (Stage.PREPARE, Stage.POPULATE, Stage.EXPOSE):
@@ -106,11 +106,11 @@ def _stages(actual: Objects, wanted: Objects) -> Order:
     return stages
 
 
-def _stage(key: Key, actual: Objects, wanted: Objects, denied: set[str | None]) -> Stage:
+def _stage(key: ObjectKey, actual: Objects, wanted: Objects, denied: set[str | None]) -> Stage:
     """Return the stage of an object's step. `denied`: the address groups that denying rules refer to."""
     before, after = actual.get(key), wanted.get(key)
     thing = after or actual[key]
-    owner = Key(thing.part_of, thing.owner)
+    owner = ObjectKey(thing.part_of, thing.owner)
     match thing:
         case ConnectionObject():
             allows = bool(thing.connect)
@@ -129,7 +129,9 @@ def _strictness(group: GroupObject) -> int:
     return group.isolated + (group.ingress, group.egress).count(Action.DENY)
 
 
-def _structural_stage(thing: Object, before: Object | None, after: Object | None) -> Stage:
+def _structural_stage(
+    thing: ManifestObject, before: ManifestObject | None, after: ManifestObject | None
+) -> Stage:
     if thing.exposes:
         return Stage.HIDE if after is None else Stage.EXPOSE
     if isinstance(thing, _LINKS):
@@ -144,7 +146,7 @@ def _structural_stage(thing: Object, before: Object | None, after: Object | None
     return Stage.CHANGE if is_switched else Stage.PREPARE
 
 
-class Pause(NamedTuple):
+class HostPause(NamedTuple):
     """A wait between two commits, until the hosts of `groups` (ids) treat `ports` by their groups."""
 
     groups: Sequence[str]
@@ -177,11 +179,11 @@ class Regrouping:
             each for each in entities.own(Port) if each.name in self._changed and each.host in self._hosts
         ]
 
-    def pause_at(self, entities: Entities) -> Pause:
+    def pause_at(self, entities: Entities) -> HostPause:
         """Return the pause for a state: for the ports' groups, and for those whose rules refer to them."""
         ports, names = self.ports(entities), entities.names(Group)
         changed = {name for port in ports for name in self._changed[port.name]}
         groups = {id for port in ports for id in port.groups}
         groups |= {id for id, name in names.items() if name in changed}
         groups |= {rule.group for rule in entities.all(Rule) if rule.remote_group in groups}
-        return Pause(sorted(groups), ports)
+        return HostPause(sorted(groups), ports)

@@ -17,11 +17,11 @@ from plait.manifest.kinds.catalogue import RANK
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.networks import SubnetObject
-from plait.manifest.kinds.objects import Key, Object, Objects
+from plait.manifest.kinds.objects import ManifestObject, ObjectKey, Objects
 from plait.manifest.kinds.policy import ConnectionObject
 from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, RouteObject
-from plait.manifest.plan.desired import Desired
-from plait.manifest.plan.orders import Order, Stage, Step
+from plait.manifest.plan.desired import DesiredState
+from plait.manifest.plan.orders import Order, PlanStep, Stage
 from plait.model.addresses import mac_of
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -38,7 +38,7 @@ _CARRIERS = (SubnetObject, InterfaceObject, PortObject, ServiceObject, FloatingO
 """The kinds that liftable objects rest on."""
 
 
-class Commit(NamedTuple):
+class RehearsedCommit(NamedTuple):
     """A commit on the copy; `undo` are the writes that take it back."""
 
     compares: Sequence[Compare]
@@ -49,8 +49,8 @@ class Commit(NamedTuple):
 class StoreCopy(MemoryStore):
     """A copy of the store in memory, which records its commits and can take them back.
 
-    `reserved` addresses and VNIs (`Object.claims`) seem taken unless they are `granted`. So Plait chooses no
-    value for one object that the files ask for in a later one.
+    `reserved` addresses and VNIs (`ManifestObject.claims`) seem taken unless they are `granted`. So Plait
+    chooses no value for one object that the files ask for in a later one.
     """
 
     def __init__(self, snapshot: Snapshot, project: str, reserved: Container[tuple[str, str]]) -> None:
@@ -61,7 +61,7 @@ class StoreCopy(MemoryStore):
         self._project = project
         self._reserved = reserved
         self.granted: Container[tuple[str, str]] = ()
-        self.commits: list[Commit] = []
+        self.commits: list[RehearsedCommit] = []
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
         refused = [each.key for each in writes if isinstance(each, Put) and self._is_reserved(each.key)]
@@ -73,7 +73,7 @@ class StoreCopy(MemoryStore):
         ]
         outcome = await super().commit(compares, writes)
         if isinstance(outcome, Committed):
-            self.commits.append(Commit(compares, writes, undo))
+            self.commits.append(RehearsedCommit(compares, writes, undo))
         return outcome
 
     def take_back(self, to: int) -> None:
@@ -101,8 +101,8 @@ class StoreCopy(MemoryStore):
 class Rehearsal:
     """One rehearsal. `intent` writes to `copy`."""
 
-    def __init__(self, intent: Intent, copy: StoreCopy, actual: Objects, desired: Desired) -> None:
-        self.stops: dict[int, Key | None] = {}
+    def __init__(self, intent: Intent, copy: StoreCopy, actual: Objects, desired: DesiredState) -> None:
+        self.stops: dict[int, ObjectKey | None] = {}
         """The number of the copy's commits after each step -> an object that is lifted then."""
         self.ends: dict[Stage, int] = {}
         """The number of the copy's commits after each stage."""
@@ -110,19 +110,19 @@ class Rehearsal:
         self.copy = copy
         self._desired = desired
         self._present = dict(actual)
-        self._users: defaultdict[Key, dict[Key, None]] = defaultdict(dict)
+        self._users: defaultdict[ObjectKey, dict[ObjectKey, None]] = defaultdict(dict)
         for each in (*actual.values(), *desired.objects.values()):
             for needed in each.needs:
                 self._users[needed][each.key] = None
-        self._waiting: defaultdict[Key, list[Step]] = defaultdict(list)
-        self._refused: dict[Key, Exception] = {}
-        self._lifted: dict[Key, None] = {}
-        self._earlier: dict[Key, Object | None] = {}
+        self._waiting: defaultdict[ObjectKey, list[PlanStep]] = defaultdict(list)
+        self._refused: dict[ObjectKey, Exception] = {}
+        self._lifted: dict[ObjectKey, None] = {}
+        self._earlier: dict[ObjectKey, ManifestObject | None] = {}
         """The objects that the present step has changed, as they were before it."""
 
     async def run(self, order: Order) -> None:
         """Take all steps. Raises Misstated, or Invalid for an object that no file has."""
-        made_room: set[Key] = set()
+        made_room: set[ObjectKey] = set()
         for stage, steps in order.items():
             for step in steps:
                 await self._take(step)
@@ -145,8 +145,8 @@ class Rehearsal:
             )
             raise self._first_refusal()
 
-    def _final(self, key: Key) -> Step:
-        return Step(key, self._desired.objects.get(key))
+    def _final(self, key: ObjectKey) -> PlanStep:
+        return PlanStep(key, self._desired.objects.get(key))
 
     def _first_refusal(self) -> Exception:
         """Return the refusal of the first kind and line: later ones may only follow from it."""
@@ -156,13 +156,13 @@ class Rehearsal:
         error.__cause__ = self._refused[key]
         return error
 
-    def _explained(self, key: Key, error: Exception) -> Exception:
+    def _explained(self, key: ObjectKey, error: Exception) -> Exception:
         if key in self._desired.statements:
             return self._desired.statements[key].error(error)
         if key in self._desired.objects:
             return Invalid(f"{key} is not in the files, and can't stay as it is: {error}")
         problem, thing = f"{key} can't be deleted: {error}", self._present[key]
-        owner = self._desired.statements.get(Key(thing.part_of, thing.owner))
+        owner = self._desired.statements.get(ObjectKey(thing.part_of, thing.owner))
         return (
             Invalid(problem) if owner is None else owner.given.get(thing.section, owner.place).error(problem)
         )
@@ -177,7 +177,7 @@ class Rehearsal:
             if len(self.copy.commits) == commits:
                 return
 
-    async def _take(self, step: Step) -> None:
+    async def _take(self, step: PlanStep) -> None:
         """Take a step if it can be taken now, and then those that it makes possible."""
         key, target = step.key, step.target
         self._refused.pop(key, None)
@@ -204,7 +204,7 @@ class Rehearsal:
         for each in (*lifted, *self._waiting.pop(key, ())):
             await self._take(each)
 
-    def _is_ready(self, needed: Key, by: Key) -> bool:
+    def _is_ready(self, needed: ObjectKey, by: ObjectKey) -> bool:
         """Whether an object exists; for one that takes addresses from it, in its final state."""
         found = self._present.get(needed)
         if found is not None and isinstance(found, _CARRIERS) and by.kind != ConnectionObject.kind:
@@ -216,7 +216,7 @@ class Rehearsal:
 
     # -- one step, whole or not at all
 
-    async def _attempt(self, key: Key, target: Object | None) -> Exception | None:
+    async def _attempt(self, key: ObjectKey, target: ManifestObject | None) -> Exception | None:
         """Bring an object to a state. Return the refusal, if there is one; then nothing has changed."""
         commits, self._earlier = len(self.copy.commits), {}
         self.copy.granted = () if target is None else set(target.claims())
@@ -235,7 +235,7 @@ class Rehearsal:
         }
         return None
 
-    async def _change(self, before: Object | None, target: Object | None) -> None:
+    async def _change(self, before: ManifestObject | None, target: ManifestObject | None) -> None:
         if before is not None and target is not None and target.can_update(before):
             await self._update(before, target)
             return
@@ -245,7 +245,7 @@ class Rehearsal:
             id = await target.create(self._intent)
             self._set(target.key, replace(target, id=id) if id else target)
 
-    async def _update(self, before: Object, target: Object) -> None:
+    async def _update(self, before: ManifestObject, target: ManifestObject) -> None:
         commits = len(self.copy.commits)
         try:
             await target.update(self._intent, before)
@@ -255,7 +255,7 @@ class Rehearsal:
             await target.update(self._intent, before)
         self._set(target.key, replace(target, id=before.id))
 
-    async def _delete(self, thing: Object) -> None:
+    async def _delete(self, thing: ManifestObject) -> None:
         await self._lift_from(thing, _LIFTABLE)
         await thing.delete(self._intent)
         self._set(thing.key, None)
@@ -264,11 +264,11 @@ class Rehearsal:
             if thing.key in user.needs and (rest := user.without(thing.key, returns=returns)) is not None:
                 self._set(user.key, rest)
 
-    async def _lift_from(self, thing: Object, kinds: tuple[type[Object], ...]) -> None:
+    async def _lift_from(self, thing: ManifestObject, kinds: tuple[type[ManifestObject], ...]) -> None:
         """Delete the objects of these kinds that rest on `thing`, unless they could never come back."""
         if not isinstance(thing, _CARRIERS):
             return
-        used = Key(thing.part_of, thing.owner) if isinstance(thing, InterfaceObject) else thing.key
+        used = ObjectKey(thing.part_of, thing.owner) if isinstance(thing, InterfaceObject) else thing.key
         for key in self._users[used]:
             user, wanted = self._present.get(key), self._desired.objects.get(key)
             is_lost = (
@@ -277,24 +277,24 @@ class Rehearsal:
             if isinstance(user, kinds) and _rests_on(user, thing) and not is_lost:
                 await self._delete(user)
 
-    def _set(self, key: Key, thing: Object | None) -> None:
+    def _set(self, key: ObjectKey, thing: ManifestObject | None) -> None:
         self._earlier.setdefault(key, self._present.pop(key, None))
         if thing is not None:
             self._present[key] = thing
 
     # -- steps that wait for each other
 
-    def _can_make_room(self, key: Key) -> bool:
+    def _can_make_room(self, key: ObjectKey) -> bool:
         is_contested = isinstance(self._refused[key], Taken | Clash | Full)
         kinds = (*_LIFTABLE, GatewayObject, ServiceObject, PortObject, SubnetObject)
         thing = self._present.get(key)
         is_liftable = thing is not None and (isinstance(thing, kinds) or thing.can_be_lifted)
         return is_contested and key in self._desired.objects and is_liftable
 
-    async def _make_room(self, key: Key) -> None:
+    async def _make_room(self, key: ObjectKey) -> None:
         """Free the claims of an object. A port keeps its id, by which its endpoint may be plugged in."""
         thing = self._present[key]
-        bare: Object | None = None
+        bare: ManifestObject | None = None
         if isinstance(thing, PortObject):
             for user in self._users[key]:
                 if isinstance(self._present.get(user), BackendObject):
@@ -314,7 +314,7 @@ class Rehearsal:
             bare = replace(thing, name=None)
         await self._lift(key, bare)
 
-    async def _lift(self, key: Key, rest: Object | None) -> None:
+    async def _lift(self, key: ObjectKey, rest: ManifestObject | None) -> None:
         if await self._attempt(key, rest) is None:
             lifted = [each for each in self._earlier if each in self._desired.objects]
             self._lifted |= dict.fromkeys(lifted)
@@ -322,7 +322,7 @@ class Rehearsal:
             self._note_stop()
 
 
-def _rests_on(user: Object, thing: Object) -> bool:
+def _rests_on(user: ManifestObject, thing: ManifestObject) -> bool:
     if isinstance(thing, InterfaceObject):
         return isinstance(user, RouteObject) and user.leaves_by(thing)
     return thing.key in user.needs

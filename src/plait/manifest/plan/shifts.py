@@ -37,7 +37,6 @@ _MAX_OWNERS = 8
 T = TypeVar("T")
 
 
-
 class Factor(Enum):
     """The factors of a connection besides its filters, which are named by their `Direction`."""
 
@@ -65,16 +64,16 @@ class Shift(NamedTuple):
     zone: Span | None = None
 
 
-Subject = Callable[[Writes, Writes], Iterable[Shift]]
+ShiftSource = Callable[[Writes, Writes], Iterable[Shift]]
 """Returns the shifts that some records cause between two states."""
 
 
-class Subjects:
+class ShiftSources:
     """The subjects of the change that `scopes` describes."""
 
     def __init__(self, scopes: Scopes) -> None:
         self._scopes = scopes
-        self._of: defaultdict[str, list[Subject]] = defaultdict(list)
+        self._of: defaultdict[str, list[ShiftSource]] = defaultdict(list)
         """Key of a record, or id of a security group -> the subjects that read it."""
         self._owners: defaultdict[str, set[Hashable]] = defaultdict(set)
         """Id of a security group -> the owners of the filters that it is part of at any moment."""
@@ -95,7 +94,7 @@ class Subjects:
         self._add_ports(each for each in records if isinstance(each, Port))
         self._add_others()
 
-    def reading(self, written: Iterable[str]) -> set[Subject]:
+    def reading(self, written: Iterable[str]) -> set[ShiftSource]:
         """Return the subjects that read the records at these keys."""
         names = {name for key in written for name in (key, self._scopes.set_of.get(key, key))}
         return {each for name in names for each in self._of.get(name, ())}
@@ -125,7 +124,7 @@ class Subjects:
         for each in steady:
             self._add(each, partial(self._filter_shifts, (each,), each, each))
 
-    def _add(self, read: Iterable[str], subject: Subject) -> None:
+    def _add(self, read: Iterable[str], subject: ShiftSource) -> None:
         for each in read:
             self._of[each].append(subject)
 
@@ -280,14 +279,14 @@ _UNBOUNDED = (Factor.ROUTING, Factor.PLACE)
 _OF_CONNECTIONS = (*Direction, Factor.PATH, Factor.EXTERNAL_PATH)
 
 
-class Bounds:
+class ShiftBounds:
     """The shifts that the later commits of a change have. Ask before each `Scopes.advance`."""
 
     def __init__(self, scopes: Scopes) -> None:
         self._scopes = scopes
-        self._subjects = Subjects(scopes)
+        self._subjects = ShiftSources(scopes)
         self._stale = self._subjects.reading(scopes.changed)
-        self._of_subject: dict[Subject, set[Shift]] = {}
+        self._of_subject: dict[ShiftSource, set[Shift]] = {}
         self._later: defaultdict[Hashable, dict[Span | None, Counter[Shift]]] = defaultdict(dict)
         """The later shifts by factor, sign and owner, and then by zone."""
         self._closing: defaultdict[Factor | Direction, Counter[int]] = defaultdict(Counter)

@@ -44,7 +44,7 @@ class ExternalPath(NamedTuple):
     packets: Packets = ALL_PACKETS
 
 
-class End(NamedTuple):
+class TrafficEnd(NamedTuple):
     """All that decides on the connections of an address. Outside of the project `network` is "".
 
     `labels`: the groups, address groups and rules' prefixes that contain it. `reaches`: ids of subnets.
@@ -74,7 +74,7 @@ class Traffic:
         self._subnets: dict[str, tuple[frozenset[str], frozenset[ExternalPath], frozenset[ExternalPath]]] = {}
 
     @cached_property
-    def ends(self) -> Mapping[tuple[str, int, int], End]:
+    def ends(self) -> Mapping[tuple[str, int, int], TrafficEnd]:
         """The ends of the ports that pass packets: by name, IP version, and the address's place among those.
 
         So a port with another address is still the same end.
@@ -126,13 +126,13 @@ class Traffic:
     def _lengths(self) -> Mapping[int, set[int]]:
         return {version: {each.bits for each in self.prefixes if each.version == version} for version in BITS}
 
-    def _end(self, port: Port, fixed: FixedAddress) -> End:
+    def _end(self, port: Port, fixed: FixedAddress) -> TrafficEnd:
         version, address, _ = span(fixed.address)
         if fixed.subnet not in self._subnets:
             self._subnets[fixed.subnet] = self._ways(port.network, fixed.subnet)
         reaches, ways_in, ways_out = self._subnets[fixed.subnet]
         external_paths = self.external_paths.get((port.id, fixed.address))
-        return End(
+        return TrafficEnd(
             self.labels(version, address).union(port.groups),
             port.network,
             fixed.subnet,
@@ -252,7 +252,7 @@ def _packets(protocol: Protocol, first: int, last: int) -> Packets:
     return (protocol.number << 16) + first, (protocol.number << 16) + last + 1
 
 
-_History = tuple[End | None, ...]
+_History = tuple[TrafficEnd | None, ...]
 """An address before, between and after; None while it does not exist."""
 _INSIDE = (ExternalPath(""),)
 
@@ -288,7 +288,7 @@ def _histories(moments: Sequence[Traffic], version: int) -> dict[_History, list[
     outside = {tuple(each.labels(version, edge) for each in moments): edge for edge in sorted(edges)}
     for labels, edge in outside.items():
         name = str((IPv4Address if version == 4 else IPv6Address)(edge)) if edge else "outside"
-        found[tuple(map(End, labels))] = [name]
+        found[tuple(map(TrafficEnd, labels))] = [name]
     return found
 
 
@@ -310,7 +310,7 @@ def _suspects(names: Mapping[_History, list[str]]) -> Iterator[tuple[_History, _
 class _PacketSets:
     """The sets of packets that pass between some ends."""
 
-    def __init__(self, ends: Iterable[End]) -> None:
+    def __init__(self, ends: Iterable[TrafficEnd]) -> None:
         deciding = {each for end in ends for each in (end.ingress, end.egress, end.ways_in)}
         self._edges = sorted(
             {*ALL_PACKETS, *(edge for some in deciding for each in some for edge in each.packets)}
@@ -328,7 +328,7 @@ class _PacketSets:
                     return f"({self._example(packets)}{external_path and ', by '}{external_path}) is {verb}"
         return None
 
-    def _passing(self, source: End | None, target: End | None) -> dict[str, int]:
+    def _passing(self, source: TrafficEnd | None, target: TrafficEnd | None) -> dict[str, int]:
         """Return the packets that pass, by the name of their external path."""
         found: dict[str, int] = {}
         if source is None or target is None:
@@ -366,7 +366,7 @@ class _PacketSets:
         )
 
 
-def _external_paths(source: End, target: End) -> Iterable[ExternalPath]:
+def _external_paths(source: TrafficEnd, target: TrafficEnd) -> Iterable[ExternalPath]:
     if not source.network:
         return target.ways_in
     if not target.network:

@@ -5,9 +5,9 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby
 
 from plait.manifest.kinds.endpoints import PortObject
-from plait.manifest.kinds.objects import Key, World
+from plait.manifest.kinds.objects import ObjectIndex, ObjectKey
 from plait.manifest.kinds.policy import GroupObject, RuleObject
-from plait.manifest.plan.desired import Desired
+from plait.manifest.plan.desired import DesiredState
 from plait.manifest.plan.traffic import enclosing, matched
 from plait.model.policy import Action
 from plait.model.topology import Span, span
@@ -18,7 +18,7 @@ _Side = Span | tuple[str, str]
 """The other side of a rule: a prefix, or the field and the name of a group. Any address is the prefix /0."""
 
 
-def warnings(desired: Desired, world: World) -> Iterator[str]:
+def warnings(desired: DesiredState, world: ObjectIndex) -> Iterator[str]:
     """Yield the warnings about the objects of the files, each with its place. `world` has all objects."""
     for key, statement in desired.statements.items():
         thing = desired.objects[key]
@@ -85,7 +85,7 @@ class _HigherRules:
 
     def winners(self, rule: RuleObject) -> Collection[RuleObject]:
         """Return those that take packets from the rule."""
-        found: dict[Key, RuleObject] = {}
+        found: dict[ObjectKey, RuleObject] = {}
         for version in rule.record.families:
             left = self._packets(rule, version)
             sides = self._sides(rule, version)

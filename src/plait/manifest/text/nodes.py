@@ -42,7 +42,7 @@ _SLIPS = {
 _LONGEST_MESSAGE = 600
 
 
-class Place(NamedTuple):
+class Position(NamedTuple):
     """A place in a file; `path` names the field, like `networks.web.subnets[0]`."""
 
     file: str
@@ -52,10 +52,10 @@ class Place(NamedTuple):
     def __str__(self) -> str:
         return f"{self.file}:{self.line}" + (f": {self.path}" if self.path else "")
 
-    def below(self, step: str | int, node: "Node") -> "Place":
+    def below(self, step: str | int, node: "Node") -> "Position":
         """Return the place of a field or of an item of a list."""
         path = f"{self.path}[{step}]" if isinstance(step, int) else f"{self.path}.{step}".removeprefix(".")
-        return Place(self.file, node.line, path)
+        return Position(self.file, node.line, path)
 
     def error(self, problem: object) -> "Misstated":
         message = f"{self}: {problem}"
@@ -83,7 +83,7 @@ class Node(NamedTuple):
     is_folded: bool = False
 
 
-class Parser:
+class YamlParser:
     """The parser of the files of one request. `own_tags`: those that the format has besides YAML's."""
 
     def __init__(self, own_tags: Collection[str] = ()) -> None:
@@ -97,7 +97,7 @@ class Parser:
         """Return the documents of a file that are not empty. Raises Misstated."""
         self._file, self._anchors = file, {}
         if control := _CONTROL.search(text):
-            place = Place(file, text.count("\n", 0, control.start()) + 1)
+            place = Position(file, text.count("\n", 0, control.start()) + 1)
             raise place.error(f"character {control[0]!r} is not text: remove it, or save the file as UTF-8")
         self._events = yaml.parse(_as_yaml(text), _LOADER)
         try:
@@ -107,7 +107,7 @@ class Parser:
         return [each for each in found if each.value is not None]
 
     def _node(self, event: Any, depth: int) -> Node:
-        place = Place(self._file, event.start_mark.line + 1)
+        place = Position(self._file, event.start_mark.line + 1)
         if isinstance(event, yaml.AliasEvent):
             if event.anchor not in self._anchors:
                 raise place.error(f"alias *{event.anchor} has no anchor that ends before it: write one above")
@@ -146,7 +146,7 @@ class Parser:
         found: dict[str, Node] = {}
         children = self._children(depth)
         for key in children:
-            place = Place(self._file, key.line)
+            place = Position(self._file, key.line)
             if isinstance(key.value, dict):
                 raise place.error(_TEMPLATE)
             if not isinstance(key.value, str):
@@ -159,13 +159,13 @@ class Parser:
         if (merged := found.pop(_MERGE, None)) is not None:
             for each in merged.value if isinstance(merged.value, list) else [merged]:
                 if not isinstance(each.value, dict):
-                    raise Place(self._file, merged.line).error(
+                    raise Position(self._file, merged.line).error(
                         f"{_MERGE} merges mappings: name one, like *usual"
                     )
                 found.update({name: node for name, node in each.value.items() if name not in found})
         return found
 
-    def _count(self, values: int, place: Place) -> None:
+    def _count(self, values: int, place: Position) -> None:
         self._values += values
         if self._values > MAX_VALUES:
             raise place.error(
@@ -187,10 +187,10 @@ def _as_yaml(text: str) -> str:
 def _syntax_error(file: str, text: str, error: yaml.MarkedYAMLError) -> Misstated:
     lines = text.splitlines() or [""]
     index = min(error.problem_mark.line if error.problem_mark else 0, len(lines) - 1)
-    place = Place(file, index + 1)
+    place = Position(file, index + 1)
     for number, line in enumerate(lines, 1):
         if _CONFLICT.match(line):
-            return Place(file, number).error(
+            return Position(file, number).error(
                 "the line marks a conflict in git: resolve it, and remove the markers"
             )
     is_json = text.lstrip().startswith("{")  # Between brackets, tabs are allowed.
@@ -198,7 +198,7 @@ def _syntax_error(file: str, text: str, error: yaml.MarkedYAMLError) -> Misstate
         for slip, problem in _SLIPS.items():
             line = lines[near][:_LONGEST_MESSAGE]
             if found := re.search(slip, line.lstrip() if is_json else line):
-                return Place(file, near + 1).error(found.expand(problem))
+                return Position(file, near + 1).error(found.expand(problem))
     begun = (
         f" {error.context} from line {error.context_mark.line + 1}"
         if error.context and error.context_mark

@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 from plait.fields.services import HEALTH_PARTS
 from plait.fields.table import REQUIRED, TRUTHS, Field, fields_of
 from plait.manifest.kinds.catalogue import PARTS
-from plait.manifest.kinds.objects import Key, NamedObject, Object
-from plait.manifest.text.nodes import Misstated, Node, Parser, Place
+from plait.manifest.kinds.objects import ManifestObject, NamedObject, ObjectKey
+from plait.manifest.text.nodes import Misstated, Node, Position, YamlParser
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.slips import keyword_question
@@ -43,9 +43,9 @@ NAMES = {
 class Statement(NamedTuple):
     """An object as a file describes it. `given`: the fields and sections that are not left out."""
 
-    object: Object
-    place: Place
-    given: Mapping[str, Place]
+    object: ManifestObject
+    place: Position
+    given: Mapping[str, Position]
 
     def error(self, problem: Exception) -> Misstated:
         """Return a refusal of the object, at the field whose name or value the message has first."""
@@ -62,32 +62,32 @@ class Statement(NamedTuple):
         return (min(found)[1] if found else self.place).error(problem)
 
 
-class Blank(NamedTuple):
+class BlankKey(NamedTuple):
     """A key without a value, or a file without a section. A template that failed leaves those.
 
     It would delete the objects of its `sections`, each a kind and an owner, and reset the object `key`.
     """
 
-    place: Place
+    place: Position
     sections: Collection[tuple[str, str]]
     way_out: str
-    key: Key | None = None
+    key: ObjectKey | None = None
 
 
-def read(files: Iterable[tuple[str, str]], project: str) -> list[Statement | Blank]:
+def read(files: Iterable[tuple[str, str]], project: str) -> list[Statement | BlankKey]:
     """Return the statements of files, each a name and a text. Raises Misstated."""
-    parser, reader = Parser(), _Reader(project)
+    parser, reader = YamlParser(), _StatementReader(project)
     for name, text in files:
         documents = parser.documents(name, text)
         if not documents:
             # A generator that failed leaves an empty file, which must not prune its objects.
-            raise Place(name, 1).error("the file is empty: describe something, or write {} for nothing")
+            raise Position(name, 1).error("the file is empty: describe something, or write {} for nothing")
         for document in documents:
-            reader.document(document, Place(name, document.line))
+            reader.document(document, Position(name, document.line))
         if all(map(_is_ignored, documents)):
             sections = [(kind.kind, "") for kind in PARTS[""].values()]
             reader.statements.append(
-                Blank(Place(name, 1), sections, "describe something, or write {} for none")
+                BlankKey(Position(name, 1), sections, "describe something, or write {} for none")
             )
     return reader.statements
 
@@ -96,20 +96,20 @@ def _is_ignored(document: Node) -> bool:
     return isinstance(keys := document.value, dict) and bool(keys) and all(map(IGNORED.match, keys))
 
 
-class _Reader:
+class _StatementReader:
     def __init__(self, project: str) -> None:
-        self.statements: list[Statement | Blank] = []
+        self.statements: list[Statement | BlankKey] = []
         self._own = f"{project}/"
 
-    def document(self, node: Node, place: Place) -> None:
+    def document(self, node: Node, place: Position) -> None:
         sections = {name: each for name, each in _mapping(node, place).items() if not IGNORED.match(name)}
         for name, each in _known(sections, PARTS[""], place).items():
             self._section(PARTS[""][name], each, place.below(name, each), "")
 
-    def _section(self, kind: type[Object], node: Node, place: Place, owner: str) -> None:
+    def _section(self, kind: type[ManifestObject], node: Node, place: Position, owner: str) -> None:
         if node.is_blank:
             none = "{}" if issubclass(kind, NamedObject) else "null" if kind.is_single else "[]"
-            self.statements.append(Blank(place, [(kind.kind, owner)], f"write {none} for none"))
+            self.statements.append(BlankKey(place, [(kind.kind, owner)], f"write {none} for none"))
         if node.value is None:
             return
         if issubclass(kind, NamedObject):
@@ -122,12 +122,14 @@ class _Reader:
                 self._object(kind, each, below, name=name)
                 if each.is_blank:
                     parts = [(part.kind, name) for part in PARTS[kind.kind].values()]
-                    self.statements.append(Blank(below, parts, "write {} for none", Key(kind.kind, name)))
+                    self.statements.append(
+                        BlankKey(below, parts, "write {} for none", ObjectKey(kind.kind, name))
+                    )
             return
         for each, below in [(node, place)] if kind.is_single else _items(node, place):
             self._object(kind, each, below, owner=owner)
 
-    def _object(self, kind: type[Object], node: Node, place: Place, **identity: str) -> None:
+    def _object(self, kind: type[ManifestObject], node: Node, place: Position, **identity: str) -> None:
         parts = PARTS[kind.kind]
         if kind.shorthand and isinstance(node.value, str | list):
             nodes, given = {kind.shorthand: node}, {kind.shorthand: place}
@@ -144,7 +146,7 @@ class _Reader:
                 self._section(part, nodes[name], given[name], thing.label)
 
     def _values(
-        self, of: type, nodes: Mapping[str, Node], given: Mapping[str, Place], place: Place
+        self, of: type, nodes: Mapping[str, Node], given: Mapping[str, Position], place: Position
     ) -> dict[str, Any]:
         values: dict[str, Any] = {}
         for name, field in fields_of(of).items():
@@ -170,7 +172,7 @@ class _Reader:
                 values[field.attribute] = self._value(field, node, given[name])
         return values
 
-    def _value(self, field: Field, node: Node, place: Place) -> Any:
+    def _value(self, field: Field, node: Node, place: Position) -> Any:
         if is_dataclass(field.type):
             nodes = _known(_mapping(node, place), fields_of(field.type), place)
             given = {name: place.below(name, each) for name, each in nodes.items()}
@@ -210,13 +212,13 @@ def _scalar(field: Field, text: str) -> Any:
     return text
 
 
-def _mapping(node: Node, place: Place) -> Mapping[str, Node]:
+def _mapping(node: Node, place: Position) -> Mapping[str, Node]:
     if isinstance(node.value, str | list):
         raise place.error(f"this is {_shape(node)}: write a mapping, with lines like 'NAME: ...'")
     return node.value or {}
 
 
-def _items(node: Node, place: Place) -> Iterator[tuple[Node, Place]]:
+def _items(node: Node, place: Position) -> Iterator[tuple[Node, Position]]:
     """Yield the items of a list, and of lists that aliases put into it. One value is a list of one."""
     if not isinstance(node.value, list):
         # An empty mapping is meant as no rules, not as one rule that allows everything.
@@ -232,7 +234,7 @@ def _items(node: Node, place: Place) -> Iterator[tuple[Node, Place]]:
 
 
 def _known(
-    nodes: Mapping[str, Node], known: Collection[str], place: Place, joined: Collection[str] = ()
+    nodes: Mapping[str, Node], known: Collection[str], place: Position, joined: Collection[str] = ()
 ) -> dict[str, Node]:
     """Return the nodes by their proper names.
 
@@ -270,7 +272,7 @@ def _shape(node: Node) -> str:
     return "a list" if isinstance(node.value, list) else "a mapping"
 
 
-def as_in_files(nodes: Mapping[str, Node], place: Place) -> dict[str, Node]:
+def as_in_files(nodes: Mapping[str, Node], place: Position) -> dict[str, Node]:
     """Return the fields of an object, with those in the form of answers translated. Raises Misstated.
 
     `-o json` and the API write some fields differently than files do, and files take both forms.
@@ -296,7 +298,7 @@ def as_in_files(nodes: Mapping[str, Node], place: Place) -> dict[str, Node]:
 
 def _joined(
     node: Node,
-    place: Place,
+    place: Position,
     required: Sequence[str],
     optional: Sequence[str] = (),
     others: Collection[str] = (),
@@ -318,7 +320,7 @@ def _joined(
     return node._replace(value=":".join(texts))
 
 
-def _translate_icmp(nodes: dict[str, Node], place: Place) -> None:
+def _translate_icmp(nodes: dict[str, Node], place: Position) -> None:
     """An answer repeats the type in `ports`, and has two numbers for a type of both IP versions."""
     v4 = nodes["icmp_type"]
     if "ports" in nodes and str(nodes["ports"].value).startswith(f"type {v4.value}"):

@@ -11,19 +11,19 @@ from typing import Any
 
 from plait.fields.table import REQUIRED, Field, fields_of, plain, stated
 from plait.manifest.kinds.catalogue import PARTS
-from plait.manifest.kinds.objects import NamedObject, Object, World
+from plait.manifest.kinds.objects import ManifestObject, NamedObject, ObjectIndex
 from plait.manifest.text.reading import IGNORED
 
 Schema = dict[str, Any]
 _NULL = {"type": "null"}
 
 
-def document(objects: Iterable[Object]) -> dict[str, Any]:
+def document(objects: Iterable[ManifestObject]) -> dict[str, Any]:
     """Return the objects as JSON has them: sorted, and without defaults."""
-    return _sections(World(objects), "", "")
+    return _sections(ObjectIndex(objects), "", "")
 
 
-def _sections(world: World, of_kind: str, owner: str) -> dict[str, Any]:
+def _sections(world: ObjectIndex, of_kind: str, owner: str) -> dict[str, Any]:
     sections: dict[str, Any] = {}
     for name, kind in PARTS[of_kind].items():
         found = world.section(kind, owner)
@@ -35,7 +35,7 @@ def _sections(world: World, of_kind: str, owner: str) -> dict[str, Any]:
     return sections
 
 
-def _body(thing: Object, world: World) -> Any:
+def _body(thing: ManifestObject, world: ObjectIndex) -> Any:
     body = stated(thing.shortened(world)) | _sections(world, thing.kind, thing.label)
     return body[thing.shorthand] if list(body) == [thing.shorthand] else body
 
@@ -63,14 +63,14 @@ def _section_schemas(of_kind: str) -> dict[str, Schema]:
     return {name: {"description": kind.__doc__, **_section(kind)} for name, kind in PARTS[of_kind].items()}
 
 
-def _section(kind: type[Object]) -> Schema:
+def _section(kind: type[ManifestObject]) -> Schema:
     one = {"$ref": f"#/definitions/{kind.section}"}
     if issubclass(kind, NamedObject):
         return {"type": ["object", "null"], "additionalProperties": one}
     return {"anyOf": [one, _NULL] if kind.is_single else [{"type": "array", "items": one}, one, _NULL]}
 
 
-def _object(kind: type[Object]) -> Schema:
+def _object(kind: type[ManifestObject]) -> Schema:
     whole = _mapping(kind)
     whole["properties"] |= _section_schemas(kind.kind)
     if issubclass(kind, NamedObject) and not whole["required"]:

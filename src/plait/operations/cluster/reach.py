@@ -13,7 +13,6 @@ from plait.retry import Retry
 
 if TYPE_CHECKING:
     from plait.intent.cluster.gossip_keys import Held
-from plait.operations.results import Columns, Result
 
 KEY_COLUMNS = Columns(("key", "seals", "held_by", "missing_on"))
 

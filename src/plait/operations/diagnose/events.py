@@ -28,7 +28,7 @@ _IN_SHORT = (
 
 
 @dataclass(frozen=True, slots=True)
-class _Filter:
+class _EventFilter:
     """Each field that is not empty has patterns, of which one must match."""
 
     project: str | None
@@ -113,7 +113,7 @@ async def events(
     The store keeps no log: without --follow, the command lists the objects that were written last, as
     'present'. A PATTERN is a name, in which * stands for any text.
     """
-    wanted = _Filter(None if all_projects else context.project, **patterns)
+    wanted = _EventFilter(None if all_projects else context.project, **patterns)
     if wanted.actions and not follows:
         raise click.UsageError("the store keeps no past actions: add --follow, or leave out --action")
     count = tail if tail is not None else 0 if follows else _TAIL

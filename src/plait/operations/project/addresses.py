@@ -39,7 +39,7 @@ GROUPS = Collection(
     noun="address group",
 )
 _prefixes_argument = click.argument("prefixes", metavar="[PREFIX...]", nargs=-1)
-_PREFIXES = batch.Members(
+_PREFIXES = batch.MemberNouns(
     "prefix",
     "prefixes",
     of="address group",

@@ -85,7 +85,7 @@ GROUPS.plain_delete(
 
 member = group.part("member", "Add ports to a security group, or remove them.")
 _ports_argument = click.argument("ports", metavar="[PORT...]", nargs=-1, shell_complete=names_of("port"))
-_PORTS = batch.Members(
+_PORTS = batch.MemberNouns(
     "port", "ports", of="group", missing="no port is named: give names, or a file of them with --from"
 )
 

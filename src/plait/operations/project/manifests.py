@@ -12,13 +12,13 @@ import click
 
 from plait.input_file import decoded
 from plait.intent import Intent
-from plait.manifest.applying import Application
+from plait.manifest.applying import Applier
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.changes import Change, Kept, Report, key_of
 from plait.manifest.plan.desired import LEFT_OUT, UNLISTED, Prune
-from plait.manifest.project import Project
+from plait.manifest.project import StoredProject
 from plait.manifest.text import reading, writing
-from plait.manifest.text.nodes import Place
+from plait.manifest.text.nodes import Position
 from plait.operations.operation import Context, Decorated, operation
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Block, Headline, Result
@@ -40,7 +40,7 @@ _ONLY_COUNTED = ("port", "backend", "rule", "prefix")
 _COLOURS = {"create": "green", "update": "yellow", "replace": "red", "delete": "red"}
 
 
-class Manifests(FileContent):
+class ManifestFiles(FileContent):
     """A file, the files of a folder, or `-` for standard input; its value is `Texts`.
 
     Subfolders are not read. Those with manifests are named as empty files that end in `/`, so that the API's
@@ -71,7 +71,7 @@ class Manifests(FileContent):
         try:
             return decoded(file.content)
         except UnicodeDecodeError as error:
-            place = Place(file.name, file.content.count(b"\n", 0, error.start) + 1)
+            place = Position(file.name, file.content.count(b"\n", 0, error.start) + 1)
             raise place.error(f"the text is not {error.encoding.upper()}: save the file as UTF-8") from None
 
 
@@ -81,12 +81,12 @@ def files_option(command: Decorated) -> Decorated:
         "-f",
         "--file",
         "files",
-        type=Manifests(),
+        type=ManifestFiles(),
         multiple=True,
         required=True,
         help="File in YAML or JSON, a folder of such files, or - for standard input; more may follow.",
     )
-    return option(click.argument("more_files", metavar="[FILE]...", nargs=-1, type=Manifests())(command))
+    return option(click.argument("more_files", metavar="[FILE]...", nargs=-1, type=ManifestFiles())(command))
 
 
 prune_option = click.option(
@@ -130,7 +130,7 @@ async def apply(
     """
     application = application_of(context, (*files, *more_files), prune=prune, lists=prune_lists)
     if not dry_run:
-        with Progress(context) as progress:
+        with CommitProgress(context) as progress:
             return applied(await application(context.intent).apply(force=force, count=progress.count))
     plan = await application(_planning(context)).plan()
     if not force:
@@ -158,7 +158,7 @@ async def diff(
 @operation("export", "plait export > net.yaml", "plait export -p blue -o json", only_reads_store=True)
 async def export(context: Context) -> Result[dict[str, Any]]:
     """Print the project as a file for 'plait apply', without the ports of running containers."""
-    project = Project(await Entities.read(context.store, context.project))
+    project = StoredProject(await Entities.read(context.store, context.project))
     if not project.objects:
         await context.refuse_unknown_project()
     document = writing.document(project.exported())
@@ -167,7 +167,7 @@ async def export(context: Context) -> Result[dict[str, Any]]:
 
 def statements_of(
     context: Context, files: Sequence[Texts], *, prune: bool
-) -> list[reading.Statement | reading.Blank]:
+) -> list[reading.Statement | reading.BlankKey]:
     """Return the statements of files. Raises UsageError, Invalid."""
     if folders := unread(files):
         others = f" and {len(folders) - 1} more" if folders[1:] else ""
@@ -183,12 +183,12 @@ def statements_of(
 
 def application_of(
     context: Context, files: Sequence[Texts], *, prune: bool, lists: bool
-) -> Callable[[Intent], Application]:
+) -> Callable[[Intent], Applier]:
     """Read files, and return a function that binds them to a project. Raises UsageError, Invalid."""
     extent = Prune.PROJECT if prune else Prune.LISTS if lists else Prune.NOTHING
     statements = statements_of(context, files, prune=prune)
     context.activity = f"planning {len(statements):,} objects"
-    return partial(Application, statements=statements, prune=extent, guard=context.rehearsal)
+    return partial(Applier, statements=statements, prune=extent, guard=context.rehearsal)
 
 
 def _planning(context: Context) -> Intent:
@@ -203,7 +203,7 @@ def _planning(context: Context) -> Intent:
     return context.intent
 
 
-class Progress:
+class CommitProgress:
     """Counts the commits of an application. If its block fails, it reports how many were made."""
 
     def __init__(self, context: Context) -> None:
