@@ -6,16 +6,9 @@ import click
 
 from plait.cli.commands import extended, local_command, refuse_given
 from plait.cli.session import Session, socket_option
-from plait.fields.table import NamedRow
 from plait.operations.operation import object_option
 from plait.operations.project import ports
 from plait.operations.results import deleted, named
-
-
-class Plugged(NamedRow):
-    """A port that is plugged in, and the settings of its interface: see docs/how-to/virtual-machines.md."""
-
-    device: str
 
 
 class Unplugged(TypedDict):

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from plait.compose.files import STANDARD_INPUT, ComposeSources, interpolated, text_of
+from plait.fields.table import TRUTHS
 from plait.manifest.text.nodes import MAX_DEPTH, Node, Position, YamlParser
 from plait.model.checks import Invalid
 
@@ -18,16 +19,7 @@ DEFAULT = "default"
 """The network of the services that name none."""
 _NAME_VARIABLE = "COMPOSE_PROJECT_NAME"
 _NOTHING = Node(None, 0)
-_TRUTHS = {
-    "true": True,
-    "yes": True,
-    "y": True,
-    "on": True,
-    "false": False,
-    "no": False,
-    "n": False,
-    "off": False,
-}
+_TRUTHS = TRUTHS | {"y": True, "n": False}
 
 RESET, OVERRIDE = "!reset", "!override"
 

@@ -9,12 +9,11 @@ from plait.fields.table import REQUIRED, Flag, Limits, QosRow, option, qos_row, 
 from plait.intent import Intent
 from plait.intent.lookup import names
 from plait.model import checks
-from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.external import FloatingAddress, Publication
 from plait.model.services import Service
 from plait.store import keys
-from plait.store.reads import read_all
+from plait.store.reads import read_objects
 
 INSIDE_HELP = "The port's address to map it to [default: its first one of the same IP version]."
 
@@ -126,13 +125,10 @@ async def published_rows(intent: Intent, publications: Sequence[Publication]) ->
         intent.store, {each.network for each in publications}, project=intent.project
     )
     called = await _ports(intent, [(each.port_network, each.port) for each in publications])
-    held = sorted({keys.floating(each.floating) for each in publications if each.floating is not None})
-    floats = (decode(FloatingAddress, each.value) for each in (await read_all(intent.store, held)).values())
-    addresses = {each.id: each.address for each in floats}
-    wanted = [keys.service(each.service) for each in publications if each.service is not None]
-    for item in (await read_all(intent.store, sorted(set(wanted)))).values():
-        service = decode(Service, item.value)
-        called[service.id] = service.name
+    held = (keys.floating(each.floating) for each in publications if each.floating is not None)
+    addresses = {each.id: each.address for each in await read_objects(intent.store, FloatingAddress, held)}
+    wanted = (keys.service(each.service) for each in publications if each.service is not None)
+    called |= {each.id: each.name for each in await read_objects(intent.store, Service, wanted)}
     return [
         {
             "published": f"{each.public_number}/{each.protocol}",
@@ -169,5 +165,4 @@ def _target(publication: Publication) -> str:
 async def _ports(intent: Intent, ports: Iterable[tuple[str | None, str | None]]) -> dict[str, str]:
     """Names of ports by id."""
     wanted = {keys.port(network, port) for network, port in ports if network is not None and port is not None}
-    found = await read_all(intent.store, sorted(wanted))
-    return {port.id: port.name for port in (decode(Port, item.value) for item in found.values())}
+    return {port.id: port.name for port in await read_objects(intent.store, Port, sorted(wanted))}

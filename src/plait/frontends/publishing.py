@@ -7,16 +7,14 @@ from contextlib import suppress
 from plait.agent.frontend import Site
 from plait.intent import IntentError, NotFound
 from plait.intent.external.publishing import PortNumber, merged
+from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.names import network_names
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.outside import load_external
 from plait.intent.lookup.uses import uses_of_all
-from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.external import Publication
 from plait.model.host_uplink import is_host_uplink
-from plait.model.routers import Router, RouterInterface
-from plait.store import keys
 
 
 async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], external: str) -> None:
@@ -104,12 +102,15 @@ async def is_routed_out(site: Site, project: str, network: str, external: str | 
     return False
 
 
+async def external_of(site: Site, network: str) -> str | None:
+    """Return the id of the external network to which a router gives a network (an id) egress."""
+    gateways = (each.gateway for each in await routers_on(site.store, network))
+    return next((each.network for each in gateways if each is not None), None)
+
+
 async def _led_out_to(site: Site, project: str, network: str) -> str:
-    found = (await site.store.snapshot(keys.routers_on_network_prefix(network))).items
-    routers = {keys.router(decode(RouterInterface, item.value).router) for item in found.values()}
-    for item in (await site.store.get(sorted(routers))).items.values() if routers else ():
-        if (gateway := decode(Router, item.value).gateway) is not None:
-            return gateway.network
+    if (external := await external_of(site, network)) is not None:
+        return external
     of = await site.intent(project).networks.get(network)
     if of.is_internal:
         raise IntentError(

@@ -6,9 +6,8 @@
 
 applying.py   validates, plans and applies files
 plan/         the difference, its order, and its commits
-project.py    a project's objects as the store has them, and those that belong to engines
 text/         YAML and JSON: read, written, and described by a schema
-kinds/        one class for each kind of object: its fields, and the intents that make it
+kinds/        one class for each kind of object: its fields, and the intents that make it; a project's objects
 
 Imports go down this list only; `make lint` holds that.
 """

@@ -15,6 +15,7 @@ from plait.intent import Intent, IntentError, Stale
 from plait.intent.policy.barriers import confirming_hosts, wait_for_members
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.objects import HOST_UPLINK, Entities, ManifestObject, ObjectKey
+from plait.manifest.kinds.project import StoredProject
 from plait.manifest.plan.changes import (
     Report,
     SubnetGrowth,
@@ -28,7 +29,6 @@ from plait.manifest.plan.commits import MergedCommit, Schedule, commit_all, sche
 from plait.manifest.plan.desired import DesiredState, Prune, desired
 from plait.manifest.plan.orders import PAUSES, HostPause, Order, Regrouping, orders, regrouping_order
 from plait.manifest.plan.rehearsal import Rehearsal, StoreCopy
-from plait.manifest.project import StoredProject
 from plait.manifest.text.reading import BlankKey, Statement
 from plait.model import host_uplink
 from plait.model.checks import Invalid

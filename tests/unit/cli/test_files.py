@@ -14,7 +14,7 @@ import yaml
 from tests.unit.cli.conftest import Cli
 
 from plait.fields.table import fields_of
-from plait.manifest.kinds.catalogue import KINDS
+from plait.manifest.kinds.project import KINDS
 from plait.store.kinds import object_at
 
 ROOT = Path(__file__).parents[3]

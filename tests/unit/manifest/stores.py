@@ -9,9 +9,9 @@ from tests.unit.manifest.worlds import HOSTS, Document
 from plait.intent import Intent
 from plait.manifest.applying import Applier
 from plait.manifest.kinds.objects import Entities
+from plait.manifest.kinds.project import StoredProject
 from plait.manifest.plan.changes import Report
 from plait.manifest.plan.desired import Prune
-from plait.manifest.project import StoredProject
 from plait.manifest.text import reading, writing
 from plait.store.api import Committed, Compare, Conflict, Write
 from plait.store.memory import MemoryStore

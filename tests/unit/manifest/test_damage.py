@@ -14,8 +14,8 @@ from tests.unit.manifest.worlds import SEEDS, world
 from plait.intent import Intent
 from plait.manifest.applying import Applier
 from plait.manifest.kinds.objects import Entities
+from plait.manifest.kinds.project import StoredProject
 from plait.manifest.plan.desired import Prune
-from plait.manifest.project import StoredProject
 from plait.manifest.text import reading
 from plait.model.checks import Invalid
 from plait.model.entities import Port

@@ -26,8 +26,14 @@ from plait.api.problems import EXPECTED, Forbidden, Problem, TooMany, TooSlow, p
 from plait.api.protocol import HEARTBEAT_S, Call, Exit, Output
 from plait.api.resource import Resource
 from plait.api.rights import check_call
-from plait.api.running.concealment import ConcealingStore
-from plait.api.running.stores import AuditedStore, CrossThreadStore, Precondition, RestrictedStore, versioned
+from plait.api.running.stores import (
+    AuditedStore,
+    ConcealingStore,
+    CrossThreadStore,
+    Precondition,
+    RestrictedStore,
+    versioned,
+)
 from plait.diagnose.bundle.archive import Recording
 from plait.intent.ports.ports import Ports
 from plait.model.numbers import Space

@@ -8,10 +8,9 @@ from collections.abc import Sequence
 
 from plait.agent.frontend import Site
 from plait.frontends.docker.protocol import PortBinding
-from plait.frontends.publishing import outside_of, publish_here
+from plait.frontends.publishing import external_of, outside_of, publish_here
 from plait.intent import Taken
 from plait.intent.external.publishing import PortNumber, merged
-from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.names import describe_port
 from plait.intent.lookup.outside import find_host_uplink
 from plait.intent.lookup.uses import uses_of
@@ -62,7 +61,7 @@ async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[Por
     wanted = merged(numbers[0] for numbers in choices if len(numbers) == 1)
     if not wanted or docker.is_internal:
         return
-    external = docker.external or await _external_of(site, docker)
+    external = docker.external or await external_of(site, docker.network)
     if external is None:
         return
     for number in wanted:
@@ -70,11 +69,6 @@ async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[Por
     uplink = await find_host_uplink(site.store)
     if site.host_uplink is not None and uplink is not None and uplink.id == external:
         await site.host_uplink.refuse_taken([at for number in wanted for at in number.listeners])
-
-
-async def _external_of(site: Site, docker: DockerNetwork) -> str | None:
-    gateways = (each.gateway for each in await routers_on(site.store, docker.network))
-    return next((each.network for each in gateways if each is not None), None)
 
 
 async def _refuse_published(site: Site, docker: DockerNetwork, external: str, number: PortNumber) -> None:

@@ -16,7 +16,6 @@ from plait.intent.closing import named_groups
 from plait.intent.networks.qos import Kind
 from plait.intent.ports.address_pairs import canonical_pairs, parse_pair
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health
-from plait.manifest.kinds.networks import SubnetObject, canonical_options, find_subnets
 from plait.manifest.kinds.objects import (
     AnnexFields,
     Entities,
@@ -27,6 +26,7 @@ from plait.manifest.kinds.objects import (
     differing,
     qos_change,
 )
+from plait.manifest.kinds.topology import SubnetObject, canonical_options, find_subnets
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.policy import Group

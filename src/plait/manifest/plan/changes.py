@@ -9,13 +9,19 @@ from typing import Any, Literal, NamedTuple, NotRequired, TypedDict
 
 from plait.fields.table import fields_of, plain, stated
 from plait.intent import Intent, IntentError
-from plait.manifest.kinds.catalogue import RANK
 from plait.manifest.kinds.endpoints import ANNEXES, BackendObject, PortObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
-from plait.manifest.kinds.networks import NetworkObject, SubnetObject
 from plait.manifest.kinds.objects import ManifestObject, ObjectIndex, ObjectKey, Objects
 from plait.manifest.kinds.policy import ConnectionObject, GroupObject, PrefixObject, RuleObject
-from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, PeerObject, RouteObject
+from plait.manifest.kinds.project import RANK
+from plait.manifest.kinds.topology import (
+    GatewayObject,
+    InterfaceObject,
+    NetworkObject,
+    PeerObject,
+    RouteObject,
+    SubnetObject,
+)
 from plait.manifest.plan.desired import DesiredState
 from plait.manifest.plan.warnings import warnings
 from plait.manifest.text.reading import BlankKey, Statement

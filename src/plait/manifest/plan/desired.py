@@ -13,9 +13,8 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from plait.fields.table import Field, fields_of
-from plait.manifest.kinds.catalogue import KINDS, PARTS, RANK
 from plait.manifest.kinds.objects import ManifestObject, ObjectIndex, ObjectKey, Objects
-from plait.manifest.project import StoredProject
+from plait.manifest.kinds.project import KINDS, PARTS, RANK, StoredProject
 from plait.manifest.text.reading import BlankKey, Statement, suggestion
 from plait.model.checks import Invalid
 

@@ -10,12 +10,17 @@ from dataclasses import replace
 from enum import Enum, auto
 from typing import NamedTuple
 
-from plait.manifest.kinds.catalogue import RANK
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
-from plait.manifest.kinds.networks import SubnetObject
 from plait.manifest.kinds.objects import Entities, ManifestObject, ObjectKey, Objects
 from plait.manifest.kinds.policy import ConnectionObject, GroupObject, PrefixObject, RuleObject
-from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, PeerObject, RouteObject
+from plait.manifest.kinds.project import RANK
+from plait.manifest.kinds.topology import (
+    GatewayObject,
+    InterfaceObject,
+    PeerObject,
+    RouteObject,
+    SubnetObject,
+)
 from plait.manifest.plan.changes import differing_keys
 from plait.model.entities import Port
 from plait.model.policy import Action, Group, Rule

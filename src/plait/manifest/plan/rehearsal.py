@@ -13,13 +13,12 @@ from typing import NamedTuple
 
 from plait.intent import Clash, Full, Intent, IntentError, InUse, Taken
 from plait.intent.lookup.names import record_key
-from plait.manifest.kinds.catalogue import RANK
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
-from plait.manifest.kinds.networks import SubnetObject
 from plait.manifest.kinds.objects import ManifestObject, ObjectKey, Objects
 from plait.manifest.kinds.policy import ConnectionObject
-from plait.manifest.kinds.routers import GatewayObject, InterfaceObject, RouteObject
+from plait.manifest.kinds.project import RANK
+from plait.manifest.kinds.topology import GatewayObject, InterfaceObject, RouteObject, SubnetObject
 from plait.manifest.plan.desired import DesiredState
 from plait.manifest.plan.orders import Order, PlanStep, Stage
 from plait.model.addresses import mac_of

@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 from plait.fields.services import HEALTH_PARTS
 from plait.fields.table import REQUIRED, TRUTHS, Field, fields_of
-from plait.manifest.kinds.catalogue import PARTS
 from plait.manifest.kinds.objects import ManifestObject, NamedObject, ObjectKey
+from plait.manifest.kinds.project import PARTS
 from plait.manifest.text.nodes import Misstated, Node, Position, YamlParser
 from plait.model import checks, spelling
 from plait.model.checks import Invalid

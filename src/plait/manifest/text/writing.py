@@ -10,8 +10,8 @@ from enum import StrEnum
 from typing import Any
 
 from plait.fields.table import REQUIRED, Field, fields_of, plain, stated
-from plait.manifest.kinds.catalogue import PARTS
 from plait.manifest.kinds.objects import ManifestObject, NamedObject, ObjectIndex
+from plait.manifest.kinds.project import PARTS
 from plait.manifest.text.reading import IGNORED
 
 Schema = dict[str, Any]

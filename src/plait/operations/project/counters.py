@@ -1,16 +1,13 @@
-"""Counters of rules and of rate limits on this host, as its agent reads them from the switch."""
+"""Counters of rules and of ports on this host, as its agent reads them from the switch."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import Any
 
 import click
 
 from plait.fields.policy import RuleRow
 from plait.operations.operation import Context
 from plait.operations.results import Columns, Row
-
-if TYPE_CHECKING:
-    from plait.intent.networks.qos import Limited
 
 RULE_COLUMNS = Columns(
     ("name", "direction", "action", "priority", "family", "protocol", "ports", "other_side", "log"),
@@ -19,15 +16,6 @@ RULE_COLUMNS = Columns(
 )
 _PATIENCE_S = 3.0
 """How long the output waits for the agent's counters."""
-
-
-class LimitCounters(TypedDict, total=False):
-    """One host's packets since the limits changed; None if the host has nothing that is limited."""
-
-    ingress_packets: int | None
-    ingress_dropped: int | None
-    egress_packets: int | None
-    egress_dropped: int | None
 
 
 def with_counters(columns: Columns) -> Columns:
@@ -43,30 +31,6 @@ async def counted(context: Context, rules: Sequence[RuleRow]) -> list[RuleRow]:
     counters = (await context.ask("rule_counters"))["rules"]
     found = ((rule, counters.get(rule["id"], {})) for rule in rules)
     return [{**rule, "packets": of.get("packets"), "bytes": of.get("bytes")} for rule, of in found]
-
-
-async def limit_counters(context: Context, things: "Sequence[Limited]") -> LimitCounters:
-    """Return `packets` and `dropped` in each direction; None if no limited object is on this host.
-
-    Raises ClickException when no agent answers.
-    """
-    from plait.model.entities import Port
-    from plait.model.qos import Way
-    from plait.model.view.metering import of_floating, of_port
-
-    limits = (await context.ask("limit_counters"))["limits"]
-
-    def total(way: Way, what: str) -> int | None:
-        owners = [(of_port if isinstance(each, Port) else of_floating)(each.id, way) for each in things]
-        counts = [limits[owner][what] for owner in owners if owner in limits]
-        return sum(counts) if counts else None
-
-    return {
-        "ingress_packets": total(Way.INGRESS, "packets"),
-        "ingress_dropped": total(Way.INGRESS, "dropped"),
-        "egress_packets": total(Way.EGRESS, "packets"),
-        "egress_dropped": total(Way.EGRESS, "dropped"),
-    }
 
 
 async def port_counters(context: Context, port: str) -> tuple[dict[str, Any] | None, dict[str, Any] | None]:

@@ -14,9 +14,9 @@ from plait.input_file import decoded
 from plait.intent import Intent
 from plait.manifest.applying import Applier
 from plait.manifest.kinds.objects import Entities
+from plait.manifest.kinds.project import StoredProject
 from plait.manifest.plan.changes import Change, Kept, Report, key_of
 from plait.manifest.plan.desired import LEFT_OUT, UNLISTED, Prune
-from plait.manifest.project import StoredProject
 from plait.manifest.text import reading, writing
 from plait.manifest.text.nodes import Position
 from plait.operations.operation import Context, Decorated, operation

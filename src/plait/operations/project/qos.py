@@ -1,19 +1,30 @@
 """`plait qos`."""
 
+from collections.abc import Sequence
+from typing import TypedDict
+
 import click
 from msgspec import UNSET
 
 from plait.fields.table import NamedRow
 from plait.intent.networks.qos import Kind, Limited, QosChange
 from plait.model import spelling
-from plait.model.entities import Network
-from plait.model.qos import Qos
+from plait.model.entities import Network, Port
+from plait.model.qos import Qos, Way
 from plait.operations.operation import Context, Operations, agent_socket, names_of
 from plait.operations.parameters import OneOf
-from plait.operations.project.counters import LimitCounters, limit_counters
 from plait.operations.results import Result, detailed
 
 KINDS = OneOf(Kind)
+
+
+class LimitCounters(TypedDict, total=False):
+    """One host's packets since the limits changed; None if the host has nothing that is limited."""
+
+    ingress_packets: int | None
+    ingress_dropped: int | None
+    egress_packets: int | None
+    egress_dropped: int | None
 
 
 class LimitsRow(NamedRow, LimitCounters):
@@ -104,7 +115,7 @@ async def show(context: Context, kind: str, name: str, counters: bool) -> Result
     metered = [thing]
     if isinstance(thing, Network):
         metered = [port for port in await context.intent.ports.list(network=thing.id) if port.qos is None]
-    row: LimitsRow = {**_row(thing), **await limit_counters(context, metered)}
+    row: LimitsRow = {**_row(thing), **await _counters(context, metered)}
     return detailed(row)
 
 
@@ -123,3 +134,25 @@ def _row(thing: Limited) -> LimitsRow:
 
 def _text(kbit: int | None) -> str | None:
     return None if kbit is None else spelling.rate_text(kbit)
+
+
+async def _counters(context: Context, things: Sequence[Limited]) -> LimitCounters:
+    """Return `packets` and `dropped` in each direction; None if no limited object is on this host.
+
+    Raises ClickException when no agent answers.
+    """
+    from plait.model.view.metering import of_floating, of_port
+
+    limits = (await context.ask("limit_counters"))["limits"]
+
+    def total(way: Way, what: str) -> int | None:
+        owners = [(of_port if isinstance(each, Port) else of_floating)(each.id, way) for each in things]
+        counts = [limits[owner][what] for owner in owners if owner in limits]
+        return sum(counts) if counts else None
+
+    return {
+        "ingress_packets": total(Way.INGRESS, "packets"),
+        "ingress_dropped": total(Way.INGRESS, "dropped"),
+        "egress_packets": total(Way.EGRESS, "packets"),
+        "egress_dropped": total(Way.EGRESS, "dropped"),
+    }

@@ -1,4 +1,4 @@
-"""The objects that a project has in the store, and those among them that others manage.
+"""A project: the kinds of its objects in their order, its stored objects, and those that others manage.
 
 Records do not name their maker. Engines and Neutron are known by the names and devices that they choose.
 """
@@ -7,16 +7,60 @@ import re
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
-from plait.manifest.kinds.catalogue import KINDS, RANK
+from plait import features
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
-from plait.manifest.kinds.networks import NetworkObject, SubnetObject
 from plait.manifest.kinds.objects import Entities, ManifestObject, ObjectKey, Objects
-from plait.manifest.kinds.policy import GroupObject
-from plait.manifest.kinds.routers import GatewayObject, InterfaceObject
+from plait.manifest.kinds.policy import (
+    AddressGroupObject,
+    ConnectionObject,
+    GroupObject,
+    PrefixObject,
+    RuleObject,
+)
+from plait.manifest.kinds.topology import (
+    GatewayObject,
+    InterfaceObject,
+    NetworkObject,
+    PeerObject,
+    RouteObject,
+    RouterObject,
+    SubnetObject,
+)
 from plait.model.docker import DockerNetwork
 from plait.model.entities import ATTACHED_DEVICE, Network
 from plait.model.policy import Group
+
+_CORE: tuple[type[ManifestObject], ...] = (
+    NetworkObject,
+    SubnetObject,
+    RouterObject,
+    InterfaceObject,
+    PeerObject,
+    GatewayObject,
+    RouteObject,
+    AddressGroupObject,
+    PrefixObject,
+    GroupObject,
+    RuleObject,
+    PortObject,
+    ConnectionObject,
+    ServiceObject,
+    BackendObject,
+    FloatingObject,
+    PublishedObject,
+)
+KINDS = features.merged(
+    _CORE, (each for kinds in features.MANIFEST for each in kinds), lambda each: each.kind
+)
+"""An object refers only to kinds before its own, or to its own."""
+
+RANK = {each.kind: rank for rank, each in enumerate(KINDS)}
+
+PARTS: dict[str, dict[str, type[ManifestObject]]] = {
+    owner: {each.section: each for each in KINDS if each.part_of == owner} for owner in ("", *RANK)
+}
+"""Kind -> the kinds of its parts, by their sections. The file itself is the kind ""."""
 
 _NEUTRON_NAME = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _ENGINE_ROUTER = re.compile(r"docker-[0-9a-f]{8}")
