@@ -207,9 +207,9 @@ def _body(admitted: AdmittedRequest, kind: type[T]) -> T:
 
 
 def _refuse_repeated_keys(pairs: list[tuple[str, Any]]) -> None:
-    for key, count in Counter(key for key, _ in pairs).items():
-        if count > 1:
-            raise Malformed(f"field {key[:60]!r} is given twice", "give it once")
+    if len(dict(pairs)) < len(pairs):
+        key = next(key for key, count in Counter(key for key, _ in pairs).items() if count > 1)
+        raise Malformed(f"field {key[:60]!r} is given twice", "give it once")
 
 
 async def _encoded(

@@ -57,7 +57,7 @@ class RestOperation:
         self.streams_by = [name for name, each in self.fields.items() if each.param.name in ENDLESS]
         self.synonyms = {each.name: each for each in synonyms_of(resource.command)}
 
-    @property
+    @cached_property
     def field_names(self) -> list[str]:
         """The names of all fields that a request may have, apart from paging."""
         return list(self.fields | self.synonyms)
@@ -73,7 +73,7 @@ class RestOperation:
         named = {option: name for each in self.fields.values() for option, name in each.spellings().items()}
         return _OPTION_OR_QUOTE.sub(lambda found: named.get(found[0].strip("'"), found[0]), message)
 
-    @property
+    @cached_property
     def query(self) -> dict[str, fields.RequestField]:
         """The fields that the query may have."""
         paging = {each.name: each for each in PAGE_FIELDS} if self.is_list else {}
