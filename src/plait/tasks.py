@@ -1,11 +1,27 @@
 """Ways to wait that asyncio lacks: for an event with a timeout, for tasks that end together, for notices."""
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from socket import socket
 from time import monotonic
-from typing import Any
+from typing import Any, Protocol, TypeVar
+
+
+class Closable(Protocol):
+    async def close(self) -> None: ...
+
+
+C = TypeVar("C", bound=Closable)
+
+
+@asynccontextmanager
+async def closed_after(opened: C) -> AsyncIterator[C]:
+    """Lend a connection or a store, and close it after the block."""
+    try:
+        yield opened
+    finally:
+        await opened.close()
 
 
 async def wait_at_most(event: asyncio.Event, timeout_s: float | None) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 import signal
 from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -28,6 +29,7 @@ from plait.net.host_services import place_of
 from plait.net.notify import Notifier
 from plait.store.api import Store
 from plait.store.open import open_store
+from plait.tasks import closed_after
 
 ChooseVtep = Callable[[Config, Store, Vtep], Awaitable[Vtep]]
 """Returns the host's end of tunnels in place of the plain one, before the driver exists."""
@@ -77,16 +79,10 @@ async def run(
 
     Raises StoreError, or OSError for the state directory. The message includes the remedy.
     """
-    store = open_store(config.store)
-    try:
+    async with closed_after(open_store(config.store)) as store:
         vtep = await choose_vtep(config, store, Vtep(underlay_address))
-        disk = DiskView(Path(config.state_dir) / "view")
-        try:
+        with closing(DiskView(Path(config.state_dir) / "view")) as disk:
             return await Agent(config, store, disk, vtep, extensions).run()
-        finally:
-            disk.close()
-    finally:
-        await store.close()
 
 
 def _machine_parts(driver: Driver, *, notifier: Notifier) -> Iterator[Part]:

@@ -15,13 +15,12 @@ import structlog
 from plait import __version__
 from plait.agent.api.inspection import Inspection
 from plait.agent.feeds.intent import IntentFeed
-from plait.agent.feeds.late_writes import LateWrites
+from plait.agent.feeds.known_store import LateWrites
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.feeds.store_acceptance import StoreAcceptance
 from plait.agent.frontend import Site
-from plait.agent.health.gateways import GatewayProbes
 from plait.agent.health.hosts import FollowedHosts
-from plait.agent.health.paths import PathProbes, UnheardHosts
+from plait.agent.health.paths import GatewayProbes, PathProbes, UnheardHosts
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.last_view import LastView, RecalledView
 from plait.agent.options.config import Config
@@ -29,7 +28,7 @@ from plait.agent.part import Part, Parts, Task
 from plait.agent.planes import ReachPlanes
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.report.barriers import BarrierReport
-from plait.agent.report.hosts import Deaths, HostRecord
+from plait.agent.report.hosts import HostFailures, HostRecord
 from plait.agent.report.ports import Reporting
 from plait.agent.report.presence import NAME, Presence, Tenure
 from plait.agent.report.snat_addresses import SnatAddresses
@@ -38,8 +37,7 @@ from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SOURCE as PORTS
 from plait.agent.switch.database import SwitchDatabase
 from plait.agent.switch.flows import FlowProgramming
-from plait.agent.switch.mappings import Mappings
-from plait.agent.switch.removed_backends import RemovedBackends
+from plait.agent.switch.stale_connections import Mappings, RemovedBackends
 from plait.agent.switch.tunnel_ports import SOURCE as TUNNELS
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.underlay import Vtep
@@ -111,7 +109,7 @@ class Driver:
         for extension in extensions:
             self.parts.add(*extension(self))
         self.engine.gate.on_ready(self.engine.open_gate)
-        self.engine.gate.on_open(self._opened)
+        self.engine.gate.on_open = self._opened
         self.engine.on_dirty(self._on_dirty, endpoints=False)
         self.engine.components.set("view", "waiting for " + ", ".join(sorted(self.engine.gate.awaited)))
 
@@ -188,11 +186,11 @@ class Driver:
         """The records that are written under this host's name."""
         engine, store, config = self.engine, self.store, self.config
         self.reporting = Reporting(
-            engine, store, self.planes.plane, self._database, self.intent.is_group_complete
+            engine, store, self.planes.plane, self._database.problem, self.intent.is_group_complete
         )
         self.parts.add(
             BarrierReport(engine, self.switch, self.rundir, on_confirmed=self.presence.confirm),
-            Deaths(engine, store),
+            HostFailures(engine, store),
             SnatAddresses(engine, store, physicals={each.physical for each in config.bridge_mappings}),
             self.reporting,
             self._record_of_host,

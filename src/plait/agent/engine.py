@@ -12,7 +12,6 @@ from time import monotonic
 from typing import Generic, TypeVar
 
 from plait.agent.faults import Components, Faults
-from plait.agent.gate import Gate
 from plait.apps.catalogue import APPS_BY_KIND
 from plait.compile import Compiler, Touched
 from plait.flows.pipeline import DECIDING
@@ -38,6 +37,78 @@ _OF_ENDPOINTS: frozenset[KeyKind] = frozenset({"station", "endpoints"})
 
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
+
+
+class Gate:
+    """Opens once, when no source is awaited any more. Until then a source may name further ones.
+
+    The view is complete then: every source has delivered its whole content once. Deletions wait for the gate,
+    never for a time.
+    """
+
+    def __init__(self) -> None:
+        self._awaited: set[str] = set()
+        self._complete: set[str] = set()
+        self._opened = asyncio.Event()
+        self._waiters: dict[str, asyncio.Event] = {}
+        self._on_ready: Callable[[], None] = lambda: None
+        self.on_open: Callable[[], None] = lambda: None
+
+    @property
+    def is_open(self) -> bool:
+        return self._opened.is_set()
+
+    @property
+    def awaited(self) -> frozenset[str]:
+        """The names of the missing sources, for people."""
+        return frozenset(self._awaited)
+
+    def on_ready(self, callback: Callable[[], None]) -> None:
+        """Call `callback` when the last awaited source is complete."""
+        self._on_ready = callback
+
+    def wait_for(self, *sources: str) -> None:
+        """Await `sources`, except those that are complete already: they would not report it again."""
+        if not self.is_open:
+            self._awaited.update(set(sources) - self._complete)
+
+    def wait_again(self, source: str) -> None:
+        """Await a source again that was complete, because it has more to deliver."""
+        self._complete.discard(source)
+        self.wait_for(source)
+
+    def mark_complete(self, *sources: str) -> None:
+        """Note that `sources` are complete."""
+        if not self.is_open:
+            self._complete.update(sources)
+            self._stop_awaiting(sources)
+
+    def drop(self, *sources: str) -> None:
+        """Stop awaiting `sources`, which are not followed any more; if they are later, they begin again."""
+        if not self.is_open:
+            self._complete.difference_update(sources)
+            self._stop_awaiting(sources)
+
+    def _stop_awaiting(self, sources: Iterable[str]) -> None:
+        if self._awaited.intersection(sources):
+            self._awaited.difference_update(sources)
+            for source in self._waiters.keys() & set(sources):
+                self._waiters.pop(source).set()
+            if not self._awaited:
+                self._on_ready()
+
+    def open(self) -> None:
+        self._opened.set()
+        self._complete.clear()
+        self.on_open()
+
+    async def opened(self) -> None:
+        await self._opened.wait()
+
+    async def completed(self, source: str) -> None:
+        """Return as soon as the source is not awaited any more."""
+        if source in self._awaited:
+            await self._waiters.setdefault(source, asyncio.Event()).wait()
 
 
 class Engine:
@@ -151,17 +222,23 @@ class Engine:
         """Whether this owner still has to be compiled."""
         return owner in self._behind
 
+    @property
+    def is_in_step(self) -> bool:
+        """Whether all owners are compiled, and the switch has taken all changes."""
+        return not self._behind and not self.switch.pending
+
+    def has_flows_of(self, owner: Key) -> bool:
+        """Whether an owner is compiled, and the switch has all its flows."""
+        return not self.is_behind(owner) and self.switch.in_step(self.compiler.made_by(owner))
+
     def is_in_force(self, key: Key) -> bool:
         """Whether the switch has the flows of `key`, and all that follow from it, in the present view."""
-        has_own_flows = key not in self._behind and self.switch.in_step(self.compiler.made_by(key))
-        if not self.gate.is_open or not has_own_flows:
+        if not self.gate.is_open or not self.has_flows_of(key):
             return False
         owners = self.compiler.readers(key)
-        if self._behind and any(owner in self._behind for owner in owners):
-            return False
-        return self.switch.pending == 0 or all(
-            self.switch.in_step(self.compiler.made_by(owner)) for owner in owners
-        )
+        if self.switch.pending:
+            return all(map(self.has_flows_of, owners))
+        return not self._behind or not any(map(self.is_behind, owners))
 
     def _compile(self, owners: Collection[Key]) -> None:
         if len(owners) <= PORTION:

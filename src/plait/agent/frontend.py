@@ -5,51 +5,24 @@ The agent knows none of them. Its caller passes an extension that makes their pa
     Driver(..., extensions=[lambda driver: [Docker(driver.site)]])
 """
 
-from collections.abc import AsyncGenerator, Callable, Collection, Iterable
+from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.intent import Intent
-from plait.model.entities import DEFAULT_PROJECT, Port, PortStatus
-from plait.model.host_uplink import Listener
+from plait.model.entities import DEFAULT_PROJECT
 from plait.net.host_links import HostLinks
 from plait.store.api import Store
 
+if TYPE_CHECKING:
+    from plait.agent.feeds.reach import ReachFeed
+    from plait.agent.host_uplink.uplink import HostUplink
+    from plait.agent.report.ports import Reporting
+
 Ask = Callable[[str, str], AsyncGenerator[bytes, None]]
 """Method and target of an HTTP request -> the answer's body in portions, the first of them empty."""
-
-
-class RemoteEndpoints(Protocol):
-    """The endpoints on other hosts."""
-
-    async def complete(self, network: str) -> None:
-        """Return once the view has all of a network's endpoints that the planes know."""
-        ...
-
-
-class PortStates(Protocol):
-    """The states of this host's ports, known without reading the store."""
-
-    async def decided(self, port: Port) -> PortStatus:
-        """Return a port's status, once it is up and announced to other hosts, or once it can't come up."""
-        ...
-
-
-class HostPorts(Protocol):
-    """The ports that this host publishes at its own addresses, by the host uplink."""
-
-    async def refuse_taken(self, listeners: Iterable[Listener], *, engine: str | None = None) -> None:
-        """Raise Taken if a program on the host uses one of these ports, or the host lacks its address.
-
-        `engine`: the name of a process that may have bound them for the container.
-        """
-        ...
-
-    async def in_force(self, publications: Collection[str]) -> None:
-        """Return once clients reach these published ports (ids) here. Raises Taken, NotUp."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,12 +35,12 @@ class Site:
     config: Config
     store: Store
     engine: Engine
-    ports: PortStates
-    others: RemoteEndpoints | None = None
+    ports: "Reporting"
+    others: "ReachFeed | None" = None
     takes_offloads: Callable[[], bool] = lambda: True
     links: HostLinks = field(default_factory=HostLinks)
     ask_docker: Ask | None = None
-    host_uplink: HostPorts | None = None
+    host_uplink: "HostUplink | None" = None
     _intents: dict[str, Intent] = field(default_factory=dict)
 
     def intent(self, project: str = DEFAULT_PROJECT) -> Intent:

@@ -44,7 +44,7 @@ def configure(
     ]
     if format == "json" or not in_journal:
         shared.append(stamp)
-    render = json_line if format == "json" else _JournalLine() if in_journal else text_line
+    render = json_line if format == "json" else _journal_line if in_journal else text_line
     tail: list[structlog.typing.Processor] = [structlog.processors.format_exc_info, without_secrets, render]
     number = getattr(logging, level.upper())
     structlog.configure(
@@ -111,12 +111,10 @@ def _drop_meta(logger: object, method: str, event: Event) -> Event:
     return event
 
 
-class _JournalLine:
+def _journal_line(logger: object, method: str, event: Event) -> str:
     """A text line with a priority prefix, which the journal strips."""
-
-    def __call__(self, logger: object, method: str, event: Event) -> str:
-        priority = _SYSLOG_PRIORITY.get(str(event.get("level", method)), 6)
-        return "\n".join(f"<{priority}>{line}" for line in text_line(logger, method, event).splitlines())
+    priority = _SYSLOG_PRIORITY.get(str(event.get("level", method)), 6)
+    return "\n".join(f"<{priority}>{line}" for line in text_line(logger, method, event).splitlines())
 
 
 class _Lines:

@@ -15,6 +15,7 @@ from plait.net.stream import Unreachable
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.open import open_store, without_password
+from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 
 TIMEOUT_S = 15.0
@@ -57,26 +58,20 @@ async def _finding(name: str, check: Awaitable[str]) -> Finding:
 
 
 async def _store(url: str) -> str:
-    store = open_store(url)
-    try:
+    async with closed_after(open_store(url)) as store:
         if url.startswith("sqlite:") and not _has_file(url):
             return f"{url} will be created"
         await store.get([keys.STORE_IDENTITY])
         if problems := await store.problems():
             raise _Problem("; ".join(problems))
-    finally:
-        await store.close()
     return f"{without_password(url).partition('?')[0]} answers"
 
 
 async def _switch(config: Config) -> str:
-    database = await OvsdbConnection.connect(config.ovsdb, config.tls)
-    try:
+    async with closed_after(await OvsdbConnection.connect(config.ovsdb, config.tls)) as database:
         (bridges,) = await database.call(
             "transact", "Open_vSwitch", {"op": "select", "table": "Bridge", "where": [], "columns": ["name"]}
         )
-    finally:
-        await database.close()
     missing = {each.bridge for each in config.bridge_mappings} - {
         row["name"] for row in bridges.get("rows", ())
     }

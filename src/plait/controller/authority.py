@@ -28,14 +28,14 @@ _SWITCH, _CONTROLLER = "switch:", "controller"
 
 
 @dataclass(frozen=True, slots=True)
-class Authority:
+class PoolCA:
     """The pool's CA, of which every controller has a copy in `folder`."""
 
     folder: Path
     identity: Identity
 
     @classmethod
-    def create(cls, folder: Path, now: float) -> "Authority":
+    def create(cls, folder: Path, now: float) -> "PoolCA":
         """Create a new CA. Raises Invalid if `folder` already has one, or can't be written."""
         paths = _paths(folder)
         if paths.certificate.exists():
@@ -48,7 +48,7 @@ class Authority:
         return made
 
     @classmethod
-    def read(cls, folder: Path) -> "Authority":
+    def read(cls, folder: Path) -> "PoolCA":
         """Read the CA from its folder. Raises Invalid."""
         way_out = "copy the folder from a controller, or create a pool with 'plait controller init'"
         try:

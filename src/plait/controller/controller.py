@@ -9,10 +9,10 @@ import structlog
 
 from plait import __version__
 from plait.agent.report.presence import Tenure
-from plait.controller.authority import Authority
+from plait.controller.authority import PoolCA
 from plait.controller.driven_host import DrivenHost
-from plait.controller.membership import Held, Membership
-from plait.controller.options import Options
+from plait.controller.membership import ClaimedHosts, Membership
+from plait.controller.options import ControllerOptions
 from plait.intent.cluster.pool import read_pool
 from plait.model.checks import Invalid
 from plait.model.pool import Controller
@@ -26,10 +26,10 @@ log = structlog.get_logger("plait.controller")
 class ControllerProcess:
     """A controller's parts and their root task group. Raises Invalid for wrong options."""
 
-    def __init__(self, options: Options, store: Store) -> None:
+    def __init__(self, options: ControllerOptions, store: Store) -> None:
         self._options = options
         self._store = store
-        self._authority = Authority.read(options.authority)
+        self._authority = PoolCA.read(options.authority)
         record = Controller(
             name=options.name,
             address=options.address,
@@ -41,7 +41,7 @@ class ControllerProcess:
         self._membership = Membership(
             store, record, lease_ttl_s=options.lease_ttl_s, grace_s=options.grace_s, on_held=self._hold
         )
-        self._held: Held = {}
+        self._held: ClaimedHosts = {}
         self._has_changed = asyncio.Event()
         self._drivers: dict[str, tuple[Tenure, asyncio.Task[None]]] = {}
 
@@ -76,7 +76,7 @@ class ControllerProcess:
             raise Invalid(f"can't listen at {options.listen}, {ports}: {reason}: choose others") from None
         await self._membership.part()
 
-    def _hold(self, held: Held) -> None:
+    def _hold(self, held: ClaimedHosts) -> None:
         self._held = dict(held)
         self._has_changed.set()
 
@@ -101,7 +101,7 @@ class ControllerProcess:
                     self._drivers[name] = tenure, tasks.create_task(driven.run())
 
 
-async def run(options: Options) -> bool:
+async def run(options: ControllerOptions) -> bool:
     """Run until SIGTERM or SIGINT; True if another process has to begin. Raises Invalid, StoreError."""
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -19,7 +19,7 @@ from plait.agent.switch.database import SwitchTrouble
 from plait.agent.switch.underlay import REFRESH_S, Vtep
 from plait.controller.docker.remote_docker import RemoteDocker
 from plait.controller.listener import HostConnections
-from plait.controller.options import Options
+from plait.controller.options import ControllerOptions
 from plait.controller.remote_switch import RemoteSwitch, SwitchMemory
 from plait.features import PARTS
 from plait.flows.actions import tunnel_to
@@ -60,7 +60,13 @@ class DrivenHost:
     """Runs a `Driver` for `host`, by its `line`. `AgentlessHost.lacks` names what OpenFlow can't do there."""
 
     def __init__(
-        self, host: AgentlessHost, line: HostConnections, tenure: Tenure, *, store: Store, options: Options
+        self,
+        host: AgentlessHost,
+        line: HostConnections,
+        tenure: Tenure,
+        *,
+        store: Store,
+        options: ControllerOptions,
     ) -> None:
         self._host = host
         self._line = line

@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from plait.cluster import certificates, files
-from plait.controller.authority import Authority
+from plait.controller.authority import PoolCA
 from plait.controller.driven_host import config_of
 from plait.intent.cluster.agentless import add_host
 from plait.intent.cluster.pool import read_pool
@@ -27,7 +27,7 @@ controller whose machine has rebooted before its grace period ends."""
 
 async def enrol(
     store: Store,
-    authority: Authority,
+    authority: PoolCA,
     host: AgentlessHost,
     *,
     folder: Path,

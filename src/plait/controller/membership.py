@@ -48,7 +48,7 @@ PARTING_TIMEOUT_S = 3.0
 _AT_ONCE = MAX_COMMIT_OPS // 2
 """Claims in one commit; each takes two compares and two writes."""
 
-Held = Mapping[str, tuple[AgentlessHost, Tenure]]
+ClaimedHosts = Mapping[str, tuple[AgentlessHost, Tenure]]
 """The hosts that a controller has claimed, by name."""
 
 
@@ -62,7 +62,7 @@ class Membership:
         *,
         lease_ttl_s: float,
         grace_s: float,
-        on_held: Callable[[Held], None],
+        on_held: Callable[[ClaimedHosts], None],
     ) -> None:
         self._wake = asyncio.Event()
         self.listener = HostListener(self._wake.set)
@@ -170,7 +170,10 @@ class Membership:
         if isinstance(outcome, Committed):
             log.info("hosts claimed", hosts=",".join(hosts), generation=outcome.revision)
             for host in hosts:
-                self._held[host] = pool.hosts[host], Tenure(KeyAt(keys.claim(host), outcome.revision), lease)
+                self._held[host] = (
+                    pool.hosts[host],
+                    Tenure(KeyAt(keys.claim(host), outcome.revision), lease),
+                )
             self._on_held(self._held)
 
     async def _remove_dead(self, pool: Pool, silent: set[str]) -> None:

@@ -13,7 +13,7 @@ GRACE_S = 15.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Options:
+class ControllerOptions:
     """See `plait controller --help`."""
 
     name: str

@@ -38,9 +38,10 @@ class ForeignEndpoint(msgspec.Struct, frozen=True):
 
 
 class AgentKnowledge(msgspec.Struct, frozen=True):
-    """`foreign_endpoints` and the prefixes that routers `learned` by BGP may be targets of a question.
+    """State that only a host's agent has, not the store: diagnoses that start there use it.
 
-    `peers`: for each host, the gateway hosts that it sees alive.
+    `foreign_endpoints` and the prefixes that routers `learned` by BGP may be targets of a question. `peers`:
+    for each host, the gateway hosts that it sees alive.
     """
 
     foreign_endpoints: tuple[ForeignEndpoint, ...] = ()

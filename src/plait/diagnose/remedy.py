@@ -70,7 +70,10 @@ def join(stored: Stored, one: Port, other: Port) -> str:
 
 
 class Reports:
-    """The reports in the health of some hosts. Each method returns one with its remedy, or ""."""
+    """The reports in the health of some hosts. Each method returns one with its remedy, or "".
+
+    They are the faults on a connection's path that no record of intent shows, and that only agents see.
+    """
 
     def __init__(self, healths: Mapping[str, Health]) -> None:
         self._healths = healths

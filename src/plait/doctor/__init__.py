@@ -2,10 +2,9 @@
 
 examination.py   the list of checks; `examine` and `repair` run them
 self_checks.py   the checks that an agent repeats, for `plait status`
-finding.py       the results of a check
-facts.py         the answers of store, agent, switch and tools, any of which may be missing
+facts.py         the answers of store, agent, switch and tools, any of which may be missing; findings
 probes.py        real packets through the tunnels to other hosts
-firewall.py      the rule of this host that may drop a packet
+firewall.py      the ports that must be open, and the rule of this host that may drop a packet
 checks/          one file for each subject
 
 Rule 1: only `repair` changes anything.

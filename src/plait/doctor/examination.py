@@ -6,9 +6,8 @@ from dataclasses import dataclass, field
 from typing import Literal, TypedDict
 
 from plait.agent.options.config import Config
-from plait.doctor.checks import agents, cluster, devices, paths, store, switch, underlay
-from plait.doctor.facts import FAILURES, Facts, gather
-from plait.doctor.finding import Finding, Results, Severity, Skipped, error_of
+from plait.doctor.checks import agents, cluster, devices, paths, switch, underlay
+from plait.doctor.facts import FAILURES, Facts, Finding, Results, Severity, Skipped, error_of, gather
 from plait.intent.errors import IntentError
 from plait.model.slips import did_you_mean
 from plait.net.namespaces import NamespaceUnusable, NoSuchNamespace
@@ -22,7 +21,7 @@ CHECKS: dict[str, Callable[[Facts], Results]] = {
     "udp-ports": underlay.udp_ports,
     "membership": cluster.membership,
     "certificates": cluster.certificates,
-    "store": store.store,
+    "store": cluster.store,
     "agent": agents.agent,
     "hosts": agents.hosts,
     "tunnels": paths.tunnels,
@@ -32,7 +31,7 @@ CHECKS: dict[str, Callable[[Facts], Results]] = {
     "managers": cluster.managers,
     "conntrack": switch.conntrack,
     "endpoints": devices.endpoints,
-    "records": store.records,
+    "records": cluster.records,
     "leftovers": devices.leftovers,
     "status": agents.status,
 }

@@ -1,20 +1,22 @@
-"""The answers of store, agent and switch, read once for all checks. Any of the three may be unavailable."""
+"""The input of all checks, read once from store, agent and switch, and their results.
+
+Any of the three may be unavailable.
+"""
 
 import asyncio
 import json
 import subprocess
-from collections.abc import AsyncIterator, Awaitable, Collection, Iterable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 from plait.agent.api.calls import CallFailed, call
 from plait.agent.last_view_journal import CorruptView, replay
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
 from plait.diagnose.status import Overview, settled_overview
-from plait.doctor.finding import Skipped
 from plait.doctor.probes import ProbedPath
 from plait.intent.lookup import listing
 from plait.model.checks import Invalid
@@ -29,14 +31,63 @@ from plait.net.vswitch.types import USERSPACE, BridgeInfo
 from plait.store.api import Store, StoreError
 from plait.store.open import open_store, refuse_missing
 from plait.store.seal import Unsealed
+from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 from plait.wire.ovsdb.replica import RowChange
 
+Severity = Literal["error", "warning"]
+Fix = Callable[[], Awaitable[object]]
 T = TypeVar("T")
 
 PATIENCE_S = 10.0
 """The time that store, agent and switch have for an answer."""
 FAILURES = (StoreError, Invalid, CallFailed, Unreachable, ConnectionLost, OvsdbError, AppctlError, OSError)
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A problem and its remedy. `fix` carries the remedy out, where that can't interrupt any traffic.
+
+    `is_advice`: all works as it was declared, so the finding is no part of the verdict of `plait status`.
+    """
+
+    severity: Severity
+    problem: str
+    remedy: str
+    fix: Fix | None = None
+    is_advice: bool = False
+
+
+Results = AsyncIterator[Finding | str]
+"""A check yields its findings, and texts about the things that it has seen."""
+
+
+class Skipped(Exception):
+    """A check lacks its facts; the text names them."""
+
+
+_UNASKED = Skipped("it was not asked")
+
+
+def error(problem: str, remedy: str, fix: Fix | None = None) -> Finding:
+    """Return the finding of something that is broken."""
+    return Finding("error", problem, remedy, fix)
+
+
+def warning(problem: str, remedy: str, fix: Fix | None = None) -> Finding:
+    """Return the finding of something that is slow, unsafe, or about to break."""
+    return Finding("warning", problem, remedy, fix)
+
+
+def advice(problem: str, remedy: str) -> Finding:
+    """Return the warning about a choice that works, but that a better one should replace."""
+    return Finding("warning", problem, remedy, is_advice=True)
+
+
+def error_of(message: str) -> Finding:
+    """Return the finding for one of Plait's messages, whose remedy follows the last colon."""
+    problem, _, remedy = message.rpartition(": ")
+    return error(problem, remedy) if problem else error(message, "read the agent's log")
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,13 +111,13 @@ class Facts:
 
     config: Config
     address: str | Exception
-    cluster: Cluster | Exception
-    agent: dict[str, Any] | Exception
+    cluster: Cluster | Exception = _UNASKED
+    agent: dict[str, Any] | Exception = _UNASKED
     database: SwitchIndex | Exception
     vswitchd: str | Exception
     living: Mapping[str, LiveHost]
-    asked: Collection[str]
-    may_send: bool = True
+    asked: Collection[str] = ()
+    may_send: bool = False
     paths: list[ProbedPath] | None = None
     probing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -135,39 +186,13 @@ async def gather_local(config: Config, living: Iterable[LiveHost]) -> Facts:
         _answer(_database(config)),
         _answer(_version(config)),
     )
-    unasked = Skipped("it was not asked")
-    return Facts(
-        config=config,
-        address=address,
-        cluster=unasked,
-        agent=unasked,
-        database=database,
-        vswitchd=vswitchd,
-        living=hosts,
-        asked=(),
-        may_send=False,
-    )
+    return Facts(config=config, address=address, database=database, vswitchd=vswitchd, living=hosts)
 
 
-@asynccontextmanager
-async def opened_store(config: Config) -> AsyncIterator[Store]:
+def opened_store(config: Config) -> AbstractAsyncContextManager[Store]:
     """Lend the store. Raises StoreError, also for a file that does not exist: opening would create it."""
     refuse_missing(config.store)
-    store = Unsealed(open_store(config.store))
-    try:
-        yield store
-    finally:
-        await store.close()
-
-
-@asynccontextmanager
-async def opened_database(config: Config) -> AsyncIterator[OvsdbConnection]:
-    """Lend the switch's database. Raises Unreachable, ConnectionLost, OvsdbError."""
-    database = await OvsdbConnection.connect(config.ovsdb, config.tls)
-    try:
-        yield database
-    finally:
-        await database.close()
+    return closed_after(Unsealed(open_store(config.store)))
 
 
 async def _answer(question: Awaitable[T]) -> T | Exception:
@@ -192,7 +217,7 @@ async def _database(config: Config) -> SwitchIndex:
     def take(changes: Sequence[RowChange]) -> None:
         index.apply(changes)
 
-    async with opened_database(config) as database:
+    async with closed_after(await OvsdbConnection.connect(config.ovsdb, config.tls)) as database:
         await database.monitor(columns, listener=take)
     return index
 

@@ -1,22 +1,90 @@
-"""Findings about lost packets, with the rule of this host's firewall that drops them, and the commands.
+"""The ports and devices that a host's firewall must allow, and findings about the packets that it drops.
 
+`plait cluster` and the doctor use this one list.
 Only a lost packet makes a finding, because `net/firewall/rules.py` gives no more than an estimate.
+
+With encryption a packet passes the host's firewall twice: at the mesh's UDP port, and again when WireGuard
+has decrypted it, from a device of the mesh.
 """
 
 import asyncio
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from pathlib import Path
 
+from plait.agent.options.config import Config
+from plait.agent.switch.underlay import underlay_address
+from plait.cluster.etcd import ETCD_PORT, PEER_PORT
 from plait.cluster.files import Files
-from plait.doctor import openings
-from plait.doctor.facts import Facts
-from plait.doctor.finding import Finding, error
+from plait.cluster.join_protocol import JOIN_PORT
+from plait.doctor.facts import Facts, Finding, error
+from plait.features.encryption.kernel import mesh_path
+from plait.model.entities import LiveHost
+from plait.model.host_uplink import version_of
+from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, QUESTIONS_PORT, Encryption
+from plait.model.tunnels import Tunnel, own_ports
 from plait.net.firewall import listing
-from plait.net.firewall.openings import Block, Opening, blocks, commands
+from plait.net.firewall.openings import Block, Needs, Opening, blocks, commands
+from plait.net.firewall.rules import Packet
+from plait.net.host_services import digest_of
+from plait.net.netlink import device_with_address
+from plait.reach.opening import Plane
 
+TO_MANAGERS = Opening("tcp", JOIN_PORT), Opening("tcp", ETCD_PORT)
+BETWEEN_MANAGERS = (Opening("tcp", PEER_PORT),)
+OF_MANAGERS = *TO_MANAGERS, *BETWEEN_MANAGERS
+RELAYS = Opening("udp", FIRST_RELAY_PORT, LAST_RELAY_PORT)
 OPEN = "plait cluster firewall"
 """The command that opens a host's firewall, or prints the commands."""
 
 
-async def between_hosts(facts: Facts, problem: str, remedy: str, *ports: Opening) -> Finding:
+def between_hosts(config: Config, living: Collection[LiveHost]) -> list[Opening]:
+    """Return the ports at which this host receives from the others, as the network between them sees it."""
+    if config.encryption is Encryption.OFF:
+        return _plain(config, living)
+    is_relay = any(Path(config.state_dir).glob("relay-*"))
+    mesh = [Opening("udp", config.mesh_port), *([RELAYS] if is_relay else [])]
+    return [*mesh, *_plain(config, living)] if config.encryption is Encryption.MIGRATE else mesh
+
+
+def of_tunnel(tunnel: Tunnel) -> Opening:
+    return Opening("udp" if tunnel.port else "gre", tunnel.port, is_authenticated=False)
+
+
+def needs(config: Config, living: Collection[LiveHost], *, is_manager: bool = False) -> Needs:
+    """Return all that this host's own firewall must allow. Blocks."""
+    ports = [*between_hosts(config, living), *(OF_MANAGERS if is_manager else ())]
+    if config.encryption is Encryption.OFF:
+        return on_underlay(config, ports)
+    inside = [*_plain(config, living), Opening("udp", QUESTIONS_PORT)]
+    digest = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
+    devices = {
+        Opening(device=name): [Packet(each.protocol, each.port, name, str(config.mesh[1])) for each in inside]
+        for name in mesh_path.entries(digest)
+    }
+    return {**on_underlay(config, ports), **devices}
+
+
+def on_underlay(config: Config, ports: Iterable[Opening]) -> Needs:
+    """Return these ports, each with a packet of the underlay's device and IP version. Blocks."""
+    device, version = None, 4
+    with suppress(OSError):
+        address = underlay_address(config.underlay_address, config.store)
+        device, version = device_with_address(address), version_of(address)
+    return {each: [Packet(each.protocol, each.port, device, version=version)] for each in ports}
+
+
+def _plain(config: Config, living: Collection[LiveHost]) -> list[Opening]:
+    """Return the ports of tunnels and gossip."""
+    here = next((each for each in living if each.name == config.host), None)
+    others = [each for each in living if each is not here]
+    tunnels = own_ports(config.transports, config.tunnel_ports, here, others)
+    protocols = ("udp", "tcp") if Plane.GOSSIP in config.reach else ()
+    gossip = [Opening(each, config.gossip_port) for each in protocols]
+    return [*(of_tunnel(Tunnel(*each)) for each in tunnels.items()), *gossip]
+
+
+async def lost_between_hosts(facts: Facts, problem: str, remedy: str, *ports: Opening) -> Finding:
     """Return the error for packets between hosts; `remedy` applies unless this host's firewall drops them.
 
     `ports`: those of the packets. With encryption they travel inside the mesh, so its openings count instead.
@@ -25,22 +93,22 @@ async def between_hosts(facts: Facts, problem: str, remedy: str, *ports: Opening
     def find() -> list[Block]:
         tables = listing.read()
         if facts.is_encrypted:
-            found = blocks(tables, openings.needs(facts.config, list(facts.living.values())))
+            found = blocks(tables, needs(facts.config, list(facts.living.values())))
         else:
-            found = blocks(tables, openings.on_underlay(facts.config, ports))
+            found = blocks(tables, on_underlay(facts.config, ports))
         # A new firewall spares the open connections to a manager, so its closed ports fail only at a restart.
         if found and Files().is_manager:
-            found += blocks(tables, openings.on_underlay(facts.config, openings.OF_MANAGERS))
+            found += blocks(tables, on_underlay(facts.config, OF_MANAGERS))
         return found
 
     return _finding(problem, remedy, await asyncio.to_thread(find))
 
 
-async def to_server(facts: Facts, problem: str, remedy: str, port: int) -> Finding:
+async def lost_to_server(facts: Facts, problem: str, remedy: str, port: int) -> Finding:
     """Return the error for a TCP port that this host can't connect to."""
 
     def find() -> list[Block]:
-        return blocks(listing.read(), openings.on_underlay(facts.config, [Opening("tcp", port)]))
+        return blocks(listing.read(), on_underlay(facts.config, [Opening("tcp", port)]))
 
     return _finding(
         problem, remedy, [each for each in await asyncio.to_thread(find) if each.drop.is_outgoing]

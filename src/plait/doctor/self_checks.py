@@ -15,8 +15,7 @@ from plait.agent.options.config import Config
 from plait.agent.options.option import ConfigError
 from plait.agent.part import Part
 from plait.doctor.examination import findings_of
-from plait.doctor.facts import gather_local
-from plait.doctor.finding import Finding, error_of, warning
+from plait.doctor.facts import Finding, error_of, gather_local, warning
 from plait.model.entities import LiveHost, Port, Problem
 
 CHECKS = ("kernel", "disk", "switch", "underlay", "membership", "certificates", "conntrack", "endpoints")

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from plait.controller.assignment import assign_hosts
-from plait.controller.authority import Authority
+from plait.controller.authority import PoolCA
 from plait.controller.enrolment import commands, enrol
 from plait.intent.cluster.pool import Pool, read_pool
 from plait.lab.errors import LabError
@@ -50,7 +50,7 @@ class LabPool:
     def start_controller(self, name: str, **options: str | int) -> Process:
         """Start `plait controller` with these options, and wait until the store has it."""
         if not self.authority.exists():
-            Authority.create(self.authority, time.time())
+            PoolCA.create(self.authority, time.time())
         settings, apart = self._lab.settings, _PORTS_APART * (int(name[1:]) - 1)
         flags = {
             "name": name,
@@ -95,7 +95,7 @@ class LabPool:
             docker=docker,
         )
         record = replace(record, **options)
-        authority = Authority.read(self.authority)
+        authority = PoolCA.read(self.authority)
         controllers = self._lab.frontend.run(
             lambda intent: enrol(intent.store, authority, record, folder=folder, replaces=replaces)
         )

@@ -11,8 +11,8 @@ import pytest
 
 from plait.cluster import certificates
 from plait.cluster.files import Paths
-from plait.controller.authority import Authority
-from plait.controller.membership import Held, Membership
+from plait.controller.authority import PoolCA
+from plait.controller.membership import ClaimedHosts, Membership
 from plait.intent.cluster.agentless import add_host
 from plait.model.pool import AgentlessHost, Controller
 from plait.net.stream import TlsFiles, dial
@@ -34,7 +34,7 @@ class Member:
         with socket.create_server((HERE, 0)) as one, socket.create_server((HERE, 0)) as two:
             ports = {"openflow_port": one.getsockname()[1], "ovsdb_port": two.getsockname()[1]}
         self.record = Controller(name=name, address=HERE, authority=pool.authority.fingerprint, **ports)
-        self.held: Held = {}
+        self.held: ClaimedHosts = {}
         self.membership = Membership(
             pool.store, self.record, lease_ttl_s=300, grace_s=grace_s, on_held=self._hold
         )
@@ -43,7 +43,7 @@ class Member:
         self.listening = self.listener.listening(HERE, context, **ports)
         self.task = asyncio.create_task(self.membership.run())
 
-    def _hold(self, held: Held) -> None:
+    def _hold(self, held: ClaimedHosts) -> None:
         self.held = dict(held)
 
     async def end(self) -> None:
@@ -57,7 +57,7 @@ class Scene:
     def __init__(self, folder: Path, stack: AsyncExitStack) -> None:
         self.folder = folder
         self.store = MemoryStore()
-        self.authority = Authority.create(folder / "pool", time.time())
+        self.authority = PoolCA.create(folder / "pool", time.time())
         self._stack = stack
         self._members: list[Member] = []
 

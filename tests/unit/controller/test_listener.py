@@ -9,7 +9,7 @@ import pytest
 from tests.unit.controller.conftest import Member, Scene, until
 
 from plait.cluster import certificates
-from plait.controller.authority import Authority
+from plait.controller.authority import PoolCA
 from plait.intent import Intent
 from plait.net.stream import TlsFiles, Unreachable, dial
 
@@ -42,7 +42,7 @@ async def test_a_certificate_is_refused_for_another_host_that_the_store_gives_it
 
 async def test_a_certificate_of_another_authority_is_refused_although_the_store_has_it(scene: Scene) -> None:
     member = await scene.controller("c1")
-    other = Authority.create(scene.folder / "other", time.time())
+    other = PoolCA.create(scene.folder / "other", time.time())
     await refused(scene, member, await scene.add("h1", other.issue("h1", time.time())))
 
 

@@ -27,5 +27,7 @@ async def test_the_remedy_for_lost_tunnels_also_opens_the_closed_ports_of_a_mana
     monkeypatch.setattr(listing, "read", lambda: tables)
     monkeypatch.setattr(Files, "is_manager", is_manager)
     facts = SimpleNamespace(is_encrypted=False, config=Config(host="h1", underlay_address="127.0.0.1"))
-    finding = await firewall.between_hosts(facts, "tunnels fail", "ask the provider", Opening("udp", 7948))
+    finding = await firewall.lost_between_hosts(
+        facts, "tunnels fail", "ask the provider", Opening("udp", 7948)
+    )
     assert finding.remedy.startswith(allowed)

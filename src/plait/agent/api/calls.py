@@ -46,12 +46,6 @@ class NoAgent(CallFailed):
     """No agent can be reached at the socket."""
 
 
-async def serve(path: str | Path, handlers: Mapping[str, Handler]) -> None:
-    """Answer calls at `path` until cancelled. Raises SocketUnusable before anything was answered."""
-    async with listening(path, handlers):
-        await asyncio.Event().wait()
-
-
 @asynccontextmanager
 async def listening(path: str | Path, handlers: Mapping[str, Handler]) -> AsyncIterator[None]:
     """Calls at `path` are answered inside the block. Raises SocketUnusable on entering."""

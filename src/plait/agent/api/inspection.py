@@ -5,22 +5,28 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from plait.agent.api.calls import Handler, NotNow
-from plait.agent.api.drops import dropped
-from plait.agent.engine import PORTION
+from plait.agent.engine import PORTION, Engine
 from plait.agent.part import Part
-from plait.agent.switch.flows import FlowProgramming, actual
-from plait.apps.catalogue import APP_NAMES, RULES
-from plait.compile import Compiler, EntryKey, FlowEntry, app_of, compile_all, cookies_of
+from plait.agent.switch.flows import FlowProgramming, actual, groups_and_meters
+from plait.apps.catalogue import APP_NAMES, DEFAULTS, RULES
+from plait.apps.l2 import unknown_destination
+from plait.apps.port_security import refused, without_ipv6
+from plait.compile import Compiler, EntryKey, FlowEntry, app_of, compile_all, cookie, cookies_of
 from plait.flows.connection import FIRST, state_text
-from plait.flows.flow import Flow, Group, Meter
-from plait.flows.pipeline import table_name
+from plait.flows.flow import Flow
+from plait.flows.pipeline import Table, table_name
+from plait.flows.policy_match import ADMIT
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.policy import Rule
-from plait.model.view.records import Attachment, PeerStates
+from plait.model.qos import Way
+from plait.model.view.metering import of_port
+from plait.model.view.records import Attachment, Key, Number, PeerStates, ResolvedEndpoint
 from plait.model.view.view import METER
 from plait.net.appctl import AppctlError, appctl
 from plait.net.openflow import OpenFlowConnection
 from plait.net.stream import Unreachable
+from plait.wire.openflow.multipart import FlowStats
+from plait.wire.openflow.oxm import match
 from plait.wire.openflow.text import instructions_text, match_text
 
 if TYPE_CHECKING:
@@ -31,6 +37,13 @@ _TRACKERS_MAX = 8
 """The maximum number of conntrack lookups in a trace, which is more than the pipeline has."""
 
 JsonObject = dict[str, Any]
+_WHOLE_COOKIE = (1 << 64) - 1
+OF_PORT = {
+    "port_security": refused,
+    "no_ipv6_address": without_ipv6,
+    "unknown_destination": unknown_destination,
+}
+"""The reasons that each port has a flow for."""
 
 
 class Inspection(Part):
@@ -144,7 +157,7 @@ class Inspection(Part):
         return {"host": self._engine.view.host, "limits": limits}
 
     async def drop_counters(self, request: JsonObject) -> JsonObject:
-        """Return a port's dropped packets by reason (`drops.py`), and its fast path counters.
+        """Return a port's dropped packets by reason (`dropped`), and its fast path counters.
 
         Both are None if the port is not here.
         """
@@ -166,11 +179,8 @@ class Inspection(Part):
         fresh = await self._compiled_afresh()
         stats = await connection.dump_many_flows(len(self._engine.compiler.flows))
         has = {flow.key: flow for flow in map(actual, stats)}
-        has_groups = {
-            group.group_id: Group(group.group_id, group.type, group.buckets)
-            for group in await connection.dump_groups()
-        }
-        meters = [Meter(each.meter_id, each.flags, each.bands) for each in await connection.dump_meters()]
+        groups, meters = await groups_and_meters(connection)
+        has_groups = {group.id: group for group in groups}
         has_meters = {meter.key: meter for meter in meters}
         compiler = self._engine.compiler
         wanted = compiler.flows
@@ -269,3 +279,44 @@ def _described(key: bytes, entry: FlowEntry) -> JsonObject:
         "owner_kind": entry.owner.kind,
         "owner": entry.owner.id,
     }
+
+
+async def dropped(
+    engine: Engine, connection: OpenFlowConnection, endpoint: ResolvedEndpoint
+) -> dict[str, Any]:
+    """The packets of a port of this host that were dropped, by reason.
+
+    Packets that no rule allows are counted for all ports in the same security groups together:
+    `denied_for_ports` is the number of these ports.
+
+    A counter lasts as long as its flow or meter: through restarts of the agent, but not of the switch.
+    """
+    ofport = endpoint.ofport
+    assert ofport is not None
+    denied = 0
+    if endpoint.policy:
+        of_defaults = cookie(DEFAULTS.number, Key("policy", endpoint.policy))
+        flows = await connection.dump_flows(cookie=of_defaults, cookie_mask=_WHOLE_COOKIE)
+        denied = sum(each.n_packets for each in flows if denies(each))
+    owners = {of_port(endpoint.id, way) for way in Way}
+    metered = (each for each in engine.view.members("numbers", METER).values() if isinstance(each, Number))
+    numbers = {each.number for each in metered if each.owner in owners}
+    meters = await connection.dump_meter_stats()
+    return {
+        **await dropped_at(connection, ofport),
+        "denied_by_default": denied,
+        "denied_for_ports": len(engine.view.members("policy", endpoint.policy)) if endpoint.policy else 0,
+        "too_fast": sum(each.n_dropped_packets for each in meters if each.meter_id in numbers),
+    }
+
+
+async def dropped_at(connection: OpenFlowConnection, ofport: int) -> dict[str, int]:
+    """Return the packets that the flows of a port have dropped, by reason."""
+    flows = await connection.dump_flows(match=match(in_port=ofport))
+    packets = {actual(each).key: each.n_packets for each in flows}
+    return {reason: packets.get(flow(ofport).key, 0) for reason, flow in OF_PORT.items()}
+
+
+def denies(flow: FlowStats) -> bool:
+    """Whether a flow of a policy drops; it may have actions all the same, for a log or an observer."""
+    return flow.table in ADMIT and not flow.instructions.endswith(ADMIT[Table(flow.table)])

@@ -3,5 +3,4 @@
 intent.py       prefixes followed in the store (prefixes.py), one for each source (sources.py)
 reach.py        where endpoints of this host's networks live
 known_store.py  the store, as long as it is the one that the last view came from
-late_writes.py  the fence against commits that got no answer
 """

@@ -9,7 +9,7 @@ Rule 1: a response counts only after a later check has confirmed the store's ide
 Rule 2: a removal that a watch reports counts likewise. Other changes remove nothing, and wait for nothing;
 nor do keys that are found under a prefix for the first time.
 Rule 3: every commit is fenced by the store's identity and by this host's last write, which it renews; and by
-its epoch (`late_writes.py`).
+its epoch (`LateWrites`).
 Rule 4: a store that was found to be unknown stays closed to this process, since revisions of two histories
 can't be compared. `store_acceptance.py` checks whether it is known again or accepted, and then the agent
 restarts.
@@ -30,7 +30,9 @@ from uuid import uuid4
 import structlog
 from msgspec.structs import replace
 
+from plait.agent.part import Part
 from plait.model.codec import encode
+from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import (
     ABSENT,
@@ -48,14 +50,25 @@ from plait.store.api import (
     Revision,
     Snapshot,
     Store,
+    StoreError,
     StoreReplaced,
     StoreUnavailable,
     Write,
     WrittenSince,
 )
-from plait.store.identity import Difference, Known, StoreIdentity, difference, fence, identity_in, sealed
+from plait.store.identity import (
+    Difference,
+    Known,
+    StoreIdentity,
+    difference,
+    fence,
+    identity_in,
+    sealed,
+)
 
 log = structlog.get_logger("plait.store")
+EPOCH_TTL_S = 3600
+"""The key expires after this time, so that none is left behind. A still later commit would be applied."""
 
 
 class KnownStore:
@@ -98,7 +111,7 @@ class KnownStore:
         self._checked_keys = (*self._fence, self._epoch.key)
         self._identity_at = ABSENT
         self._reported = ABSENT
-        self._checks = _Shared(self._check_identity)
+        self._checks = _SharedWork(self._check_identity)
 
     @property
     def refusal(self) -> str:
@@ -321,7 +334,7 @@ class KnownStore:
             self._on_written()
 
 
-class _Shared:
+class _SharedWork:
     """Work shared by all callers that request it before it begins. Later callers wait for the next run."""
 
     def __init__(self, work: Callable[[], Awaitable[None]]) -> None:
@@ -355,3 +368,40 @@ class Histogram:
     def observe(self, took_s: float) -> None:
         self.counts[bisect_left(self.BOUNDS_S, took_s)] += 1
         self.sum_s += took_s
+
+
+class LateWrites(Part):
+    """Fences unanswered commits, which a paused server of the store may still apply much later.
+
+    `on_fenced` is called when each of them has been carried out, or never will be. Such a commit would undo
+    what the agent has written or verified in the meantime.
+
+        no answer --> write the host's epoch, which all its commits compare --> read its records again
+
+    Writers continue meanwhile, because a full store would refuse the epoch and still take removals.
+
+    Comparing the record itself would not help, because an announcement that finds it unchanged writes
+    nothing.
+    Limits: a commit stays unfenced if the agent is killed before it writes the epoch, if it is over an hour
+    late, or if it is a controller's with 120 compares, which has no space for the epoch.
+    """
+
+    def __init__(self, store: KnownStore, host: str, on_fenced: Callable[[], None]) -> None:
+        self._store = store
+        self._key = keys.epoch(host)
+        self._on_fenced = on_fenced
+
+    async def run(self) -> None:
+        """Run for ever."""
+        retry = Retry()
+        while await self._store.unanswered.wait():
+            await retry.pause()
+            self._store.unanswered.clear()
+            try:
+                await self._store.commit([], [Put(self._key, b"", await self._store.grant(EPOCH_TTL_S))])
+            except StoreError as error:
+                log.debug("late writes can't be fenced yet", reason=str(error))
+                self._store.unanswered.set()
+            else:
+                retry.succeeded()
+                self._on_fenced()

@@ -3,5 +3,5 @@
 echoes.py probes the switches of other hosts: for hosts.py, which finds lost ones, and unattended.py, which
 keeps those without an agent.
 
-paths.py, gateways.py and published.py only report to the verdict of health.
+paths.py and published.py only report to the verdict of health.
 """

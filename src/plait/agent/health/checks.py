@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 import structlog
 
 from plait.agent.engine import Engine, ViewCache
-from plait.agent.health.probing import Checked, Probe, ProbeResult, ask, checked_at, open_sockets
+from plait.agent.health.probing import CheckedBackend, HealthProbe, ProbeResult, ask, checked_at, open_sockets
 from plait.agent.part import Part
 from plait.agent.report.own_records import OwnRecords
 from plait.agent.switch.access import SwitchLink
@@ -44,10 +44,10 @@ NOT_READY_S = 0.05
 """The delay before checking again whether the switch has the flows to an endpoint."""
 
 
-class _Watched:
+class _WatchedBackend:
     """A backend and the state of its checks."""
 
-    def __init__(self, checked: Checked, course: Course) -> None:
+    def __init__(self, checked: CheckedBackend, course: Course) -> None:
         self.checked = checked
         self.course = course
 
@@ -56,13 +56,13 @@ class HealthChecks(Part):
     """The scheduler of health checks."""
 
     def __init__(self, engine: Engine, store: Store, place: HostServicesPlace, *, switch: SwitchLink) -> None:
-        self._verdicts = Verdicts(engine, store)
+        self._verdicts = BackendVerdicts(engine, store)
         self._engine = engine
         self._place = place
         self._switch = switch
         self._checked = ViewCache(engine, checked_at)
-        self._watched: dict[str, _Watched] = {}
-        self._queue: list[tuple[float, int, _Watched]] = []
+        self._watched: dict[str, _WatchedBackend] = {}
+        self._queue: list[tuple[float, int, _WatchedBackend]] = []
         self._turns = count()
         self._by_port: dict[str, set[str]] = {}
         self._stale: set[str] = set()
@@ -122,7 +122,7 @@ class HealthChecks(Part):
             else:
                 self._by_port.pop(port, None)
 
-    def _watch(self, checked: Checked) -> None:
+    def _watch(self, checked: CheckedBackend) -> None:
         before = self._watched.get(checked.id)
         if before is not None and before.checked.check == checked.check:
             before.checked = checked
@@ -136,17 +136,17 @@ class HealthChecks(Part):
             reason="" if stored is None else stored.reason,
             first_within_s=FIRST_WITHIN_S,
         )
-        self._watched[checked.id] = watched = _Watched(checked, course)
+        self._watched[checked.id] = watched = _WatchedBackend(checked, course)
         self._enqueue(watched)
         if stored is not None:
             self._set_verdict(checked, course)
 
     # -- scheduling
 
-    def _enqueue(self, watched: _Watched) -> None:
+    def _enqueue(self, watched: _WatchedBackend) -> None:
         heappush(self._queue, (watched.course.next_at, next(self._turns), watched))
 
-    def _due(self, now: float) -> Iterator[_Watched]:
+    def _due(self, now: float) -> Iterator[_WatchedBackend]:
         while self._queue and self._queue[0][0] <= now and self._under_way < AT_ONCE:
             _, _, each = heappop(self._queue)
             if self._watched.get(each.checked.id) is not each:
@@ -187,7 +187,10 @@ class HealthChecks(Part):
     # -- results
 
     async def _check(
-        self, watched: _Watched, asking: Sequence[Coroutine[Any, Any, ProbeResult]], path: tuple[object, int]
+        self,
+        watched: _WatchedBackend,
+        asking: Sequence[Coroutine[Any, Any, ProbeResult]],
+        path: tuple[object, int],
     ) -> None:
         checked = watched.checked
         finding, reason = _together(checked.probes, await asyncio.gather(*asking))
@@ -205,7 +208,7 @@ class HealthChecks(Part):
         if watched.course.end(self._clock(), finding, reason) and is_current:
             self._set_verdict(checked, watched.course)
 
-    def _set_verdict(self, checked: Checked, course: Course) -> None:
+    def _set_verdict(self, checked: CheckedBackend, course: Course) -> None:
         assert course.is_alive is not None
         self._verdicts.put(
             BackendHealth(
@@ -221,20 +224,15 @@ class HealthChecks(Part):
         """Return a value that identifies the checks' path, and changes with a restart or a repair."""
         return self._switch.connection, self._place.repairs
 
-    def _is_reached(self, checked: Checked) -> bool:
+    def _is_reached(self, checked: CheckedBackend) -> bool:
         """Whether the switch has confirmed all flows to the backend and back."""
-        owner = Key("station", checked.port)
-        engine = self._engine
-        if (
-            not checked.probes
-            or self._switch.connection is None
-            or engine.view.get(Attachment, checked.port) is None
-        ):
+        if not checked.probes or self._switch.connection is None:
             return False
-        return not engine.is_behind(owner) and engine.switch.in_step(engine.compiler.made_by(owner))
+        is_plugged_in = self._engine.view.get(Attachment, checked.port) is not None
+        return is_plugged_in and self._engine.has_flows_of(Key("station", checked.port))
 
 
-def _together(probes: Sequence[Probe], answers: list[ProbeResult]) -> ProbeResult:
+def _together(probes: Sequence[HealthProbe], answers: list[ProbeResult]) -> ProbeResult:
     """Combine the results of both IP versions: healthy if all are, unknown if one can't be checked."""
     good = [probe for probe, (finding, _) in zip(probes, answers, strict=True) if finding is Finding.GOOD]
     for worst in (Finding.BAD, Finding.UNKNOWN, Finding.SILENT):
@@ -247,7 +245,7 @@ def _together(probes: Sequence[Probe], answers: list[ProbeResult]) -> ProbeResul
     return Finding.GOOD, ""
 
 
-class Verdicts(OwnRecords[BackendHealth]):
+class BackendVerdicts(OwnRecords[BackendHealth]):
     """Writes the health of this host's backends to the store.
 
         verdicts --differ from the stored records?--> one commit, if the port is still here and a backend

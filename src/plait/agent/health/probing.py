@@ -37,7 +37,7 @@ ProbeResult = tuple[Finding, str]
 """The finding, and the reason if it is bad."""
 
 
-class Probe(msgspec.Struct, frozen=True):
+class HealthProbe(msgspec.Struct, frozen=True):
     """One check: its protocol and target. Packets go to the `alias` of `address`, from `source`."""
 
     check: Check
@@ -54,12 +54,12 @@ class Probe(msgspec.Struct, frozen=True):
         return f"[{self.address}]:{self.port}" if ":" in self.address else f"{self.address}:{self.port}"
 
 
-def open_sockets(probes: Sequence[Probe]) -> list[socket.socket | None]:
+def open_sockets(probes: Sequence[HealthProbe]) -> list[socket.socket | None]:
     """Open one socket for each probe in the calling thread's namespace; None where that fails."""
     return [_open(probe) for probe in probes]
 
 
-def _open(probe: Probe) -> socket.socket | None:
+def _open(probe: HealthProbe) -> socket.socket | None:
     is_v6 = ":" in probe.source
     kind = socket.SOCK_DGRAM if probe.check is Check.UDP else socket.SOCK_STREAM
     try:
@@ -86,7 +86,7 @@ def _bound(source: str) -> tuple[str, int] | tuple[str, int, int, int]:
     return (source, 0, 0, socket.if_nametoindex(INNER)) if is_link_local else (source, 0)
 
 
-async def ask(probe: Probe, by: socket.socket | None) -> ProbeResult:
+async def ask(probe: HealthProbe, by: socket.socket | None) -> ProbeResult:
     """Do one check by a socket of `open_sockets`, which is closed then."""
     if by is None:
         return Finding.UNKNOWN, ""
@@ -124,7 +124,7 @@ def _is_connected(connecting: socket.socket) -> bool:
     return True
 
 
-async def _datagram(probe: Probe, by: socket.socket) -> ProbeResult:
+async def _datagram(probe: HealthProbe, by: socket.socket) -> ProbeResult:
     """Send an empty datagram: the listening program need not understand it."""
     loop = asyncio.get_running_loop()
     await loop.sock_sendto(by, b"", (probe.alias, probe.port))
@@ -132,7 +132,7 @@ async def _datagram(probe: Probe, by: socket.socket) -> ProbeResult:
     return Finding.GOOD, ""
 
 
-async def _http(probe: Probe, by: socket.socket) -> ProbeResult:
+async def _http(probe: HealthProbe, by: socket.socket) -> ProbeResult:
     loop = asyncio.get_running_loop()
     await loop.sock_connect(by, (probe.alias, probe.port))
     await loop.sock_sendall(by, encode_request(probe.address, probe.port, probe.path))
@@ -147,7 +147,7 @@ async def _http(probe: Probe, by: socket.socket) -> ProbeResult:
     return Finding.BAD, f"{probe.at}{probe.path} answers with status {status}"
 
 
-class Checked(msgspec.Struct, frozen=True):
+class CheckedBackend(msgspec.Struct, frozen=True):
     """A backend of this host that is checked: at one address of each family that its service serves.
 
     It is healthy only if all these checks pass, because it gets clients of each family. Without `probes` it
@@ -157,7 +157,7 @@ class Checked(msgspec.Struct, frozen=True):
     service: str
     port: str
     check: HealthCheck
-    probes: tuple[Probe, ...]
+    probes: tuple[HealthProbe, ...]
 
     @property
     def id(self) -> str:
@@ -165,7 +165,7 @@ class Checked(msgspec.Struct, frozen=True):
         return f"{self.service}/{self.port}"
 
 
-def checked_at(lens: Lens, port: str) -> tuple[Checked, ...]:
+def checked_at(lens: Lens, port: str) -> tuple[CheckedBackend, ...]:
     """Return the checks of a port of this host, one for each service that it is a backend of; sorted."""
     if lens.port(port) is None:
         return ()
@@ -173,7 +173,7 @@ def checked_at(lens: Lens, port: str) -> tuple[Checked, ...]:
     return tuple(each for each in found if each is not None)
 
 
-def _checked(lens: Lens, backend: Backend) -> Checked | None:
+def _checked(lens: Lens, backend: Backend) -> CheckedBackend | None:
     service = lens.service(backend.service)
     if service is None or service.health is None or service.checked_port is None:
         return None
@@ -182,14 +182,14 @@ def _checked(lens: Lens, backend: Backend) -> Checked | None:
         return None
     endpoint = lens.endpoint(backend.port)
     if endpoint is None or endpoint.ofport is None or lens.host_services() is None:
-        return Checked(service.id, backend.port, service.health, ())
+        return CheckedBackend(service.id, backend.port, service.health, ())
     probes = _probes(lens, endpoint, backend, service, service.health, service.checked_port)
-    return Checked(service.id, backend.port, service.health, tuple(probes))
+    return CheckedBackend(service.id, backend.port, service.health, tuple(probes))
 
 
 def _probes(
     lens: Lens, endpoint: ResolvedEndpoint, backend: Backend, service: Service, check: HealthCheck, port: int
-) -> Iterator[Probe]:
+) -> Iterator[HealthProbe]:
     known = dict(aliases(endpoint))
     network = lens.network(backend.network)
     if network is None:
@@ -199,7 +199,7 @@ def _probes(
         address = next((each for each in backend.ips if (":" in each) == is_v6), None)
         if address is None or address not in known:
             continue
-        yield Probe(
+        yield HealthProbe(
             check=check.check,
             alias=known[address],
             source=checked_from(address, network, lens.subnets(network.id), service),

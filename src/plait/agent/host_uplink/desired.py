@@ -34,7 +34,7 @@ class HostPort:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Desired:
+class DesiredUplink:
     """`exits`: the switch's SNAT addresses by IP version; `forwarded`: the versions that endpoints use.
 
     `mtu_bytes`: the largest packet that reaches every endpoint.
@@ -47,7 +47,7 @@ class Desired:
     ports: tuple[HostPort, ...]
 
 
-def desired(view: View, versions: tuple[int, ...]) -> Desired | None:
+def desired(view: View, versions: tuple[int, ...]) -> DesiredUplink | None:
     """Return the desired state for a kernel with these IP versions; None without a host uplink."""
     network = next(filter(is_host_uplink, view.all(Network)), None)
     if network is None:
@@ -68,7 +68,7 @@ def desired(view: View, versions: tuple[int, ...]) -> Desired | None:
     ports = tuple(port for each in own for port in _ports(lens, each, exits, versions))
     used = {4, *(each.version for each in interfaces)}
     used.update(version_of(each.relayed.target) for each in ports)
-    return Desired(
+    return DesiredUplink(
         exits=exits,
         forwarded=tuple(sorted(used & exits.keys())),
         mtu_bytes=min(size for size in sizes if size is not None),

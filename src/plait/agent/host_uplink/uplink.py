@@ -8,8 +8,10 @@ Rule 2: a host of a cluster without the host uplink is not touched.
 """
 
 import asyncio
+import re
+import shutil
 import socket
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from time import monotonic
 
@@ -17,9 +19,7 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.engine import Engine
-from plait.agent.host_uplink import kernel
-from plait.agent.host_uplink.desired import Desired, desired
-from plait.agent.host_uplink.kernel import UNUSABLE, Kernel
+from plait.agent.host_uplink.desired import DesiredUplink, HostPort, desired
 from plait.agent.host_uplink.ports import HeldPorts
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Turn
@@ -28,10 +28,14 @@ from plait.model.entities import LiveHost
 from plait.model.external import Publication
 from plait.model.host_uplink import ABILITY, PHYSICAL, Listener
 from plait.model.mesh import Encryption
+from plait.model.policy import Protocol
 from plait.model.view.records import Key, KeyKind, Uplinks
-from plait.net import nftables
+from plait.net import conntrack, links, nftables
 from plait.net.host_services import digest_of
-from plait.net.host_uplink import firewalls, link
+from plait.net.host_uplink import docker_dns, firewalls, forwarding, link
+from plait.net.host_uplink.ruleset import HOST_NETWORKS, TABLE, Ruleset
+from plait.net.links import LinkUnusable
+from plait.net.namespaces import NamespaceUnusable
 from plait.net.threads import to_its_end
 from plait.net.vswitch.connection import Vswitch
 from plait.tasks import notices, wait_at_most
@@ -48,6 +52,10 @@ _MESH_REMEDY = "move the mesh to another port with option mesh_port, or choose a
 _RELEVANT_KINDS: frozenset[KeyKind] = frozenset(
     {"network", "exit", "publications", "service", "gateways to", "interfaces", "room", "host", "uplinks"}
 )
+UNUSABLE = (LinkUnusable, NamespaceUnusable, OSError)
+"""The exceptions that are raised if the host refuses a part."""
+
+_ENGINES_BRIDGE = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman[0-9]+")
 
 
 def owner_of(config: Config) -> str:
@@ -64,7 +72,7 @@ def held_ports(config: Config) -> HeldPorts:
 def leave(config: Config) -> None:
     """Remove all that a stopped agent has left of the host uplink. Blocks; raises `UNUSABLE`."""
     held_ports(config).hold((), monotonic())
-    kernel.remove(owner_of(config))
+    remove_from_kernel(owner_of(config))
 
 
 class HostUplink(Part):
@@ -84,11 +92,13 @@ class HostUplink(Part):
         self._owner = owner_of(config)
         self._on_addresses = on_addresses
         self._ports = held_ports(config)
-        self._kernel = Kernel(self._owner, None if config.encryption is Encryption.OFF else str(config.mesh))
+        self._kernel = KernelUplink(
+            self._owner, None if config.encryption is Encryption.OFF else str(config.mesh)
+        )
         self._is_userspace: bool | None = None
         self._vswitch: Vswitch | None = None
         self._is_linked: bool | None = None
-        self._applied: Desired | None = None
+        self._applied: DesiredUplink | None = None
         self._state = self._fault = ""
         self._suspects = {"link", "rules"}
         self._wake = asyncio.Event()
@@ -98,7 +108,10 @@ class HostUplink(Part):
     # -- calls from frontends
 
     async def refuse_taken(self, listeners: Iterable[Listener], *, engine: str | None = None) -> None:
-        """As `HostPorts.refuse_taken`."""
+        """Raise Taken if a program on the host uses one of these ports, or the host lacks its address.
+
+        `engine`: the name of a process that may have bound them for the container.
+        """
         if (refusal := await to_its_end(partial(self._ports.refusal, listeners, engine))) is not None:
             raise Taken(*refusal)
 
@@ -177,7 +190,7 @@ class HostUplink(Part):
             self.confirmed()
             await self._rest(wanted, after_notices=bool(suspects))
 
-    async def _apply(self, wanted: Desired, suspects: set[str]) -> None:
+    async def _apply(self, wanted: DesiredUplink, suspects: set[str]) -> None:
         before = self._applied
         if before is None or "link" in suspects or _of_link(before) != _of_link(wanted):
             await to_its_end(partial(self._kernel.ensure_link, wanted, is_userspace=bool(self._is_userspace)))
@@ -199,7 +212,7 @@ class HostUplink(Part):
         else:
             await to_its_end(firewalls.open_legacy)
 
-    async def _rest(self, applied: Desired, *, after_notices: bool) -> None:
+    async def _rest(self, applied: DesiredUplink, *, after_notices: bool) -> None:
         """Return when the view demands another state, when a notice has come, or after `CHECK_S`."""
         began = monotonic()
         pause_s = CHECK_S if self._fault else QUIET_S if after_notices else 0
@@ -216,7 +229,7 @@ class HostUplink(Part):
         self._plug()
         try:
             await to_its_end(partial(self._ports.hold, (), monotonic()))
-            await to_its_end(partial(kernel.remove, self._owner))
+            await to_its_end(partial(remove_from_kernel, self._owner))
             self._fault = ""
         except UNUSABLE as error:
             self._is_linked = None
@@ -224,7 +237,7 @@ class HostUplink(Part):
         if self._state or self._fault:
             self._report(None)
 
-    def _desired(self) -> Desired | None:
+    def _desired(self) -> DesiredUplink | None:
         return desired(self._engine.view, link.versions())
 
     def _plug(self) -> None:
@@ -235,7 +248,7 @@ class HostUplink(Part):
     def _has_port(self) -> bool:
         return PHYSICAL in dict((self._engine.view.get(Uplinks, "") or Uplinks()).ofports)
 
-    def _report(self, wanted: Desired | None) -> None:
+    def _report(self, wanted: DesiredUplink | None) -> None:
         problems = [self._fault] if self._fault else []
         if wanted is not None and not problems:
             if not self._has_port:
@@ -265,5 +278,71 @@ class HostUplink(Part):
             self._wake.set()
 
 
-def _of_link(state: Desired) -> object:
+def _of_link(state: DesiredUplink) -> object:
     return state.exits, state.mtu_bytes
+
+
+class KernelUplink:
+    """Gives the host's kernel the desired state of the host uplink. Calls block.
+
+    `owner` names this agent, and `mesh` is the prefix of its mesh, if any. `addresses`: the host's own, at
+    which clients reach published ports.
+
+    For safety, the ruleset is installed before forwarding is switched on.
+    """
+
+    def __init__(self, owner: str, mesh: str | None) -> None:
+        self.addresses: tuple[str, ...] = ()
+        self._owner = owner
+        self._mesh = mesh
+        self._table = nftables.Table(TABLE)
+        self._ruleset: Ruleset | None = None
+
+    def ensure_link(self, desired: DesiredUplink, *, is_userspace: bool) -> None:
+        """Create the link, with its addresses and routes. Raises `UNUSABLE`."""
+        link.ensure(self._owner, desired.exits, mtu_bytes=desired.mtu_bytes, is_userspace=is_userspace)
+        self.addresses = link.public_addresses()
+
+    def ensure_rules(self, desired: DesiredUplink, held: Sequence[HostPort], *, is_suspect: bool) -> None:
+        """Translate and forward. `is_suspect`: another program may have changed rules. Raises `UNUSABLE`."""
+        if shutil.which("nft") is None:
+            raise NamespaceUnusable("nft is missing: apt-get install nftables")
+        ruleset = Ruleset(
+            exits=desired.exits,
+            published={each.listener: each.relayed.target_number for each in held if each.is_translated},
+            tunnel_ports=desired.tunnel_ports,
+            mesh=self._mesh,
+            closed_devices=(HOST_NETWORKS, *_engines_bridges()),
+            guarded=forwarding.guard(desired.forwarded),
+            docker_dns=docker_dns.next_server(),
+        )
+        before, self._ruleset = self._ruleset, None
+        is_intact = before is not None and (not is_suspect or self._table.is_intact())
+        self._table.write(ruleset.text(), is_intact=is_intact)
+        forwarding.switch_on(desired.forwarded)
+        if not is_intact or before is None or _udp(before) != _udp(ruleset):
+            conntrack.delete_of_host(partial(ruleset.is_stale, own=link.own_addresses()))
+        self._ruleset = ruleset
+        if is_suspect or before is None:
+            firewalls.open_all()
+
+
+def remove_from_kernel(owner: str) -> None:
+    """Remove the link and all rules, if they are this owner's. Raises `UNUSABLE`."""
+    if not link.belongs_to(owner):
+        return
+    forwarding.switch_off(forwarding.guarded())
+    if shutil.which("nft") is not None:
+        firewalls.close_all()
+        nftables.remove(TABLE)
+    links.remove(link.TO_SWITCH)
+
+
+def _engines_bridges() -> list[str]:
+    """Return the bridges of container engines. Their networks are isolated from all others."""
+    bridges = (name for name, each in links.states().items() if each.kind == "bridge")
+    return sorted(filter(_ENGINES_BRIDGE.fullmatch, bridges))
+
+
+def _udp(ruleset: Ruleset) -> object:
+    return ruleset.exits, {at: to for at, to in ruleset.published.items() if at.protocol is Protocol.UDP}

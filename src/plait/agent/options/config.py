@@ -12,11 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from plait import features
-from plait.agent.options.cluster import ClusterOptions
-from plait.agent.options.direct import DirectOptions
-from plait.agent.options.encryption import EncryptionOptions
-from plait.agent.options.host import HostOptions
-from plait.agent.options.metrics import MetricsOptions
+from plait.agent.options.cluster import ClusterOptions, HostOptions
 from plait.agent.options.option import (
     ConfigError,
     FeatureOptions,
@@ -26,9 +22,10 @@ from plait.agent.options.option import (
     refuse_unknown,
     resolve,
 )
-from plait.agent.options.services import ServiceOptions
-from plait.agent.options.shares import ShareOptions
+from plait.agent.options.port_limits import PortLimitOptions
+from plait.agent.options.services import MetricsOptions, ServiceOptions
 from plait.agent.options.switch import SwitchOptions
+from plait.agent.options.underlay import DirectOptions, EncryptionOptions
 from plait.model.entities import Transport
 from plait.model.mesh import Encryption
 from plait.model.segments import DirectLink
@@ -69,7 +66,7 @@ else:
 @dataclass(frozen=True, kw_only=True)
 class Config(
     MetricsOptions,
-    ShareOptions,
+    PortLimitOptions,
     ClusterOptions,
     _OfFeatures,
     ServiceOptions,

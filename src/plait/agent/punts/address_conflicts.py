@@ -24,6 +24,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
+from plait.agent.punts.uplink_announcements import uplink_to
 from plait.agent.switch.access import SwitchLink
 from plait.apps.floating_ips import external_of, floating_here
 from plait.flows.punt import Punt
@@ -117,11 +118,9 @@ class AddressConflicts(Part):
 
     def _working_uplink(self, id: str) -> int | None:
         """Return the port to a network, if the switch has the flows that bring answers from there."""
-        engine, lens = self._engine, Lens(self._engine.view)
-        network, key = lens.network(id), Key("network", id)
-        if network is None or self._switch.connection is None or engine.is_behind(key):
+        if self._switch.connection is None or not self._engine.has_flows_of(Key("network", id)):
             return None
-        return lens.uplink(network) if engine.switch.in_step(engine.compiler.made_by(key)) else None
+        return uplink_to(self._engine.view, id)
 
     def _begin(self) -> None:
         view = self._engine.view

@@ -34,7 +34,7 @@ REMEMBERED = 4096
 """Addresses whose last holder has gone, and as many that have a new one: the latest."""
 
 
-class Holder(NamedTuple):
+class AddressHolder(NamedTuple):
     """Something that has addresses in a network; `macs`: address -> MAC."""
 
     network: str
@@ -118,7 +118,7 @@ class EndpointAnnouncements(Part):
             await self._send(frame, b"".join(map(output, ofports[at : at + PORTS_AT_ONCE])))
 
 
-def holder_of(view: View, key: Key) -> Holder | None:
+def holder_of(view: View, key: Key) -> AddressHolder | None:
     """Return whatever has addresses and this key in the view; None: it is gone, or of another kind."""
     find = _HOLDERS.get(key.kind)
     return None if find is None else find(view, key.id)
@@ -132,24 +132,26 @@ def _remember(of: OrderedDict[tuple[str, str], T], place: tuple[str, str], what:
         of.popitem(last=False)
 
 
-def _endpoint(view: View, id: str) -> Holder | None:
+def _endpoint(view: View, id: str) -> AddressHolder | None:
     endpoint = view.endpoint(id)
     if endpoint is None:
         return None
-    return Holder(endpoint.network, {each: endpoint.mac_of(each) for each in endpoint.ips})
+    return AddressHolder(endpoint.network, {each: endpoint.mac_of(each) for each in endpoint.ips})
 
 
-def _service(view: View, id: str) -> Holder | None:
+def _service(view: View, id: str) -> AddressHolder | None:
     service = view.get(Service, id)
-    return None if service is None else Holder(service.network, dict.fromkeys(service.ips, service.mac))
+    return (
+        None if service is None else AddressHolder(service.network, dict.fromkeys(service.ips, service.mac))
+    )
 
 
-def _interface(view: View, id: str) -> Holder | None:
+def _interface(view: View, id: str) -> AddressHolder | None:
     interface = view.get(RouterInterface, id)
-    return None if interface is None else Holder(interface.network, {interface.address: interface.mac})
+    return None if interface is None else AddressHolder(interface.network, {interface.address: interface.mac})
 
 
-_HOLDERS: dict[KeyKind, Callable[[View, str], Holder | None]] = {
+_HOLDERS: dict[KeyKind, Callable[[View, str], AddressHolder | None]] = {
     "station": _endpoint,
     "service": _service,
     "interface": _interface,

@@ -6,13 +6,11 @@ same holds for a service without that port or without a living backend. Senders 
 this host's external address, senders behind routers elsewhere from the gateway on the receiver's subnet.
 """
 
-from functools import partial
 from ipaddress import IPv6Address, ip_address
 
 from msgspec.structs import replace
 
-from plait.agent.engine import Engine
-from plait.agent.punts.dispatch import Onward, Punted, PuntService
+from plait.agent.punts.dispatch import Onward, Punted
 from plait.apps.balance import OF_ITS_FIRST_PORT
 from plait.apps.external import CAME_BACK_IN, smallest_mtu_bytes
 from plait.flows.address_numbers import ipv4_number, mac_number
@@ -38,97 +36,89 @@ _PORT_AT = ETHERNET_HEADER_BYTES + 42
 _WITH_PORTS = (PROTO_TCP, PROTO_UDP)
 
 
-class IcmpErrors:
-    """Builds the ICMP errors for punted packets."""
+def answer_with(view: View, error: IcmpError, punted: Punted) -> bytes | Onward | None:
+    """Return this ICMP error about a packet; None if none may be sent. Raises MalformedMessage."""
+    if came_from_outside(view, punted.ofport):
+        return error_to_outside(view, error, punted)
+    if error is IcmpError.NO_PORT and not punted.router:
+        return _from_service(punted)
+    punted = as_sent(view, punted)
+    if error is not IcmpError.TOO_BIG:
+        return _from_gateway(view, error, punted, 0)
+    networks = (*view.all(Network), *map(segment_between, view.all(Router)))
+    network = next((network for network in networks if network.vni == punted.vni), None)
+    mtu_bytes = None if network is None else _mtu_bytes(view, network, punted.table)
+    if mtu_bytes is None:
+        return None
+    if punted.router:
+        return _from_gateway(view, error, punted, mtu_bytes)
+    return too_big(punted.frame, mtu_bytes)
 
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
 
-    def service_for(self, error: IcmpError) -> PuntService:
-        """Return the service that answers packets with this error."""
-        return partial(self._answer, error)
+def _from_gateway(view: View, error: IcmpError, punted: Punted, mtu_bytes: int) -> bytes | Onward | None:
+    about = offender(punted.frame)
+    port = punted.sender(view)
+    if about is None or (port is None and not _is_tunnel(view, punted.ofport)):
+        return None
+    gateway = _gateway(view, port, punted.router, about)
+    if gateway is None or _is_for_all(view, about, gateway):
+        return None
+    # Answer from the address that the packet was sent to: all of the router's addresses are its own.
+    is_receiver = error is IcmpError.NO_PORT
+    frame = icmp_error(
+        error,
+        about,
+        source_mac=mac_number(gateway.mac).to_bytes(6, "big"),
+        source=about.destination if is_receiver else ip_address(gateway.address).packed,
+        to_mac=about.source_mac if port is None else mac_number(port.mac).to_bytes(6, "big"),
+        mtu_bytes=mtu_bytes,
+    )
+    if port is not None:
+        return frame
+    # An error to a router on another host is routed like any packet.
+    return Onward(frame, ROUTER.set(punted.router) + resubmit(Table.ROUTE))
 
-    def _answer(self, error: IcmpError, punted: Punted) -> bytes | Onward | None:
-        if came_from_outside(self._engine.view, punted.ofport):
-            return error_to_outside(self._engine.view, error, punted)
-        if error is IcmpError.NO_PORT and not punted.router:
-            return self._from_service(punted)
-        punted = as_sent(self._engine.view, punted)
-        if error is not IcmpError.TOO_BIG:
-            return self._from_gateway(error, punted, 0)
-        view = self._engine.view
-        networks = (*view.all(Network), *map(segment_between, view.all(Router)))
-        network = next((network for network in networks if network.vni == punted.vni), None)
-        mtu_bytes = None if network is None else _mtu_bytes(view, network, punted.table)
-        if mtu_bytes is None:
-            return None
-        if punted.router:
-            return self._from_gateway(error, punted, mtu_bytes)
-        return too_big(punted.frame, mtu_bytes)
 
-    def _from_gateway(self, error: IcmpError, punted: Punted, mtu_bytes: int) -> bytes | Onward | None:
-        view = self._engine.view
-        about = offender(punted.frame)
-        port = punted.sender(view)
-        if about is None or (port is None and not _is_tunnel(view, punted.ofport)):
-            return None
-        gateway = self._gateway(port, punted.router, about)
-        if gateway is None or self._is_for_all(about, gateway):
-            return None
-        # Answer from the address that the packet was sent to: all of the router's addresses are its own.
-        is_receiver = error is IcmpError.NO_PORT
-        frame = icmp_error(
-            error,
-            about,
-            source_mac=mac_number(gateway.mac).to_bytes(6, "big"),
-            source=about.destination if is_receiver else ip_address(gateway.address).packed,
-            to_mac=about.source_mac if port is None else mac_number(port.mac).to_bytes(6, "big"),
-            mtu_bytes=mtu_bytes,
+def _from_service(punted: Punted) -> bytes | None:
+    about = offender(punted.frame)
+    if about is None:
+        return None
+    return icmp_error(
+        IcmpError.NO_PORT,
+        about,
+        source_mac=about.destination_mac,
+        source=about.destination,
+        to_mac=about.source_mac,
+    )
+
+
+def _gateway(view: View, port: Port | None, router: int, about: Offender) -> RouterInterface | None:
+    """The router's interface on the port's network, of several the one on the sender's subnet.
+
+    Without a port, because the packet came from a router elsewhere: the one on the receiver's subnet.
+    """
+    version = 4 if len(about.source) == 4 else 6
+    interfaces = [
+        interface
+        for interface in (
+            view.all(RouterInterface) if port is None else view.topology.interfaces_on(port.network)
         )
-        if port is not None:
-            return frame
-        # An error to a router on another host is routed like any packet.
-        return Onward(frame, ROUTER.set(punted.router) + resubmit(Table.ROUTE))
+        if interface.version == version
+        and (owner := view.get(Router, interface.router)) is not None
+        and owner.vni == router
+    ]
+    near = span(str(ip_address(about.destination if port is None else about.source)))
+    of_subnet = (each for each in interfaces if span(each.prefix).covers(near))
+    return next(of_subnet, interfaces[0] if interfaces else None)
 
-    def _from_service(self, punted: Punted) -> bytes | None:
-        about = offender(punted.frame)
-        if about is None:
-            return None
-        return icmp_error(
-            IcmpError.NO_PORT,
-            about,
-            source_mac=about.destination_mac,
-            source=about.destination,
-            to_mac=about.source_mac,
-        )
 
-    def _gateway(self, port: Port | None, router: int, about: Offender) -> RouterInterface | None:
-        """The router's interface on the port's network, of several the one on the sender's subnet.
-
-        Without a port, because the packet came from a router elsewhere: the one on the receiver's subnet.
-        """
-        view = self._engine.view
-        version = 4 if len(about.source) == 4 else 6
-        interfaces = [
-            interface
-            for interface in (
-                view.all(RouterInterface) if port is None else view.topology.interfaces_on(port.network)
-            )
-            if interface.version == version
-            and (owner := view.get(Router, interface.router)) is not None
-            and owner.vni == router
-        ]
-        near = span(str(ip_address(about.destination if port is None else about.source)))
-        of_subnet = (each for each in interfaces if span(each.prefix).covers(near))
-        return next(of_subnet, interfaces[0] if interfaces else None)
-
-    def _is_for_all(self, about: Offender, gateway: RouterInterface) -> bool:
-        """Whether it is for all of a subnet (RFC 1122, 3.2.2: no error about those)."""
-        if gateway.version == 6:
-            return False
-        destination = int.from_bytes(about.destination, "big")
-        prefixes = (each.prefix for each in self._engine.view.topology.answers_for(gateway.router))
-        return any(_last_address(prefix) == destination for prefix in prefixes if ":" not in prefix)
+def _is_for_all(view: View, about: Offender, gateway: RouterInterface) -> bool:
+    """Whether it is for all of a subnet (RFC 1122, 3.2.2: no error about those)."""
+    if gateway.version == 6:
+        return False
+    destination = int.from_bytes(about.destination, "big")
+    prefixes = (each.prefix for each in view.topology.answers_for(gateway.router))
+    return any(_last_address(prefix) == destination for prefix in prefixes if ":" not in prefix)
 
 
 def _is_tunnel(view: View, ofport: int) -> bool:

@@ -1,4 +1,4 @@
-"""ICMP errors that flows can't forward alone: those for published ports, and those with an MTU.
+"""ICMP that flows can't forward alone: errors for published ports, errors with an MTU, and some pings.
 
 An error about the answers of a published port is sent to the host's address, but meant for the endpoint.
 Only the quoted packet identifies the connection, and flows can't match on it. So the switch sends these
@@ -6,11 +6,16 @@ errors to the agent, which sends them on like packets to the published port. The
 connection checks whether it exists: the endpoint's host, or for a published service this one.
 """
 
+from collections.abc import Iterable
+from hashlib import blake2b
 from ipaddress import ip_address
+from itertools import count
+from random import randrange
 
 from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Onward, Punted
 from plait.apps.floating_ips import public_address
+from plait.apps.nat_exceptions import RENUMBERED
 from plait.apps.published import mark_of
 from plait.flows.actions import tunnel_to
 from plait.flows.pipeline import Table
@@ -27,71 +32,74 @@ from plait.flows.registers import (
 )
 from plait.flows.zones import LAST_PORT, nat_zone
 from plait.model.entities import LiveHost, Network
-from plait.model.external import Publication
+from plait.model.external import Exit, Publication
 from plait.model.policy import Protocol
+from plait.model.routers import Router
 from plait.model.view.indexes import number_outside
 from plait.model.view.lens import Lens
 from plait.model.view.records import Number, ResolvedEndpoint
 from plait.model.view.view import SERVICE as SERVICE_NUMBERS
-from plait.model.view.view import SHARED_ZONE
+from plait.model.view.view import SHARED_ZONE, View
 from plait.wire.errors import MalformedMessage
+from plait.wire.fragment import in_fragments
 from plait.wire.icmp import reported_mtu_bytes, with_mtu
+from plait.wire.icmp_echo import identifier, reply, with_identifier
 from plait.wire.icmp_quote import quote
-from plait.wire.openflow.actions import ct, resubmit, set_field
+from plait.wire.internet import ETH_IPV6
+from plait.wire.openflow.actions import ct, nat, resubmit, set_field
 
 _VERSIONS = {4: 4, 16: 6}
 """IP versions by the bytes of an address."""
 _PUBLISHED = {each.number: each for each in (Protocol.TCP, Protocol.UDP)}
+_ADDRESSES = {True: slice(22, 54), False: slice(26, 34)}
+"""Sender and receiver in a frame, by whether it is of IPv6."""
 
 
-class PublishedErrors:
-    """Forwards ICMP errors to the endpoints behind published ports."""
-
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
-
-    def forward(self, punted: Punted) -> Onward | None:
-        """Return the error to forward; None where nothing is published. Raises MalformedMessage."""
-        about = quote(punted.frame)
-        view = self._engine.view
-        network = next((each for each in view.all(Network) if each.vni == punted.vni), None)
-        protocol = _PUBLISHED.get(about.protocol)
-        if network is None or protocol is None:
-            return None
-        published = view.members(*number_outside(network.id, protocol, about.source_port))
-        for each in published.values():
-            if isinstance(each, Publication) and self._is_at(each, about.source):
-                if each.service is not None:
-                    return self._to_a_backend(punted, each)
-                ports = (view.receiver(each, inside) for inside in each.inside)
-                if (endpoint := view.endpoint(next(filter(None, ports), ""))) is not None:
-                    return self._onward(punted, each, endpoint)
+def forward_published_error(view: View, punted: Punted) -> Onward | None:
+    """Return the error to forward; None where nothing is published. Raises MalformedMessage."""
+    about = quote(punted.frame)
+    network = next((each for each in view.all(Network) if each.vni == punted.vni), None)
+    protocol = _PUBLISHED.get(about.protocol)
+    if network is None or protocol is None:
         return None
+    published = view.members(*number_outside(network.id, protocol, about.source_port))
+    for each in published.values():
+        if isinstance(each, Publication) and _is_at(view, each, about.source):
+            if each.service is not None:
+                return _to_a_backend(view, punted, each)
+            ports = (view.receiver(each, inside) for inside in each.inside)
+            if (endpoint := view.endpoint(next(filter(None, ports), ""))) is not None:
+                return _onward(view, punted, each, endpoint)
+    return None
 
-    def _is_at(self, publication: Publication, address: bytes) -> bool:
-        """Whether this host publishes it at that address."""
-        front = public_address(Lens(self._engine.view), publication, _VERSIONS[len(address)])
-        return front is not None and ip_address(front.address).packed == address
 
-    def _onward(self, punted: Punted, publication: Publication, endpoint: ResolvedEndpoint) -> Onward | None:
-        as_published = NETWORK.set(punted.vni) + set_field("eth_src", mark_of(publication.id))
-        if endpoint.ofport is not None:
-            return Onward(punted.frame, as_published + resubmit(Table.ENTER))
-        host = self._engine.view.get(LiveHost, endpoint.host or "")
-        if host is None:
-            return None
-        return Onward(punted.frame, as_published + tunnel_to(host.vtep) + resubmit(Table.TRANSPORT))
+def _is_at(view: View, publication: Publication, address: bytes) -> bool:
+    """Whether this host publishes it at that address."""
+    front = public_address(Lens(view), publication, _VERSIONS[len(address)])
+    return front is not None and ip_address(front.address).packed == address
 
-    def _to_a_backend(self, punted: Punted, publication: Publication) -> Onward | None:
-        """Send the error to the backend that the mark of its connection names."""
-        view = self._engine.view
-        port = f"{publication.service}/{publication.protocol}/{publication.target_port}"
-        number = view.get(Number, f"{SERVICE_NUMBERS}/{port}")
-        zone = view.get(Number, f"{SHARED_ZONE}/published/{publication.network}")
-        if number is None or zone is None:
-            return None
-        way = NETWORK.set(punted.vni) + SERVICE.set(number.number) + _with_mtu(punted.frame)
-        return Onward(punted.frame, way + ct(zone=zone.number, table=Table.ENTER_BACKEND))
+
+def _onward(
+    view: View, punted: Punted, publication: Publication, endpoint: ResolvedEndpoint
+) -> Onward | None:
+    as_published = NETWORK.set(punted.vni) + set_field("eth_src", mark_of(publication.id))
+    if endpoint.ofport is not None:
+        return Onward(punted.frame, as_published + resubmit(Table.ENTER))
+    host = view.get(LiveHost, endpoint.host or "")
+    if host is None:
+        return None
+    return Onward(punted.frame, as_published + tunnel_to(host.vtep) + resubmit(Table.TRANSPORT))
+
+
+def _to_a_backend(view: View, punted: Punted, publication: Publication) -> Onward | None:
+    """Send the error to the backend that the mark of its connection names."""
+    port = f"{publication.service}/{publication.protocol}/{publication.target_port}"
+    number = view.get(Number, f"{SERVICE_NUMBERS}/{port}")
+    zone = view.get(Number, f"{SHARED_ZONE}/published/{publication.network}")
+    if number is None or zone is None:
+        return None
+    way = NETWORK.set(punted.vni) + SERVICE.set(number.number) + _with_mtu(punted.frame)
+    return Onward(punted.frame, way + ct(zone=zone.number, table=Table.ENTER_BACKEND))
 
 
 def _with_mtu(frame: bytes) -> bytes:
@@ -125,3 +133,70 @@ def restore_mtu(punted: Punted) -> Onward:
     way = NETWORK.set(punted.vni) + ROUTER.set(punted.router)
     way += NEXT_HOP_V6.set(punted.next_hop_v6) + OUT_PORT.set(punted.out_port)
     return Onward(with_mtu(punted.frame, punted.icmp_mtu_bytes), way + resubmit(punted.table))
+
+
+class Pings:
+    """Renumbers pings whose identifier is taken, and restores it in their replies.
+
+    Two pings may have one number, go to one address outside, and leave with one that many endpoints share.
+    The connection tracker translates addresses of pings, never their numbers, so the second one can't leave
+    (`apps/nat_exceptions.py`). It leaves with another number, which the agent gives it. Which one it had is
+    kept with the connection, as its mark, so nothing is to be remembered here.
+
+    Others are for a router or a service, and larger than one packet (`apps/router_rules.py`).
+    """
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        # Not from the same one on after a restart: fragments may still be waiting.
+        self._datagrams = count(randrange(1 << 16))
+
+    def renumber(self, punted: Punted) -> Onward | None:
+        """Return a ping whose identifier is taken, with another one. Raises MalformedMessage."""
+        is_v6 = int.from_bytes(punted.frame[12:14], "big") == ETH_IPV6
+        zone, addresses = self._way_out(punted)
+        address = next((each for each in addresses if (":" in each) == is_v6), None)
+        if zone is None or address is None:
+            return None
+        own = identifier(punted.frame)
+        # The same for all of a ping's packets. If that one is taken as well, the packet comes here again.
+        of = punted.frame[_ADDRESSES[is_v6]] + own.to_bytes(2, "big")
+        other = int.from_bytes(blake2b(of, digest_size=2).digest(), "big")
+        translated = ct(
+            set_field("ct_mark", RENUMBERED | own),
+            nat("src", first=ip_address(address).packed),
+            commit=True,
+            zone=zone.number,
+            table=Table.LEAVE,
+        )
+        way = NETWORK.set(punted.vni) + ROUTER.set(punted.router)
+        return Onward(with_identifier(punted.frame, other), way + translated)
+
+    def number_back(self, punted: Punted) -> Onward:
+        """An answer, with the number that was asked with. Raises MalformedMessage."""
+        frame = with_identifier(punted.frame, punted.ct_mark & 0xFFFF)
+        way = NETWORK.set(punted.vni) + ROUTER.set(punted.router)
+        return Onward(frame, way + resubmit(Table.ENTER_BACKEND))
+
+    def answer_large(self, punted: Punted) -> tuple[bytes, ...]:
+        """Return the answer to a ping, in as many fragments as it takes. Raises MalformedMessage."""
+        view = self._engine.view
+        port = punted.sender(view)
+        network = None if port is None else view.get(Network, port.network)
+        mtu_bytes = None if network is None else view.mtu_bytes(network)
+        if mtu_bytes is None:
+            return ()
+        return in_fragments(reply(punted.frame), mtu_bytes, next(self._datagrams) & 0xFFFF)
+
+    def _way_out(self, punted: Punted) -> tuple[Number | None, Iterable[str]]:
+        """The zone of those that share an address, and what they share, of both families."""
+        view = self._engine.view
+        router = next((each for each in view.all(Router) if each.vni == punted.router), None)
+        if router is not None and router.gateway is not None and router.gateway.hosts:
+            own = (each.address for each in router.gateway.addresses)
+            return view.get(Number, f"{SHARED_ZONE}/router/{router.id}"), own
+        network = next((each for each in view.all(Network) if each.vni == punted.vni), None)
+        exit = None if network is None else view.get(Exit, f"{network.id}/{view.host}")
+        if network is None or exit is None:
+            return None, ()
+        return view.get(Number, f"{SHARED_ZONE}/exit/{network.id}"), (each.address for each in exit.addresses)

@@ -5,51 +5,46 @@ A line names the packet's sender and receiver, never its content. A meter of the
 
 import structlog
 
-from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Punted
 from plait.flows.pipeline import Table
 from plait.model.policy import Direction, Protocol, Rule
+from plait.model.view.view import View
 from plait.wire.conversation import decode_conversation
 
 log = structlog.get_logger("plait.policy")
 
 
-class PolicyLog:
-    """The note of the flow is the rule's id, or GROUP/ACTION where the default of a group decides."""
+def log_verdict(view: View, packet: Punted) -> None:
+    """Write the line. Raises MalformedMessage.
 
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
-
-    def answer(self, packet: Punted) -> bytes | None:
-        """Write the line; return no answer. Raises MalformedMessage."""
-        seen = decode_conversation(packet.frame)
-        view = self._engine.view
-        decider, _, default = packet.note.rstrip(b"\0").decode(errors="replace").partition("/")
-        rule = view.get(Rule, decider)
-        if rule is None and not default:
-            return None  # The rule has gone since.
-        is_arriving = packet.table == Table.INGRESS_RULES
-        port = view.port_at(packet.out_port if is_arriving else packet.ofport)
-        details = {
-            "source_port": seen.source_port,
-            "destination_port": seen.destination_port,
-            "icmp_type": seen.icmp_type,
-            "icmp_code": seen.icmp_code,
-        }
-        log.info(
-            "policy verdict",
-            action=default if rule is None else rule.action.value,
-            rule=None if rule is None else rule.name,
-            rule_id=None if rule is None else rule.id,
-            group=decider if rule is None else rule.group,
-            port=port,
-            direction=(Direction.INGRESS if is_arriving else Direction.EGRESS).value,
-            protocol=_name_of(seen.protocol),
-            source=seen.source,
-            destination=seen.destination,
-            **{name: value for name, value in details.items() if value is not None},
-        )
-        return None
+    The note of the flow is the rule's id, or GROUP/ACTION where the default of a group decides.
+    """
+    seen = decode_conversation(packet.frame)
+    decider, _, default = packet.note.rstrip(b"\0").decode(errors="replace").partition("/")
+    rule = view.get(Rule, decider)
+    if rule is None and not default:
+        return  # The rule has gone since.
+    is_arriving = packet.table == Table.INGRESS_RULES
+    port = view.port_at(packet.out_port if is_arriving else packet.ofport)
+    details = {
+        "source_port": seen.source_port,
+        "destination_port": seen.destination_port,
+        "icmp_type": seen.icmp_type,
+        "icmp_code": seen.icmp_code,
+    }
+    log.info(
+        "policy verdict",
+        action=default if rule is None else rule.action.value,
+        rule=None if rule is None else rule.name,
+        rule_id=None if rule is None else rule.id,
+        group=decider if rule is None else rule.group,
+        port=port,
+        direction=(Direction.INGRESS if is_arriving else Direction.EGRESS).value,
+        protocol=_name_of(seen.protocol),
+        source=seen.source,
+        destination=seen.destination,
+        **{name: value for name, value in details.items() if value is not None},
+    )
 
 
 def _name_of(protocol: str) -> str:

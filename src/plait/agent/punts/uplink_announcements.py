@@ -30,6 +30,7 @@ from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.readers import Readers
 from plait.model.view.records import Attachment, Key, Uplinks
+from plait.model.view.view import View
 from plait.tasks import wait_at_most
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.openflow.actions import output
@@ -136,7 +137,7 @@ class UplinkAnnouncements(Part):
         count = 0
         while self._due and self._due[0][0] <= self._clock():
             _, _, binding = heapq.heappop(self._due)
-            uplink = self._uplink(binding.network)
+            uplink = uplink_to(self._engine.view, binding.network)
             if uplink is not None and any(binding in each for each in self._here.values()):
                 frame = encode_announcement(Announcement(binding.mac, binding.address))
                 await self._send(frame, output(uplink))
@@ -144,9 +145,11 @@ class UplinkAnnouncements(Part):
             if count % PORTION == 0:
                 await asyncio.sleep(0)
 
-    def _uplink(self, network: str) -> int | None:
-        known, uplinks = self._engine.view.get(Network, network), self._engine.view.get(Uplinks, "")
-        return None if known is None or uplinks is None else uplinks.to(known)
+
+def uplink_to(view: View, network: str) -> int | None:
+    """Return the switch's port to an external network (its id), if this host has one."""
+    known, uplinks = view.get(Network, network), view.get(Uplinks, "")
+    return None if known is None or uplinks is None else uplinks.to(known)
 
 
 def _of_exit(lens: Lens, id: str) -> Iterator[AddressBinding]:

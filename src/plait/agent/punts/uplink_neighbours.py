@@ -23,6 +23,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
+from plait.agent.punts.uplink_announcements import uplink_to
 from plait.agent.switch.access import SwitchLink
 from plait.apps.physical import neighbour_of
 from plait.flows.address_numbers import link_local_number, mac_number
@@ -32,7 +33,7 @@ from plait.flows.registers import NETWORK
 from plait.model.addresses import mac_of
 from plait.model.entities import Network, Subnet
 from plait.model.external import Exit
-from plait.model.view.records import Change, Key, Neighbour, Uplinks, Withheld
+from plait.model.view.records import Change, Key, Neighbour, Withheld
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.neighbours import Ask, Forgotten, Learned, Neighbours, Pass, Unreachable, Where
 from plait.tasks import wait_until
@@ -160,7 +161,7 @@ class UplinkNeighbours(Part):
         await self._put_out(network, encode_question(sender, asked.where.address, to_mac=asked.mac))
 
     async def _put_out(self, network: str, frame: bytes, *, to: str | None = None) -> None:
-        uplink = self._uplink(network)
+        uplink = uplink_to(self._engine.view, network)
         if uplink is not None:
             away = b"" if to is None else set_field("eth_dst", mac_number(to))
             await self._send(frame, away + output(uplink))
@@ -194,10 +195,6 @@ class UplinkNeighbours(Part):
         if (network := self._external.get(vni)) is None:
             raise MalformedMessage("metadata", 0, f"no external network has VNI {vni}")
         return network
-
-    def _uplink(self, network: str) -> int | None:
-        known, uplinks = self._engine.view.get(Network, network), self._engine.view.get(Uplinks, "")
-        return None if known is None or uplinks is None else uplinks.to(known)
 
     def _own(self, network: str, version: int) -> Sender | None:
         """This host's own address on an external network."""

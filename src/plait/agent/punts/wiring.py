@@ -12,20 +12,18 @@ from plait.agent.engine import Engine
 from plait.agent.health.echoes import answer_probe
 from plait.agent.part import Part
 from plait.agent.punts.address_conflicts import AddressConflicts
-from plait.agent.punts.claims import Claims
+from plait.agent.punts.claims import Claims, RefusedSenders, note_new_sender
 from plait.agent.punts.dhcp import Dhcp
 from plait.agent.punts.dispatch import Onward, Punted, PuntService
-from plait.agent.punts.echoes import Echoes
 from plait.agent.punts.endpoint_announcements import EndpointAnnouncements
 from plait.agent.punts.endpoint_queries import EndpointQueries
-from plait.agent.punts.icmp_errors import IcmpErrors
-from plait.agent.punts.icmp_forwarding import PublishedErrors, note_mtu, restore_mtu
+from plait.agent.punts.icmp_errors import answer_with
+from plait.agent.punts.icmp_forwarding import Pings, forward_published_error, note_mtu, restore_mtu
 from plait.agent.punts.learning import Learning
 from plait.agent.punts.memberships import Memberships
-from plait.agent.punts.policy_log import PolicyLog
+from plait.agent.punts.policy_log import log_verdict
 from plait.agent.punts.repeated_requests import RepeatedRequests
 from plait.agent.punts.router_advertisements import RouterAdvertisements
-from plait.agent.punts.senders import RefusedSenders, note_new_sender
 from plait.agent.punts.services import BackendRefusals, Fragments
 from plait.agent.punts.uplink_announcements import UplinkAnnouncements
 from plait.agent.punts.uplink_neighbours import UplinkNeighbours, packets_to_neighbours
@@ -60,8 +58,7 @@ class PacketServices(Part):
     def punts(self) -> Mapping[Punt, PuntService]:
         engine, learning, repeated_requests = self._engine, self._learning, self._repeated_requests
         dhcp = Dhcp(engine)
-        errors = IcmpErrors(engine)
-        echoes = Echoes(engine)
+        echoes = Pings(engine)
         claims = Claims(engine)
 
         def unanswered(punted: Punted) -> bytes | Onward | None:
@@ -79,19 +76,19 @@ class PacketServices(Part):
             self._memberships.note(punted)
 
         return {
-            Punt.TOO_BIG: errors.service_for(IcmpError.TOO_BIG),
-            Punt.TTL_EXPIRED: errors.service_for(IcmpError.TIME_EXCEEDED),
-            Punt.NO_ROUTE: errors.service_for(IcmpError.NO_ROUTE),
-            Punt.NO_HOST: errors.service_for(IcmpError.NO_HOST),
-            Punt.NO_PORT: errors.service_for(IcmpError.NO_PORT),
+            Punt.TOO_BIG: partial(answer_with, engine.view, IcmpError.TOO_BIG),
+            Punt.TTL_EXPIRED: partial(answer_with, engine.view, IcmpError.TIME_EXCEEDED),
+            Punt.NO_ROUTE: partial(answer_with, engine.view, IcmpError.NO_ROUTE),
+            Punt.NO_HOST: partial(answer_with, engine.view, IcmpError.NO_HOST),
+            Punt.NO_PORT: partial(answer_with, engine.view, IcmpError.NO_PORT),
             Punt.MEMBERSHIP: after_learning(reported),
             Punt.DHCP: dhcp.answer_v4,
             Punt.DHCPV6: after_learning(dhcp.answer_v6),
             Punt.ROUTER_SOLICITATION: after_learning(self._advertisements.answer),
-            Punt.LOG: PolicyLog(engine).answer,
+            Punt.LOG: partial(log_verdict, engine.view),
             Punt.CLAIM: claims.answer,
             Punt.TUNNEL_PROBE: lambda punted: answer_probe(punted.frame, engine.view, now=time.time()),
-            Punt.PUBLISHED_ERROR: PublishedErrors(engine).forward,
+            Punt.PUBLISHED_ERROR: partial(forward_published_error, engine.view),
             Punt.MTU_NOTE: note_mtu,
             Punt.MTU_RESTORE: restore_mtu,
             Punt.ECHO_TAKEN: echoes.renumber,

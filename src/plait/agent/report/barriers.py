@@ -103,9 +103,8 @@ class BarrierReport(Part):
 
     def _has_all_flows(self) -> bool:
         engine = self._engine
-        is_missing_flows = engine.behind or engine.switch.pending or engine.switch.refusals
         is_switch_ready = self._switch.connection is not None and not self._switch.is_cache_stale
-        return engine.gate.is_open and not is_missing_flows and is_switch_ready
+        return engine.gate.is_open and engine.is_in_step and not engine.switch.refusals and is_switch_ready
 
     async def _revalidated(self) -> None:
         """Wait until the switch has checked the kernel's cached flows, which the agent does not flush."""

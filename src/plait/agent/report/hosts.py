@@ -89,7 +89,7 @@ class HostRecord(Part):
             self._publish(record)
 
 
-class Deaths(Part):
+class HostFailures(Part):
     """Writes the times at which agents of other hosts died, for operators: the store has no clock.
 
     Rule 1: the next host with an agent, by name, writes the time, and whether the switch still answers.

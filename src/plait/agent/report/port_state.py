@@ -6,7 +6,6 @@ policy, and not before.
 
 from collections.abc import Callable, Iterable
 from time import monotonic
-from typing import Protocol
 
 import msgspec
 
@@ -20,13 +19,7 @@ from plait.model.view.announced import endpoint_of
 from plait.model.view.records import Attachment, Key, Tunnels, Uplinks
 
 
-class Devices(Protocol):
-    """The part that plugs devices in, as far as `PortEvaluator` needs it."""
-
-    def problem(self, port: Port) -> str | None: ...
-
-
-class Verdict(msgspec.Struct, frozen=True):
+class PortVerdict(msgspec.Struct, frozen=True):
     """A port's status and endpoint: no status if it is not this host's, no endpoint if it can't be
     reached."""
 
@@ -34,7 +27,7 @@ class Verdict(msgspec.Struct, frozen=True):
     endpoint: Endpoint | None
 
 
-GONE = Verdict(None, None)
+GONE = PortVerdict(None, None)
 
 
 class PortEvaluator:
@@ -43,25 +36,25 @@ class PortEvaluator:
     def __init__(
         self,
         engine: Engine,
-        devices: Devices,
+        device_problem: Callable[[Port], str | None],
         is_group_complete: Callable[[str], bool],
         reported: Callable[[str], PortStatus | None],
     ) -> None:
         self._engine = engine
-        self._devices = devices
+        self._device_problem = device_problem
         self._is_group_complete = is_group_complete
         self._reported = reported
         self._of_policies: dict[str, tuple[Key, ...]] = {}
         self._in_step: dict[str, bool] = {}
         self.is_switch_ready = False
 
-    def judge_all(self, ids: Iterable[str]) -> dict[str, Verdict | None]:
+    def judge_all(self, ids: Iterable[str]) -> dict[str, PortVerdict | None]:
         """See `judge`; state that many ports share is checked once."""
         self._of_policies.clear()
         self._in_step.clear()
         return {id: self.judge(id) for id in ids}
 
-    def judge(self, id: str) -> Verdict | None:
+    def judge(self, id: str) -> PortVerdict | None:
         """Return a port's verdict; None while the switch has not answered yet."""
         view = self._engine.view
         port = view.get(Port, id)
@@ -69,9 +62,8 @@ class PortEvaluator:
             return GONE
         if disabled := self._disabled(port):
             # Wait until the switch has removed the flows that let the port's packets pass.
-            is_behind = self._engine.switch.pending or self._engine.behind
-            return None if is_behind else self._not_up(port, PortState.DOWN, disabled)
-        reason = self._devices.problem(port)
+            return self._not_up(port, PortState.DOWN, disabled) if self._engine.is_in_step else None
+        reason = self._device_problem(port)
         if port.parent is not None and reason is None and view.endpoint(port.parent) is None:
             parent = view.get(Port, port.parent)
             called = port.parent if parent is None else parent.name
@@ -113,7 +105,8 @@ class PortEvaluator:
             return self._not_up(
                 port, PortState.ERROR, f"the switch refuses {counted(len(refused), 'flow')}: {refused[0]}"
             )
-        if not self._is_confirmed(Key("station", id)) or not self._is_in_force(endpoint.policy):
+        is_confirmed = self._engine.compiler.made_by(owners[0]) and self._engine.has_flows_of(owners[0])
+        if not is_confirmed or not self._is_in_force(endpoint.policy):
             return None
         status = PortStatus(
             port=id,
@@ -123,7 +116,7 @@ class PortEvaluator:
             took_ms=self._took_ms(port),
             mtu_bytes=view.mtu_bytes(network),
         )
-        return Verdict(status, endpoint_of(port, view.host, endpoint.multicast, endpoint))
+        return PortVerdict(status, endpoint_of(port, view.host, endpoint.multicast, endpoint))
 
     # -- flows
 
@@ -135,21 +128,12 @@ class PortEvaluator:
         made = {key for owner in owners for key in self._engine.compiler.made_by(owner)}
         return [refusal.reason for key, refusal in refusals.items() if key in made]
 
-    def _is_confirmed(self, owner: Key) -> bool:
-        """Whether the owner is compiled, and the switch has all its flows."""
-        made = self._engine.compiler.made_by(owner)
-        return bool(made) and not self._engine.is_behind(owner) and self._engine.switch.in_step(made)
-
     def _is_in_force(self, policy: str) -> bool:
         """Whether the switch has all flows that a policy needs."""
-        if not policy or (self._engine.switch.pending == 0 and self._engine.behind == 0):
+        if not policy or self._engine.is_in_step:
             return True
         if policy not in self._in_step:
-            owners = self._policy_owners(policy)
-            made = self._engine.compiler.made_by
-            self._in_step[policy] = not any(map(self._engine.is_behind, owners)) and all(
-                self._engine.switch.in_step(made(owner)) for owner in owners
-            )
+            self._in_step[policy] = all(map(self._engine.has_flows_of, self._policy_owners(policy)))
         return self._in_step[policy]
 
     def _policy_owners(self, policy: str) -> tuple[Key, ...]:
@@ -200,8 +184,8 @@ class PortEvaluator:
         reported = self._reported(port.id)
         return reported.took_ms if reported is not None and reported.sequence == port.sequence else None
 
-    def _not_up(self, port: Port, state: PortState, reason: str) -> Verdict:
+    def _not_up(self, port: Port, state: PortState, reason: str) -> PortVerdict:
         status = PortStatus(
             port=port.id, host=self._engine.view.host, state=state, sequence=port.sequence, reason=reason
         )
-        return Verdict(status, None)
+        return PortVerdict(status, None)

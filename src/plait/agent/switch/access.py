@@ -12,6 +12,7 @@ from plait.net.ovsdb import OvsdbConnection
 from plait.net.stream import TlsFiles
 from plait.net.vswitch.connection import Vswitch
 from plait.net.vswitch.types import Underlay
+from plait.tasks import closed_after
 from plait.wire.openflow.multipart import FlowStats
 
 OLDEST = (3, 1)
@@ -62,11 +63,8 @@ class LocalSwitch:
 
     @asynccontextmanager
     async def briefly(self) -> AsyncIterator[OpenFlowConnection]:
-        connection = await self.bridge()
-        try:
+        async with closed_after(await self.bridge()) as connection:
             yield connection
-        finally:
-            await connection.close()
 
     def underlay(self, vswitch: Vswitch, address: str) -> Underlay:
         return vswitch.underlay(address)

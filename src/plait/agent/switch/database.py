@@ -19,11 +19,11 @@ from plait.agent.options.config import Config
 from plait.agent.options.switch import Datapath
 from plait.agent.part import Part, Parts
 from plait.agent.switch.access import SwitchAccess, SwitchLink
+from plait.agent.switch.conntrack import Zones
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.agent.switch.peers import Peers
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.vlans import Vlans
-from plait.agent.switch.zones import Zones
 from plait.flows.alias import SERVICES_MAC
 from plait.flows.zones import SPARE
 from plait.model.entities import Network, Port

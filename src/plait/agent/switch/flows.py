@@ -145,10 +145,7 @@ class FlowProgramming(Part):
         try:
             expected = len(self._engine.compiler.flows)
             flows = [actual(stats) for stats in await connection.dump_many_flows(expected)]
-            groups = [
-                Group(group.group_id, group.type, group.buckets) for group in await connection.dump_groups()
-            ]
-            meters = [Meter(each.meter_id, each.flags, each.bands) for each in await connection.dump_meters()]
+            groups, meters = await groups_and_meters(connection)
             if not flows and expected > REFILL_PORTIONS * self._portion:
                 differences = await self._begin_refill(connection, groups, meters)
             else:
@@ -274,6 +271,12 @@ def _text(mod: Mod) -> str:
 def actual(stats: FlowStats) -> ActualFlow:
     """A flow as the switch printed it, by its key."""
     return ActualFlow(flow_key(stats.table, stats.priority, stats.match), stats.instructions, stats.cookie)
+
+
+async def groups_and_meters(connection: OpenFlowConnection) -> tuple[list[Group], list[Meter]]:
+    """Return those that the switch has."""
+    groups = [Group(each.group_id, each.type, each.buckets) for each in await connection.dump_groups()]
+    return groups, [Meter(each.meter_id, each.flags, each.bands) for each in await connection.dump_meters()]
 
 
 async def carry_out(connection: OpenFlowConnection, mods: Sequence[Mod]) -> Mapping[int, str]:

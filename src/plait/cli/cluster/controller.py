@@ -14,7 +14,7 @@ from plait.cli import interrupts
 from plait.cli.commands import extended, local_command
 from plait.cli.output import remark
 from plait.cli.session import Session, output_options, shared_options
-from plait.controller.options import AUTHORITY_FOLDER, GRACE_S, LEASE_TTL_S, SOCKET_FOLDER, Options
+from plait.controller.options import AUTHORITY_FOLDER, GRACE_S, LEASE_TTL_S, SOCKET_FOLDER, ControllerOptions
 from plait.intent import Intent
 from plait.model import checks
 from plait.model.pool import DATAPATHS, OPENFLOW_PORT, OVSDB_PORT, AgentlessHost
@@ -132,7 +132,7 @@ def controller(ctx: click.Context, /, log_level: str, log_format: str, **given: 
 
 def _options(
     store: str, *, name: str | None, address: str | None, listen: str | None, **given: Any
-) -> Options:
+) -> ControllerOptions:
     """Raises Invalid, UsageError."""
     from plait.agent.options.option import ConfigError
     from plait.agent.options.services import ServiceOptions
@@ -147,7 +147,7 @@ def _options(
         raise click.UsageError("this machine has no route to other hosts: give --address") from None
     if called.is_unspecified:
         raise click.UsageError(f"no host can connect to {called}: use '--address ADDRESS --listen {called}'")
-    return Options(
+    return ControllerOptions(
         name=name or socket.gethostname().partition(".")[0],
         store=store,
         address=str(called),
@@ -163,9 +163,9 @@ def init(session: Session, authority: Path) -> None:
 
     Copy its folder to every machine that runs a controller.
     """
-    from plait.controller.authority import Authority
+    from plait.controller.authority import PoolCA
 
-    made = Authority.create(authority, time.time())
+    made = PoolCA.create(authority, time.time())
     session.printer.answer(
         {"folder": str(authority), "fingerprint": made.fingerprint},
         [f"the pool's CA is in {authority}: copy this folder to all controllers, and keep it secret"],
@@ -241,12 +241,12 @@ def add(
     **given: Any,
 ) -> None:
     """Add a host without an agent, and print the commands that connect its switch to the controllers."""
-    from plait.controller.authority import Authority
+    from plait.controller.authority import PoolCA
     from plait.controller.enrolment import ON_HOST, commands, enrol
 
     address = str(checks.ip(underlay_address, "underlay address"))
     host = AgentlessHost(certificate="", underlay_address=address, underlay_mtu_bytes=underlay_mtu, **given)
-    signing, folder = Authority.read(authority), files or Path(host.name)
+    signing, folder = PoolCA.read(authority), files or Path(host.name)
 
     async def work(intent: Intent) -> list[str]:
         return commands(host, await enrol(intent.store, signing, host, folder=folder, replaces=replace))

@@ -78,13 +78,13 @@ def close_for_managers(*, is_dry: bool) -> None:
 
 def say_ports(changes: Mapping[str, object]) -> None:
     """Report the ports that firewalls outside of the hosts must allow."""
-    from plait.doctor import openings
+    from plait.doctor import firewall
     from plait.doctor.facts import last_living
 
     config = options_with(changes)
-    between_hosts = openings.between_hosts(config, last_living(config.state_dir))
+    between_hosts = firewall.between_hosts(config, last_living(config.state_dir))
     to, among, between = (
-        ", ".join(map(str, each)) for each in (openings.TO_MANAGERS, openings.BETWEEN_MANAGERS, between_hosts)
+        ", ".join(map(str, each)) for each in (firewall.TO_MANAGERS, firewall.BETWEEN_MANAGERS, between_hosts)
     )
     remark(
         f"Firewalls outside of the hosts, such as a provider's, must allow {to} to managers; "
@@ -93,10 +93,10 @@ def say_ports(changes: Mapping[str, object]) -> None:
 
 
 def _needs(config: "Config", *, is_manager: bool) -> "Needs":
-    from plait.doctor import openings
+    from plait.doctor import firewall
     from plait.doctor.facts import last_living
 
-    return openings.needs(config, last_living(config.state_dir), is_manager=is_manager)
+    return firewall.needs(config, last_living(config.state_dir), is_manager=is_manager)
 
 
 @contextmanager

@@ -27,6 +27,7 @@ from plait.net.notify import Notifier
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import TlsFiles, Unreachable, dial, notice_silence
 from plait.retry import Reconnect
+from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 from plait.wire.ovsdb.replica import Replica
 
@@ -122,15 +123,12 @@ async def _pools(ovsdb: str) -> AsyncGenerator[set[tuple[str, TlsFiles]], None]:
     """Yield the switch's controllers and its TLS files, now and after each change."""
     async for reconnect in Reconnect(first_s=0.1, last_s=4.0):
         try:
-            database = await OvsdbConnection.connect(ovsdb)
-            try:
+            async with closed_after(await OvsdbConnection.connect(ovsdb)) as database:
                 replica = await database.monitor(_TABLES)
                 reconnect.connected()
                 yield _pool_in(replica)
                 async for _ in database.changes():
                     yield _pool_in(replica)
-            finally:
-                await database.close()
         except (Unreachable, ConnectionLost, OvsdbError) as error:
             if reconnect.is_new(str(error)):
                 log.warning("switch unavailable, trying again", reason=str(error))

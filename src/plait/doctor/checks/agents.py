@@ -11,8 +11,7 @@ from plait.agent.faults import STARTING
 from plait.agent.preflight import unwritable
 from plait.diagnose.problems import line_of
 from plait.diagnose.status import HostOverview
-from plait.doctor.facts import Facts
-from plait.doctor.finding import Finding, Results, error, error_of, warning
+from plait.doctor.facts import Facts, Finding, Results, error, error_of, warning
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted, some
 from plait.model.entities import Problem

@@ -1,4 +1,4 @@
-"""This host's part in its cluster: certificates, membership, and connections for gossip and to managers."""
+"""This host's part in its cluster: certificates, membership, gossip, managers, and the store."""
 
 import asyncio
 import ssl
@@ -20,12 +20,15 @@ from plait.cluster.certificates import DAY_S, each_of, is_signed_by
 from plait.cluster.files import Files, Paths
 from plait.cluster.join_protocol import JOIN_PORT
 from plait.doctor import firewall
-from plait.doctor.facts import Facts
-from plait.doctor.finding import Finding, Results, advice, error, warning
+from plait.doctor.facts import Facts, Finding, Results, advice, error, opened_store, warning
 from plait.input_file import load_key_pair, read_key_pair
+from plait.intent import audit
 from plait.intent.errors import counted, some
+from plait.intent.lookup import listing
+from plait.intent.lookup.room import address_usage
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
+from plait.store.open import without_password
 
 _WARN_DAYS = 21
 """Members renew with 30 days left. A certificate of a shorter life is reported in its last quarter."""
@@ -34,6 +37,8 @@ _JOIN_AGAIN = "'plait cluster leave --force', delete this host on a manager, and
 
 _CONNECT_S = 4.0
 _AT_ONCE = 256
+_NEARLY_FULL = 0.9
+_FAULTS_SHOWN = 5
 
 
 async def certificates(facts: Facts) -> Results:
@@ -141,7 +146,7 @@ async def _closed_gossip(facts: Facts, problem: str, port: Opening, host: str) -
     # Inside the mesh only the firewalls of the two hosts see the port.
     where = "" if facts.is_encrypted else f"allow {port} in both directions, "
     remedy = f"{where}give all hosts the same gossip_port, and on {host} run: {firewall.OPEN}"
-    return await firewall.between_hosts(facts, problem, remedy, port)
+    return await firewall.lost_between_hosts(facts, problem, remedy, port)
 
 
 async def managers(facts: Facts) -> Results:
@@ -152,7 +157,7 @@ async def managers(facts: Facts) -> Results:
     if closed := await _closed({each: each for each in addresses}, JOIN_PORT):
         problem = f"TCP {JOIN_PORT} is closed at {some('manager', closed)}, where certificates are renewed"
         remedy = f"allow TCP {JOIN_PORT} to managers, and there start plait-manager and run: {firewall.OPEN}"
-        yield await firewall.to_server(facts, problem, remedy, JOIN_PORT)
+        yield await firewall.lost_to_server(facts, problem, remedy, JOIN_PORT)
 
 
 async def _closed(addresses: dict[str, str], port: int) -> list[str]:
@@ -170,3 +175,47 @@ async def _closed(addresses: dict[str, str], port: int) -> list[str]:
 
     are_open = await asyncio.gather(*map(is_open, addresses.values()))
     return [name for name, is_opened in zip(addresses, are_open, strict=True) if not is_opened]
+
+
+async def store(facts: Facts) -> Results:
+    """The store answers, and reports no problem of its own."""
+    url = without_password(facts.config.store).partition("?")[0]
+    if isinstance(facts.cluster, Exception):
+        port = urlsplit(url).netloc.rpartition(":")[2]
+        problem = f"{url} gives no answer ({facts.cluster})"
+        remedy = "start the store, or correct option store"
+        if member_files(facts.config):
+            remedy = (
+                f"run 'systemctl start etcd' and '{firewall.OPEN}' on the managers; "
+                "'journalctl -u etcd' there shows why etcd stopped"
+            )
+        yield (
+            await firewall.lost_to_server(facts, problem, remedy, int(port))
+            if port.isdecimal()
+            else error(problem, remedy)
+        )
+        return
+    yield f"{url} answers"
+    for problem in facts.cluster.overview.problems:
+        yield error(problem, "see docs/how-to/etcd.md")
+
+
+async def records(facts: Facts) -> Results:
+    """No claim is leaked, missing or doubled, and subnets have addresses left."""
+    facts.need_cluster()
+    async with opened_store(facts.config) as opened:
+        faults = await audit(opened)
+        # A change of several transactions looks like a fault while it is half done.
+        faults = sorted({*faults} & {*await audit(opened)}) if faults else []
+        usage = await address_usage(opened)
+        subnets = await listing.subnets(opened, None)
+    for fault in faults[:_FAULTS_SHOWN]:
+        remedy = "recreate the object, or restore a backup; 'plait audit' lists all such faults"
+        yield error(fault, remedy)
+    for subnet in subnets:
+        if (share := usage.get(subnet.id, 0)) >= _NEARLY_FULL:
+            yield warning(
+                f"subnet {subnet.prefix} of project {subnet.project} has allocated {share:.0%} "
+                "of its addresses",
+                "add a subnet ('plait subnet create'), widen its pool, or delete ports",
+            )

@@ -9,8 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from plait.doctor.facts import Facts, ip, opened_database
-from plait.doctor.finding import Finding, Results, error, warning
+from plait.doctor.facts import Facts, Finding, Results, error, ip, warning
 from plait.features.fastpath.bpf import veth
 from plait.intent.errors import counted, some
 from plait.net import links
@@ -19,8 +18,10 @@ from plait.net.isolation import is_sealed, seal
 from plait.net.namespaces import NoSuchNamespace, inside
 from plait.net.netlink import device_mtu_bytes
 from plait.net.offloads import checksum_offload_off, has_checksum_offload
+from plait.net.ovsdb import OvsdbConnection
 from plait.net.vswitch.plan import moved_ports
 from plait.net.vswitch.types import Interface
+from plait.tasks import closed_after
 
 
 async def endpoints(facts: Facts) -> Results:
@@ -92,5 +93,5 @@ def _inner_end(link: dict[str, Any], namespace: str, *, takes_offloads: bool) ->
 async def _remove(facts: Facts, interface: Interface) -> None:
     assert interface.port_uuid is not None
     bridge, _ = facts.need_database().bridges[facts.config.bridge]
-    async with opened_database(facts.config) as database:
+    async with closed_after(await OvsdbConnection.connect(facts.config.ovsdb, facts.config.tls)) as database:
         await database.transact(*moved_ports(bridge, added=[], removed=[interface.port_uuid]))

@@ -4,9 +4,8 @@ from collections.abc import Iterator
 
 from plait.cluster.certificates import TOLERANCE_S
 from plait.doctor import firewall
-from plait.doctor.facts import Facts, ip
-from plait.doctor.finding import Finding, Results, Skipped, error, warning
-from plait.doctor.openings import of_tunnel
+from plait.doctor.facts import Facts, Finding, Results, Skipped, error, ip, warning
+from plait.doctor.firewall import of_tunnel
 from plait.doctor.probes import Direction, ProbedPath, Prober
 from plait.flows.pipeline import Table
 from plait.intent.errors import counted, some
@@ -18,6 +17,7 @@ from plait.net.netlink import device_with_address
 from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.vswitch.tunnels import tunnel_ofports
+from plait.tasks import closed_after
 from plait.wire.openflow.oxm import match
 from plait.wire.tunnel_probe import MAC
 
@@ -122,14 +122,11 @@ def _answers(host: LiveHost, here: LiveHost) -> bool:
 async def _send_probes(facts: Facts, here: LiveHost, hosts: list[LiveHost]) -> list[ProbedPath]:
     config = facts.config
     try:
-        switch = await OpenFlowConnection.connect(config.openflow, ssl=config.tls)
-        try:
+        async with closed_after(await OpenFlowConnection.connect(config.openflow, ssl=config.tls)) as switch:
             if not await switch.dump_flows(table=Table.CLASSIFY, match=match(eth_dst=MAC)):
                 raise Skipped("the switch has no flows for probes until this version's agent runs")
             prober = Prober(switch, here, tunnel_ofports(facts.need_database(), config.bridge))
             return await prober.probe(hosts, mtu_bytes=_mtu_bytes(facts))
-        finally:
-            await switch.close()
     except* (SwitchUnavailable, SwitchRefused) as failures:
         raise Skipped(str(failures.exceptions[0])) from None
 
@@ -143,7 +140,7 @@ async def _silence(facts: Facts, silent: list[LiveHost]) -> Finding:
         remedy = (
             f"allow UDP {facts.config.mesh_port} in both directions, and on {first.name} run: {firewall.OPEN}"
         )
-        return await firewall.between_hosts(facts, problem, remedy)
+        return await firewall.lost_between_hosts(facts, problem, remedy)
     if facts.is_switch_local and isinstance(facts.address, str):
         routes, device = await ip("route", "get", first.vtep), device_with_address(facts.address)
         if device is None:
@@ -175,7 +172,7 @@ async def _dropped(facts: Facts, problem: str, remedy: str, *tunnels: Tunnel) ->
     """The userspace datapath takes its tunnels before this host's firewall sees them."""
     if facts.is_userspace():
         return error(problem, remedy)
-    return await firewall.between_hosts(facts, problem, remedy, *map(of_tunnel, tunnels))
+    return await firewall.lost_between_hosts(facts, problem, remedy, *map(of_tunnel, tunnels))
 
 
 def _missing_transports(facts: Facts) -> Iterator[Finding]:

@@ -10,8 +10,7 @@ from plait.agent.options.switch import Datapath
 from plait.agent.switch.access import why_not
 from plait.agent.switch.conntrack import conntrack_room
 from plait.agent.switch.datapath import NOT_TAKEN
-from plait.doctor.facts import Facts
-from plait.doctor.finding import Finding, Results, Skipped, error, error_of, warning
+from plait.doctor.facts import Facts, Finding, Results, Skipped, error, error_of, warning
 from plait.net.appctl import appctl
 from plait.net.netlink import has_kernel_datapath, takes_missed_packets
 from plait.net.vswitch.index import SwitchIndex

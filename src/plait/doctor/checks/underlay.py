@@ -9,8 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from plait.agent.api.calls import NoAgent
-from plait.doctor.facts import Facts, ip, output_of
-from plait.doctor.finding import Results, Skipped, error, error_of, warning
+from plait.doctor.facts import Facts, Results, Skipped, error, error_of, ip, output_of, warning
 from plait.features.encryption.kernel import mesh_path
 from plait.model.tunnels import own_ports
 from plait.net import namespaces

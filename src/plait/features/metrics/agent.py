@@ -19,7 +19,7 @@ from typing import Any
 
 from plait import __version__
 from plait.agent.api.calls import Handler
-from plait.agent.api.drops import OF_PORT, denies, dropped_at
+from plait.agent.api.inspection import OF_PORT, denies, dropped_at
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Part

@@ -1,4 +1,4 @@
-"""The host's own firewall, which belongs to its operator. `doctor/openings.py` declares what it must allow.
+"""The host's own firewall, which belongs to its operator. `doctor/firewall.py` declares what it must allow.
 
 listing   the chains of iptables and nftables, read from their tools
 rules     the rule of these chains that drops a packet (pure)

@@ -18,8 +18,13 @@ import pytest
 from structlog.testing import capture_logs
 
 from plait.agent.api import calls
-from plait.agent.api.calls import CallFailed, NoAgent, NotNow, call, listening, serve
+from plait.agent.api.calls import CallFailed, Handler, NoAgent, NotNow, call, listening
 from plait.net.unix_socket import SocketUnusable, bound_at, sole_owner
+
+
+async def serve(path: Path, handlers: dict[str, Handler]) -> None:
+    async with listening(path, handlers):
+        await asyncio.Event().wait()
 
 
 async def echo(request: dict[str, Any]) -> object:

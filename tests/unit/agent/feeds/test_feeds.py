@@ -8,10 +8,9 @@ import pytest
 from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import port, running, until
 
-from plait.agent.engine import Engine
+from plait.agent.engine import Engine, Gate
 from plait.agent.feeds.intent import HOSTS, IntentFeed, reach_of
 from plait.agent.feeds.reach import ReachFeed
-from plait.agent.gate import Gate
 from plait.agent.last_view import from_disk, to_disk
 from plait.model import codec
 from plait.model.entities import Endpoint, LiveHost, Network, Port

@@ -7,8 +7,7 @@ import pytest
 from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running
 
-from plait.agent.feeds.known_store import KnownStore
-from plait.agent.feeds.late_writes import LateWrites
+from plait.agent.feeds.known_store import KnownStore, LateWrites
 from plait.model.entities import Endpoint
 from plait.reach.api import ReachUnavailable
 from plait.reach.watch import WatchReach

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from plait.agent.health.probing import Probe, ask, open_sockets
+from plait.agent.health.probing import HealthProbe, ask, open_sockets
 from plait.model.services import Check
 from plait.protocols.health import Finding
 from plait.wire.http_status import MAX_STATUS_LINE_BYTES
@@ -17,14 +17,14 @@ LOCAL = {4: "127.0.0.1", 6: "::1"}
 both = pytest.mark.parametrize("version", LOCAL)
 
 
-def probe(check: Check, port: int, *, version: int = 4, timeout_s: float = 5.0) -> Probe:
+def probe(check: Check, port: int, *, version: int = 4, timeout_s: float = 5.0) -> HealthProbe:
     local = LOCAL[version]
-    return Probe(
+    return HealthProbe(
         check, alias=local, source=local, address=local, port=port, path="/well", timeout_s=timeout_s
     )
 
 
-async def found(probe: Probe) -> tuple[Finding, str]:
+async def found(probe: HealthProbe) -> tuple[Finding, str]:
     return await ask(probe, *open_sockets([probe]))
 
 
@@ -142,6 +142,6 @@ async def test_a_datagram_is_refused_answered_or_neither(version: int) -> None:
 
 
 async def test_a_check_without_a_socket_gives_no_verdict_on_the_server() -> None:
-    nowhere = Probe(Check.TCP, "127.0.0.1", "192.0.2.1", "127.0.0.1", 80, "/", 1.0)
+    nowhere = HealthProbe(Check.TCP, "127.0.0.1", "192.0.2.1", "127.0.0.1", 80, "/", 1.0)
     assert open_sockets([nowhere]) == [None]
     assert await found(nowhere) == (Finding.UNKNOWN, "")

@@ -8,7 +8,7 @@ import msgspec
 from tests.support.stores import FaultyStore
 
 from plait.agent.engine import Engine
-from plait.agent.health.checks import Verdicts
+from plait.agent.health.checks import BackendVerdicts
 from plait.model import codec
 from plait.model.services import BackendHealth
 from plait.model.view.records import Change
@@ -41,7 +41,7 @@ class World:
         self.memory = MemoryStore()
         self.store = Overtaken(self.memory)
         self.engine = Engine("h1")
-        self.verdicts = Verdicts(self.engine, self.store)
+        self.verdicts = BackendVerdicts(self.engine, self.store)
         self.verdicts.allow_writes(True)
 
     @asynccontextmanager

@@ -9,10 +9,9 @@ from structlog.testing import capture_logs
 from tests.support.traffic import crafted
 
 from plait.agent.engine import Engine
-from plait.agent.punts.claims import Claims
+from plait.agent.punts.claims import Claims, RefusedSenders, note_new_sender
 from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.learning import AT_ONCE, MAX_ADDRESSES, Learning
-from plait.agent.punts.senders import RefusedSenders, note_new_sender
 from plait.model.entities import (
     AddressPair,
     Endpoint,

@@ -8,11 +8,12 @@ from tests.support.traffic import crafted
 
 from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Punted
-from plait.agent.punts.policy_log import PolicyLog
+from plait.agent.punts.policy_log import log_verdict
 from plait.flows.pipeline import Table
 from plait.model.entities import Port
 from plait.model.policy import Action, Direction, Rule
 from plait.model.view.records import Attachment, Change
+from plait.model.view.view import View
 from plait.wire.errors import MalformedMessage
 
 SECRET = b"payload is confidential"
@@ -21,18 +22,18 @@ RULE = Rule(id="r1", name="dns", group="g", direction=Direction.INGRESS, action=
 
 
 @pytest.fixture
-def policy_log() -> PolicyLog:
+def view() -> View:
     engine = Engine("h1")
     port = Port(id="p", name="p", network="n", mac="02:00:00:00:00:02", host="h1")
     engine.change(
         [Change(Rule, "r1", RULE), Change(Port, "p", port), Change(Attachment, "p", Attachment("p", 7))]
     )
-    return PolicyLog(engine)
+    return engine.view
 
 
-def logged(policy_log: PolicyLog, packet: Punted) -> list[dict[str, Any]]:
+def logged(view: View, packet: Punted) -> list[dict[str, Any]]:
     with capture_logs() as lines:
-        assert policy_log.answer(packet) is None
+        assert log_verdict(view, packet) is None
     return [dict(line) for line in lines]
 
 
@@ -41,9 +42,9 @@ def logged(policy_log: PolicyLog, packet: Punted) -> list[dict[str, Any]]:
     [(Table.INGRESS_RULES, 65001, 7, "ingress"), (Table.EGRESS_RULES, 7, 0, "egress")],
 )
 def test_a_line_says_rule_port_and_ends_and_nothing_of_the_contents(
-    policy_log: PolicyLog, table: Table, ofport: int, out_port: int, direction: str
+    view: View, table: Table, ofport: int, out_port: int, direction: str
 ) -> None:
-    (line,) = logged(policy_log, Punted(ofport, 1, FRAME, b"r1\0\0", table=table, out_port=out_port))
+    (line,) = logged(view, Punted(ofport, 1, FRAME, b"r1\0\0", table=table, out_port=out_port))
     assert line == {
         "log_level": "info",
         "event": "policy verdict",
@@ -63,21 +64,21 @@ def test_a_line_says_rule_port_and_ends_and_nothing_of_the_contents(
 
 
 @pytest.mark.parametrize("note", [b"", b"r2", b"\xff\xfe", b"r1\0r1"])
-def test_a_rule_that_is_not_there_any_more_says_nothing(policy_log: PolicyLog, note: bytes) -> None:
-    assert logged(policy_log, Punted(7, 1, FRAME, note)) == []
+def test_a_rule_that_is_not_there_any_more_says_nothing(view: View, note: bytes) -> None:
+    assert logged(view, Punted(7, 1, FRAME, note)) == []
 
 
-def test_a_port_that_is_not_there_any_more_is_nobody(policy_log: PolicyLog) -> None:
-    (line,) = logged(policy_log, Punted(9, 1, FRAME, b"r1"))
+def test_a_port_that_is_not_there_any_more_is_nobody(view: View) -> None:
+    (line,) = logged(view, Punted(9, 1, FRAME, b"r1"))
     assert line["port"] is None
 
 
-def test_a_frame_that_is_no_packet_is_refused(policy_log: PolicyLog) -> None:
+def test_a_frame_that_is_no_packet_is_refused(view: View) -> None:
     for length in (0, 13, 33):
         with pytest.raises(MalformedMessage):
-            policy_log.answer(Punted(7, 1, FRAME[:length], b"r1"))
+            log_verdict(view, Punted(7, 1, FRAME[:length], b"r1"))
 
 
-def test_a_default_is_logged_with_its_group_and_without_a_rule(policy_log: PolicyLog) -> None:
-    (line,) = logged(policy_log, Punted(7, 1, FRAME, b"g/deny\0"))
+def test_a_default_is_logged_with_its_group_and_without_a_rule(view: View) -> None:
+    (line,) = logged(view, Punted(7, 1, FRAME, b"g/deny\0"))
     assert (line["action"], line["rule"], line["rule_id"], line["group"]) == ("deny", None, None, "g")

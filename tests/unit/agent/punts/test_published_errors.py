@@ -7,21 +7,22 @@ from tests.trace.scenes.outside_scene import CLIENT, EXITS, UPLINK, VTEPS, WAN_V
 
 from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Punted
-from plait.agent.punts.icmp_forwarding import PublishedErrors
+from plait.agent.punts.icmp_forwarding import forward_published_error
 from plait.apps.published import mark_of
 from plait.flows.actions import tunnel_to
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
+from plait.model.view.view import View
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow.actions import resubmit, set_field
 
 ROUTER = ("198.51.100.1", "2001:db8:1::1")
 
 
-def errors() -> PublishedErrors:
+def view() -> View:
     engine = Engine("h1")
     engine.view = view_of("h1")
-    return PublishedErrors(engine)
+    return engine.view
 
 
 def v4(source: str, target: str, protocol: int, payload: bytes) -> bytes:
@@ -52,7 +53,7 @@ def test_they_go_the_way_of_the_published_port(version: int) -> None:
         (8081, set_field("eth_src", mark_of("p8081")) + tunnel_to(VTEPS["h2"]) + resubmit(Table.TRANSPORT)),
     ):
         frame = error(version, number)
-        onward = errors().forward(Punted(UPLINK, WAN_VNI, frame))
+        onward = forward_published_error(view(), Punted(UPLINK, WAN_VNI, frame))
         assert onward is not None
         assert (onward.frame, onward.actions) == (frame, as_published + actions)
 
@@ -60,7 +61,9 @@ def test_they_go_the_way_of_the_published_port(version: int) -> None:
 @pytest.mark.parametrize(("number", "protocol"), [(8082, 6), (8080, 17), (9000, 17)])
 def test_icmp_error_for_an_unpublished_port_is_dropped(number: int, protocol: int) -> None:
     for version in (4, 6):
-        assert errors().forward(Punted(UPLINK, WAN_VNI, error(version, number, protocol))) is None
+        assert (
+            forward_published_error(view(), Punted(UPLINK, WAN_VNI, error(version, number, protocol))) is None
+        )
 
 
 @pytest.mark.parametrize("version", [4, 6])
@@ -69,5 +72,5 @@ def test_an_error_that_quotes_too_little_is_refused(version: int) -> None:
     shortest = len(whole) - 16
     for size in range(14, shortest):
         with pytest.raises(MalformedMessage):
-            errors().forward(Punted(UPLINK, WAN_VNI, whole[:size]))
-    assert errors().forward(Punted(UPLINK, WAN_VNI, whole[:shortest])) is not None
+            forward_published_error(view(), Punted(UPLINK, WAN_VNI, whole[:size]))
+    assert forward_published_error(view(), Punted(UPLINK, WAN_VNI, whole[:shortest])) is not None

@@ -3,7 +3,7 @@ import asyncio
 from tests.unit.agent.scene import running
 
 from plait.agent.engine import Engine
-from plait.agent.report.hosts import Deaths
+from plait.agent.report.hosts import HostFailures
 from plait.intent.cluster.silent_hosts import silent_among
 from plait.model.codec import encode
 from plait.model.entities import Host, LiveHost
@@ -21,7 +21,7 @@ async def test_one_of_the_living_hosts_notes_when_another_dies() -> None:
     store = MemoryStore()
     await store.commit([], [Put(keys.inventory(host.name), encode(Host(name=host.name))) for host in HOSTS])
     engines = {host.name: Engine(host.name) for host in HOSTS}
-    parts = [Deaths(engine, store) for engine in engines.values()]
+    parts = [HostFailures(engine, store) for engine in engines.values()]
     for engine in engines.values():
         engine.change(Change(LiveHost, host.name, host) for host in (*HOSTS, OUTSIDE))
     before = (await store.snapshot("")).revision

@@ -57,7 +57,9 @@ class World:
         """As after a start of the agent, with the switch connected."""
         self.engine = Engine("h1")
         reach = WatchReach(self.carrier, "h1")
-        self.reporting = Reporting(self.engine, self.store, reach, self.plugs, self.known_groups.__contains__)
+        self.reporting = Reporting(
+            self.engine, self.store, reach, self.plugs.problem, self.known_groups.__contains__
+        )
         self.reporting.allow_writes(True)
         self.reporting.confirmed()
         self.engine.change(

@@ -7,7 +7,7 @@ from plait.agent.options.option import Option
 
 
 @dataclass(frozen=True, kw_only=True)
-class ShareOptions:
+class PortLimitOptions:
     """Options for per-port and per-project limits."""
 
     port_first_packets_per_s: Annotated[

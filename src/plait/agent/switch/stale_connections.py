@@ -1,0 +1,261 @@
+"""Flush the connections of removed translations, and those to dead or removed backends."""
+
+import asyncio
+
+import msgspec
+import structlog
+
+from plait.agent.engine import Engine
+from plait.agent.part import Part
+from plait.agent.switch.conntrack import Conntrack
+from plait.apps.mappings import (
+    Mapping,
+    ServiceState,
+    Translations,
+    ended,
+    mapping_of,
+    owners,
+    served,
+    text_of,
+    udp_connections,
+)
+from plait.flows.zones import FIRST_SHARED, LAST_PORT, nat_zone
+from plait.model.services import Backend, Service
+from plait.model.view.lens import Lens
+from plait.model.view.records import Attachment, Change, Key, Number
+from plait.model.view.view import MAPPING
+from plait.net.openflow_link import SwitchUnavailable
+from plait.retry import Reconnect
+from plait.wire.openflow.mods import FlushConnections
+
+log = structlog.get_logger("plait.mappings")
+
+
+class Mappings(Part):
+    """Flushes the connections of removed translations from the connection tracker.
+
+        the view --> present mappings --> kept on disk (`Number`, space "mapping") --removed from the view-->
+        the switch has removed its flow --> flushed --> removed from the disk
+
+    A mapping stays on disk until its connections are flushed. So translations that were removed while the
+    agent was stopped, or while the switch could not be reached, are found by comparing, and flushed then.
+    Flushing takes long: new mappings are recorded meanwhile, because they may be removed again before it
+    ends.
+    """
+
+    def __init__(self, engine: Engine, conntrack: Conntrack) -> None:
+        self._engine = engine
+        self._conntrack = conntrack
+        self._wake = asyncio.Event()
+        self._waits_for_switch = False
+        self._translations = Translations(engine.view)
+        self._touched: set[Key] = set()
+        self._new: set[Mapping] = set()
+        """In the view since a moment ago, and not on disk yet."""
+        self._gone: set[Mapping] = set()
+        """Gone from the view, and not forgotten yet."""
+        self._is_forgetting = False
+
+    async def run(self) -> None:
+        """Run for ever."""
+        # Before the gate opens, a mapping may be missing only because the view is not complete yet.
+        await self._engine.gate.opened()
+        self._begin()
+        reconnect = Reconnect()
+        while True:
+            self._wake.clear()
+            self._update()
+            self._keep()
+            gone = frozenset(self._gone)
+            # Flows that the switch still has would bring flushed connections back.
+            self._waits_for_switch = bool(gone) and not self._engine.is_in_step
+            if gone and not self._waits_for_switch:
+                # Begin a new set: a mapping that returns and is removed again meanwhile is flushed once more.
+                self._gone = set()
+                self._is_forgetting = True
+                try:
+                    await self._forget(gone)
+                except SwitchUnavailable as error:
+                    log.warning("translations can't be forgotten, trying again", reason=str(error))
+                    self._gone.update(each for each in gone if each not in self._translations)
+                    await reconnect.pause()
+                    continue
+                finally:
+                    self._is_forgetting = False
+                reconnect.connected()
+            await self._wake.wait()
+
+    def confirmed(self) -> None:
+        """Continue with mappings that waited for the switch to remove their flows."""
+        if self._waits_for_switch:
+            self._wake.set()
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        if touched := self._translations.touched_by(dirty):
+            self._touched |= touched
+            self._wake.set()
+            if self._is_forgetting:
+                # An address may come and go before the switch has answered.
+                self._update()
+
+    def _begin(self) -> None:
+        """Compare all translations with the saved ones, and watch the view from now on."""
+        self._engine.on_dirty(self._on_dirty)
+        now = self._translations.update(owners(self._engine.view))
+        kept = self._kept()
+        self._gone = set(kept - now)
+        self._new = now - kept
+
+    def _update(self) -> None:
+        """Note the translations that were added or removed."""
+        touched, self._touched = self._touched, set()
+        changed = self._translations.update(touched)
+        now = {each for each in changed if each in self._translations}
+        self._new |= now - self._gone
+        self._gone = (self._gone - now) | (changed - now)
+
+    def _is_zone_in_use(self, flush: FlushConnections) -> bool:
+        """Whether the zone is a present port's, or shared. The zone of a removed port is flushed whole
+        (`Zones`)."""
+        held = (each.ofport for each in self._engine.view.all(Attachment) if each.ofport <= LAST_PORT)
+        return flush.zone is None or flush.zone >= FIRST_SHARED or flush.zone in map(nat_zone, held)
+
+    def _kept(self) -> frozenset[Mapping]:
+        texts = (each.owner for each in self._engine.view.numbers(MAPPING))
+        return frozenset(mapping for text in texts if (mapping := _read(text)) is not None)
+
+    def _keep(self) -> None:
+        numbers, self._new = [Number(MAPPING, text_of(each), 0) for each in self._new], set()
+        if numbers:
+            self._engine.change(Change(Number, each.id, each) for each in numbers)
+
+    async def _forget(self, gone: frozenset[Mapping]) -> None:
+        connections = {flush for each in gone for flush in each.connections if self._is_zone_in_use(flush)}
+
+        def still_gone() -> set[FlushConnections]:
+            self._keep()
+            return connections
+
+        refused = await self._conntrack.delete(still_gone)
+        for error in refused:
+            log.warning("connections of a translation can't be flushed", reason=error.text)
+            text = f"connections of a removed NAT rule stay open ({error.text}): restart their endpoints"
+            self._engine.faults.set("translations", text, is_warning=True)
+        if not refused:
+            self._engine.faults.clear("translations")
+            log.info("translations forgotten", mappings=sorted(each.owner for each in gone))
+        forgotten = [each for each in gone if each not in self._translations and each not in self._gone]
+        self._engine.change(Change(Number, f"{MAPPING}/{text_of(each)}", None) for each in forgotten)
+
+
+def _read(text: str) -> Mapping | None:
+    try:
+        return mapping_of(text)
+    except msgspec.DecodeError as error:
+        log.warning("translation on disk is unreadable and left out", reason=str(error))
+        return None
+
+
+class RemovedBackends(Part):
+    """Flushes clients' connections to dead or removed backends: see `apps/mappings.py`.
+
+        a service or a backend's health changed --> find dead and removed backends
+        --the switch has removed the flows to them--> flush their connections
+
+    An agent does not know the changes that it missed while it was stopped. So it flushes the connections to
+    all dead backends when it starts.
+    """
+
+    def __init__(self, engine: Engine, conntrack: Conntrack) -> None:
+        self._engine = engine
+        self._conntrack = conntrack
+        self._wake = asyncio.Event()
+        self._touched: set[str] = set()
+        self._led_to: dict[str, frozenset[FlushConnections]] = {}
+        self._served: dict[str, ServiceState] = {}
+        self._gone: set[FlushConnections] = set()
+        engine.on_dirty(self._on_dirty)
+
+    async def run(self) -> None:
+        """Run for ever."""
+        # Before the gate opens, a backend may look dead only because it is not read yet.
+        await self._engine.gate.opened()
+        self._touched |= {service.id for service in self._engine.view.all(Service)}
+        for id in self._touched:
+            self._gone |= udp_connections(Lens(self._engine.view), id, living=False)
+            self._follow(id)
+        reconnect = Reconnect()
+        while True:
+            await self._engine.switch_idle()
+            self._wake.clear()
+            self._compare()
+            if self._gone and self._engine.is_in_step:
+                try:
+                    await self._forget()
+                except SwitchUnavailable as error:
+                    log.warning("connections can't be forgotten, trying again", reason=str(error))
+                    await reconnect.pause()
+                    continue
+                reconnect.connected()
+            await self._wake.wait()
+
+    def confirmed(self) -> None:
+        """Continue with connections that waited for the switch to remove their flows."""
+        if self._gone:
+            self._wake.set()
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        touched: set[str] = set()
+        has_backends = self._engine.view.count(Backend) > 0
+        for kind, id in dirty:
+            if kind in ("service", "backends"):
+                touched.add(id)
+                self._follow(id)
+            elif kind == "backend health":
+                touched.add(id.partition("/")[0])
+            elif kind == "station" and has_backends:
+                backends = self._engine.view.members("backends of port", id).values()
+                touched.update(each.service for each in backends if isinstance(each, Backend))
+            elif kind == "host":
+                touched.update(service.id for service in self._engine.view.all(Service))
+        if touched:
+            self._touched |= touched
+            self._wake.set()
+
+    def _follow(self, id: str) -> None:
+        """Note removed backends at once: one added and removed between two comparisons would be missed."""
+        was, is_now = self._served.pop(id, None), served(Lens(self._engine.view), id)
+        if is_now is not None:
+            self._served[id] = is_now
+        if was is not None:
+            self._gone.update(ended(was, is_now, self._served.values()))
+        if self._gone and is_now is not None:
+            self._gone.difference_update(ended(is_now, was, ()))
+
+    def _compare(self) -> None:
+        """Note the connections to backends that have died, and drop those to backends that live again."""
+        lens = Lens(self._engine.view)
+        for id in self._touched:
+            now = udp_connections(lens, id, living=True)
+            self._gone |= self._led_to.pop(id, frozenset()) - now
+            self._gone -= now
+            if now:
+                self._led_to[id] = now
+        self._touched.clear()
+
+    async def _forget(self) -> None:
+        """Flush connections to gone backends. Skip those that have returned: it would cut new connections."""
+        gone = set(self._gone)
+
+        def still_gone() -> set[FlushConnections]:
+            self._compare()
+            gone.intersection_update(self._gone)
+            return gone
+
+        self._engine.faults.clear("removed backends")
+        for error in await self._conntrack.delete(still_gone):
+            log.warning("connections to a backend can't be forgotten", reason=error.text)
+            text = f"connections to a removed backend stay open ({error.text}): restart their clients"
+            self._engine.faults.set("removed backends", text, is_warning=True)
+        self._gone -= gone
+        log.info("backends abandoned", connections=len(gone))
