@@ -24,7 +24,7 @@ from plait.model.view.records import (
     RemotePrefix,
     ViewRecord,
 )
-from plait.model.view.view import ZONE
+from plait.model.view.view import ZONE, View
 from plait.reach.opening import Plane
 from plait.retry import LAST_RETRY_S, Retry
 from plait.store import keys
@@ -64,6 +64,12 @@ def is_own(key: str) -> bool:
     return key == _KNOWN_STORE or (type is not None and view_kinds()[type].is_own)
 
 
+def known_to_disk(known: Known | None) -> Iterator[tuple[str, bytes | None]]:
+    """The record of the store that the view comes from."""
+    if known is not None:
+        yield _KNOWN_STORE, msgspec.json.encode(known)
+
+
 def known_from_disk(records: Mapping[str, bytes]) -> Known | None:
     """The store that the view came from; None if an older version saved it, or nothing was saved."""
     value = records.get(_KNOWN_STORE)
@@ -72,6 +78,12 @@ def known_from_disk(records: Mapping[str, bytes]) -> Known | None:
     except msgspec.DecodeError as error:
         log.warning("the store of the last view is unreadable", reason=str(error))
         return None
+
+
+def records_of(view: View) -> list[str]:
+    """Keys of the records that the view came from: those of its networks, and of this host's ports."""
+    networks = [keys.network(network.id) for network in view.all(Network)]
+    return networks + [keys.port(port.network, port.id) for port in view.all(Port)]
 
 
 def _encode(record: ViewRecord) -> bytes:
@@ -156,18 +168,13 @@ class RecalledView(Part):
     def _needed_keys(self) -> list[str]:
         """Return the keys of the view's records; without recalled intent, those of plugged ports."""
         view = self.engine.view
-        needed = [keys.network(network.id) for network in view.all(Network)]
-        needed += (keys.port(port.network, port.id) for port in view.all(Port))
-        if not self._is_whole and not self.engine.gate.is_open:
-            needed += (keys.bound(view.host, each.owner) for each in view.numbers(ZONE))
-        return needed
+        if self._is_whole or self.engine.gate.is_open:
+            return records_of(view)
+        return [*records_of(view), *(keys.bound(view.host, each.owner) for each in view.numbers(ZONE))]
 
     def _remember(self, changes: Iterable[Change]) -> None:
         if self._is_recalled:
-            known = (
-                [] if self.store.known is None else [(_KNOWN_STORE, msgspec.json.encode(self.store.known))]
-            )
-            self._last_view.save([*to_disk(changes), *known])
+            self._last_view.save([*to_disk(changes), *known_to_disk(self.store.known)])
             self.engine.components.set("disk", self._last_view.problem or "ok")
             if self._last_view.problem:
                 self._is_unsaved.set()

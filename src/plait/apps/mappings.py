@@ -3,7 +3,7 @@
 After a flow is removed, the tracker goes on translating the connections that it knows. So each object that
 translates has mappings that describe its connections. The agent keeps the mappings of removed objects until
 their connections are flushed. A port's own zones are flushed whole when the port is removed
-(`agent/switch/zones.py`).
+(`agent/switch/conntrack.py`).
 
 Connections to flush when a service's backend is dead or removed.
 

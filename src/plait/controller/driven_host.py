@@ -30,6 +30,7 @@ from plait.model.view.records import Tunnels
 from plait.net.openflow import OpenFlowConnection
 from plait.retry import Reconnect, Retry
 from plait.store.api import Store, StoreError
+from plait.store.reads import as_read
 from plait.wire.openflow.actions import output
 
 log = structlog.get_logger("plait.controller")
@@ -133,10 +134,9 @@ class DrivenHost:
     async def _is_claimed(self) -> bool:
         claim = self._tenure.claim
         try:
-            item = (await self._store.get([claim.key])).items.get(claim.key)
+            return as_read((await self._store.get([claim.key])).items, claim.key) == claim
         except StoreError:
             return False
-        return item is not None and item.revision == claim.revision
 
 
 class TunnelNeighbours(Part):

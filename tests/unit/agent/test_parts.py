@@ -84,5 +84,5 @@ def test_all_services_for_a_reason_get_the_packet_and_the_first_answer_counts() 
             return {Punt.NEIGHBOUR: lambda punted: received.append(self._answer) or self._answer}
 
     parts = Parts(Answering(None), Answering(b"first"), Answering(b"second"))
-    assert parts.punts._services[Punt.NEIGHBOUR](None) == b"first"
+    assert parts.punts.answer(Punt.NEIGHBOUR, None) == b"first"
     assert received == [None, b"first", b"second"]

@@ -134,9 +134,6 @@ class IntentFeed(Part):
 
     # -- hosts
 
-    def _is_stranger(self, host: LiveHost) -> bool:
-        return host.name != self._engine.view.host and not self._reaches(host)
-
     def _note_stranger(self, name: str, *, is_stranger: bool) -> None:
         before = self._strangers
         self._strangers = before | {name} if is_stranger else before - {name}
@@ -149,7 +146,7 @@ class IntentFeed(Part):
             async for event in events:
                 match event:
                     case HostUp(record):
-                        is_stranger = self._is_stranger(record)
+                        is_stranger = record.name != self._engine.view.host and not self._reaches(record)
                         self._note_stranger(record.name, is_stranger=is_stranger)
                         change = Change(LiveHost, record.name, None if is_stranger else record)
                     case HostDown(name) if name == self._engine.view.host:

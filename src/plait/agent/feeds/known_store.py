@@ -65,6 +65,7 @@ from plait.store.identity import (
     identity_in,
     sealed,
 )
+from plait.store.reads import as_read, portions
 
 log = structlog.get_logger("plait.store")
 EPOCH_TTL_S = 3600
@@ -137,9 +138,9 @@ class KnownStore:
             return found, sealed(identity)
         if self.known is not None:
             return found, difference(self.known.here(self._host, self._boot), found)
-        for start in range(0, len(needed_keys), MAX_COMMIT_OPS):
+        for portion in portions(needed_keys):
             # Ids are random: a store that has one of them is the one that the view came from.
-            if (await store.get(needed_keys[start : start + MAX_COMMIT_OPS])).items:
+            if (await store.get(portion)).items:
                 return found, sealed(identity)
         return found, Difference("it has none of this host's networks and ports")
 
@@ -266,8 +267,7 @@ class KnownStore:
             missing = [] if mark is not None else [Put(mark_key, b"")]
             if at is None:
                 missing.append(Put(identity_key, encode(identity)))
-            unchanged = KeyAt(identity_key, ABSENT if at is None else at.revision)
-            outcome = await self._store.commit([unchanged], missing)
+            outcome = await self._store.commit([as_read(found.items, identity_key)], missing)
             if isinstance(outcome, Committed):
                 written = outcome.revision if mark is None else mark.revision
                 self.known = Known(
@@ -310,8 +310,7 @@ class KnownStore:
         if (different := difference(known, found)) is not None:
             self._close(different)
         self._identity_at = found.items[keys.STORE_IDENTITY].revision
-        epoch = found.items.get(self._epoch.key)
-        self._epoch = KeyAt(self._epoch.key, ABSENT if epoch is None else epoch.revision)
+        self._epoch = as_read(found.items, self._epoch.key)
         self._note(found.revision)
 
     def _close(self, different: Difference) -> None:

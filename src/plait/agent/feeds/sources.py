@@ -26,6 +26,7 @@ from plait.model.view.needs import Needs
 from plait.model.view.records import Attachment, Change, Uplinks
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, Conflict, KeyAt, Put, Store, Write
+from plait.store.reads import portions
 from plait.store.view_loader import GroupSource, Items, RecordDecoder, Source, ViewLoader, flow_sources
 
 log = structlog.get_logger("plait.intent")
@@ -131,16 +132,15 @@ async def put_back(store: Store, host: str, missing: Collection[Port]) -> dict[s
 
     Raises StoreError. Reads once for `_TOGETHER` ports, and writes only where something is wrong.
     """
-    ports = list(missing)
     found: dict[str, bytes] = {}
-    for start in range(0, len(ports), _TOGETHER):
-        found |= await _put_back(store, host, ports[start : start + _TOGETHER])
+    for ports in portions(list(missing), _TOGETHER):
+        found |= await _put_back(store, host, ports)
     if found:
         log.warning("ports were removed from this host by another tool, put back", ports=len(found))
     return found
 
 
-async def _put_back(store: Store, host: str, ports: list[Port]) -> dict[str, bytes]:
+async def _put_back(store: Store, host: str, ports: Iterable[Port]) -> dict[str, bytes]:
     named = {port.id: (keys.port(port.network, port.id), keys.bound(host, port.id)) for port in ports}
     while True:
         existing = (await store.get([key for both in named.values() for key in both])).items

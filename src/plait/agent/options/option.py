@@ -7,6 +7,7 @@ A default may name other options in braces: `unix:{ovs_rundir}/db.sock`.
 import math
 import tomllib
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import MISSING, dataclass, fields
 from enum import Enum
 from pathlib import Path
@@ -119,8 +120,10 @@ def given_values(
     options = {one.name: one for one in declared(config)}
     given: dict[str, tuple[Any, str]] = {}
     for file in files:
-        for name, value in _read(file, options, others).items():
-            if name not in given or not options[name].option.first_file_wins:
+        found = read_toml(file)
+        refuse_unknown(found, (*options, *others), file)
+        for name, value in found.items():
+            if name in options and (name not in given or not options[name].option.first_file_wins):
                 given[name] = (value, f"in {file}")
     given.update(_from_environment(environment, options))
     for name, value in flags.items():
@@ -176,12 +179,6 @@ def refuse_unknown(found: Mapping[str, Any], options: Collection[str], file: Pat
                 f"{file} has a table [{name}]: options belong at the top level, so remove that line"
             )
         raise ConfigError(f"unknown option {name!r} in {file}{_suggestion(name, options)}")
-
-
-def _read(file: Path, options: Mapping[str, Declared], others: Collection[str]) -> dict[str, Any]:
-    found = read_toml(file)
-    refuse_unknown(found, (*options, *others), file)
-    return {name: value for name, value in found.items() if name in options}
 
 
 def _from_environment(
@@ -246,7 +243,7 @@ def _scalar(one: Declared, kind: Any, value: Any) -> Any:
     if issubclass(kind, Enum):
         choice = value.strip().lower() if isinstance(value, str) else value
         if choice not in one.choices:
-            raise ValueError(_one_of(one.choices))
+            raise ValueError(f"{', '.join(one.choices[:-1])} or {one.choices[-1]}")
         return kind(choice)
     if kind in (int, float):
         return _number(one, kind, value)
@@ -262,20 +259,14 @@ def _scalar(one: Declared, kind: Any, value: Any) -> Any:
 def _number(one: Declared, kind: Any, value: Any) -> Any:
     number = math.nan
     if isinstance(value, str):
-        try:
+        with suppress(ValueError):
             number = kind(value)
-        except ValueError:
-            number = math.nan
     elif isinstance(value, int | kind) and not isinstance(value, bool):
         number = kind(value)
     if not one.option.low <= number <= one.option.high:
         what = "a whole number" if kind is int else "a number"
         raise ValueError(f"{what} from {one.option.low:g} to {one.option.high:g} ({one.option.unit})")
     return number
-
-
-def _one_of(choices: tuple[str, ...]) -> str:
-    return f"{', '.join(choices[:-1])} or {choices[-1]}"
 
 
 _Options = TypeVar("_Options", bound="FeatureOptions")

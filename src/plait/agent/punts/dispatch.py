@@ -77,7 +77,7 @@ class Punts:
     """
 
     def __init__(self, services: Mapping[Punt, PuntService]) -> None:
-        self._services = {int(reason): service for reason, service in services.items()}
+        self._services = {int(reason): [service] for reason, service in services.items()}
         self.on_sample: Callable[[PacketIn], None] = lambda packet: None
         self.on_paused: Callable[[OpenFlowConnection, PacketIn, Punted], None] = lambda *_: None
         self.on_punt: Callable[[int, int], None] = lambda reason, ofport: None
@@ -86,17 +86,15 @@ class Punts:
         self.refused = 0
 
     def serve(self, reason: Punt, service: PuntService) -> None:
-        """Add a service. All services for a reason get each packet, and the first answer is sent."""
+        """Add a service. All services for a reason get each packet."""
+        self._services.setdefault(reason, []).append(service)
+
+    def answer(self, reason: int, punted: Punted) -> bytes | tuple[bytes, ...] | Onward | None:
+        """Return the first answer of the services for a reason. Raises MalformedMessage."""
         if reason not in self._services:
-            self._services[reason] = service
-            return
-        earlier = self._services[reason]
-
-        def both(punted: Punted) -> bytes | tuple[bytes, ...] | Onward | None:
-            first, second = earlier(punted), service(punted)
-            return first or second
-
-        self._services[reason] = both
+            raise MalformedMessage("userdata", 0, "no reason that is known")
+        answers = [service(punted) for service in self._services[reason]]
+        return next((each for each in answers if each), None)
 
     async def take(self, connection: OpenFlowConnection, packet: PacketIn) -> None:
         self._taken += 1
@@ -107,11 +105,12 @@ class Punts:
                 self.on_sample(packet)
                 return
             punted = _decoded(packet)
-            self.on_punt(packet.userdata[0] if packet.userdata else 0, punted.ofport)
+            reason = packet.userdata[0] if packet.userdata else 0
+            self.on_punt(reason, punted.ofport)
             if packet.continuation is not None:
                 self.on_paused(connection, packet, punted)
                 return
-            answer = self._service_for(packet)(punted)
+            answer = self.answer(reason, punted)
         except MalformedMessage as error:
             self.refused += 1
             log.debug("packet refused", reason=str(error))
@@ -122,13 +121,7 @@ class Punts:
         elif answer:
             self.answered += 1
             for frame in (answer,) if isinstance(answer, bytes) else answer:
-                await connection.packet_out(frame, _way_back(packet.userdata[0], frame, punted.ofport))
-
-    def _service_for(self, packet: PacketIn) -> PuntService:
-        service = self._services.get(packet.userdata[0]) if packet.userdata else None
-        if service is None:
-            raise MalformedMessage("userdata", 0, "no reason that is known")
-        return service
+                await connection.packet_out(frame, _way_back(reason, frame, punted.ofport))
 
 
 def _decoded(packet: PacketIn) -> Punted:

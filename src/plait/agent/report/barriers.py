@@ -54,13 +54,10 @@ class BarrierReport(Part):
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty)
 
-    def confirmed(self) -> None:
-        self._check()
-
     def cache_flushed(self) -> None:
-        self._check()
+        self.confirmed()
 
-    def _check(self) -> None:
+    def confirmed(self) -> None:
         if self._wanted != self._confirmed:
             self._wake.set()
 
@@ -93,7 +90,7 @@ class BarrierReport(Part):
                 self._early.pop(id, None)
                 self._wanted.pop(id, None)
         self._admit()
-        self._check()
+        self.confirmed()
 
     def _admit(self) -> None:
         for group in list(self._early.values()):

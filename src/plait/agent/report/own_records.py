@@ -18,7 +18,8 @@ from typing import ClassVar, Generic, TypeVar
 import structlog
 
 from plait.retry import Retry
-from plait.store.api import ABSENT, MAX_COMMIT_OPS, Conflict, Item, KeyAt, Store, StoreError, Write
+from plait.store.api import MAX_COMMIT_OPS, Conflict, Item, Store, StoreError, Write
+from plait.store.reads import as_read, portions
 
 log = structlog.get_logger("plait.report")
 
@@ -75,9 +76,8 @@ class OwnRecords(ABC, Generic[R]):
                 self._settle(id, None)
         fences = {id: self._depends_on(id) for id in sorted(self._writing)}
         together = MAX_COMMIT_OPS // max(map(len, fences.values()), default=1)
-        ids = list(fences)
-        for start in range(0, len(ids), together):
-            await self._write({id: fences[id] for id in ids[start : start + together]})
+        for ids in portions(list(fences), together):
+            await self._write({id: fences[id] for id in ids})
         self._compare_again()
 
     async def _write(self, fences: Mapping[str, Sequence[str]]) -> None:
@@ -85,9 +85,7 @@ class OwnRecords(ABC, Generic[R]):
         found = (await self._store.get([key for keys in fences.values() for key in keys])).items
         due = {id: self._due(id, self._writing[id], found) for id in fences}
         writes = {id: write for id, write in due.items() if write is not None}
-        unchanged = [
-            KeyAt(key, found[key].revision if key in found else ABSENT) for id in writes for key in fences[id]
-        ]
+        unchanged = [as_read(found, key) for id in writes for key in fences[id]]
         if writes and isinstance(await self._store.commit(unchanged, list(writes.values())), Conflict):
             return
         for id, write in due.items():

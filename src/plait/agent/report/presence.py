@@ -40,6 +40,7 @@ from plait.store.api import (
     StoreError,
 )
 from plait.store.lease import LeaseKeeper
+from plait.store.reads import read_item
 from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.presence")
@@ -94,7 +95,8 @@ class Presence(Part):
         self._misses: tuple[str, ...] = ()
         self._denies: tuple[str, ...] = ()
         self.components = components or Components()
-        self._contacts: tuple[Contact, ...] = ()
+        self.contacts: tuple[Contact, ...] = ()
+        """This host's contacts with other hosts in the mesh, if it encrypts."""
         self._barriers: Barriers = ()
         self._problems: tuple[Problem, ...] = ()
         self._lease = LeaseKeeper(store, ttl_s)
@@ -103,11 +105,6 @@ class Presence(Part):
         self._revisions: dict[str, Revision] = {}
         self._is_check_due = False
         self.components.on_change(lambda name: self._wake.set())
-
-    @property
-    def contacts(self) -> tuple[Contact, ...]:
-        """This host's contacts with other hosts in the mesh, if it encrypts."""
-        return self._contacts
 
     def appear(self, live: LiveHost) -> None:
         """Set the host's record, which other hosts need to reach it."""
@@ -126,7 +123,7 @@ class Presence(Part):
 
     def report_contacts(self, contacts: tuple[Contact, ...]) -> None:
         """Set this host's contacts with other hosts in the mesh."""
-        self._contacts = contacts
+        self.contacts = contacts
         self._wake.set()
 
     def confirm(self, barriers: Barriers) -> None:
@@ -178,7 +175,7 @@ class Presence(Part):
         The end may have cut off a write that the store had already, so read the record again.
         """
         key = keys.host(self._host)
-        item = (await self._store.get([key])).items.get(key)
+        item = await read_item(self._store, key)
         if item is not None and self._address in _vteps(item):
             lease = await self._store.grant(self._stopped_ttl_s)
             await self._store.commit([KeyAt(key, item.revision)], [Put(key, codec.encode(live), lease)])
@@ -248,7 +245,7 @@ class Presence(Part):
         health = Health(
             host=self._host,
             components=components,
-            contacts=self._contacts,
+            contacts=self.contacts,
             barriers=self._barriers,
             problems=self._problems,
         )

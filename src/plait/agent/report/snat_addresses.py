@@ -23,7 +23,6 @@ from plait.agent.part import Part
 from plait.intent.errors import IntentError
 from plait.intent.external.claiming import VERSIONS, claim_exit, exits_of_host, give_back_exit
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.entities import Network
 from plait.model.external import Exit
 from plait.model.host_uplink import PHYSICAL, is_host_uplink
@@ -35,6 +34,7 @@ from plait.model.view.view import View
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Store, StoreError
+from plait.store.reads import read_object
 from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.exits")
@@ -158,9 +158,8 @@ class SnatAddresses(Part):
 
     async def _is_mapped(self, network: str) -> bool:
         """Whether this host has an uplink for the network, according to its record in the store."""
-        key = keys.network(network)
-        item = (await self._store.get([key])).items.get(key)
-        segments = () if item is None else decode(Network, item.value).segments
+        stored, _ = await read_object(self._store, Network, keys.network(network))
+        segments = () if stored is None else stored.segments
         return any(physical_of(each) in {*self._physicals, PHYSICAL} for each in segments)
 
 

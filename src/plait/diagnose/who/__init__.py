@@ -1,16 +1,14 @@
 """Who may reach a port? The question of `why`, for all senders and all kinds of traffic at once.
 
-traffic.py  the kinds of traffic that rules distinguish: one attempt stands for each
-inside.py   ports in its network, and in those that routers join with it
+inside.py   the kinds of traffic; ports in its network, and in those that routers join with it
 outside.py  clients that come by floating IPs, published ports and routed IPv6
 """
 
 import msgspec
 
 from plait.diagnose.connection import ConnectionCheck
-from plait.diagnose.who.inside import AllowedSender, sources
+from plait.diagnose.who.inside import AllowedSender, TrafficFilter, sources
 from plait.diagnose.who.outside import Clients, clients
-from plait.diagnose.who.traffic import TrafficFilter
 from plait.intent.errors import counted
 from plait.intent.lookup import names
 from plait.intent.lookup.reading import Reading

@@ -8,8 +8,7 @@ from typing import NamedTuple
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.from_outside import Entering, enter
 from plait.diagnose.question import QuestionRecords
-from plait.diagnose.who.inside import addresses_of
-from plait.diagnose.who.traffic import Allowed, Traffic, TrafficFilter, allowed, kinds
+from plait.diagnose.who.inside import Allowed, Traffic, TrafficFilter, addresses_of, allowed, kinds
 from plait.intent.lookup.outside import find_host_uplink
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.lookup.uses import uses_of

@@ -16,9 +16,8 @@ from plait.model.entities import TransportChoice
 from plait.operations.results import Headline
 
 if TYPE_CHECKING:
-    from plait.diagnose.explanation import Remark
     from plait.diagnose.path import Leg, Path
-    from plait.diagnose.tracing import TracedPacket, TraceVerdict
+    from plait.diagnose.tracing import Remark, TracedPacket, TraceVerdict
     from plait.features.observe.live import LiveTrace
 
 ACTIONS_WIDTH = 120
@@ -158,7 +157,7 @@ def _function(verdict: "TraceVerdict", port: str) -> str:
 
 
 def _routed(remark: "Remark") -> str:
-    from plait.diagnose.explanation import EVERYTHING
+    from plait.diagnose.tracing import EVERYTHING
 
     route = "to its external gateway" if remark.route == EVERYTHING else f"route {remark.route}"
     return f"{remark.router}, {route}"

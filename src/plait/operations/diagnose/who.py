@@ -7,8 +7,7 @@ import click
 
 from plait.diagnose.who import Reachers
 from plait.diagnose.who import who as ask
-from plait.diagnose.who.inside import AllowedSender
-from plait.diagnose.who.traffic import ALL_PORTS, Allowed, TrafficFilter
+from plait.diagnose.who.inside import ALL_PORTS, Allowed, AllowedSender, TrafficFilter
 from plait.intent.errors import counted
 from plait.intent.lookup.stored_view import Stored
 from plait.model.policy import Protocol
