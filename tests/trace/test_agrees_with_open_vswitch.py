@@ -11,9 +11,8 @@ from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch, comparable
 
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number, multicast_mac
-from plait.flows.agreement import expected_steps
 from plait.flows.packet import Packet
-from plait.flows.trace import Answered
+from plait.flows.trace import Answered, expected_steps
 from plait.wire.internet import ETH_IPV4, ETH_IPV6, PROTO_ICMPV6
 
 PACKETS = 150

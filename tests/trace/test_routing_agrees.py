@@ -12,10 +12,9 @@ from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch, comparable
 
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
-from plait.flows.agreement import SwitchStep, expected_steps
 from plait.flows.packet import Packet
 from plait.flows.pipeline import Table
-from plait.flows.trace import Answered
+from plait.flows.trace import Answered, SwitchStep, expected_steps
 from plait.model.entities import Endpoint
 from plait.model.view.records import Change
 

@@ -16,10 +16,10 @@ from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch
 
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
-from plait.flows.agreement import SwitchStep, expected_steps
 from plait.flows.connection import ANSWER, FIRST, LATER
 from plait.flows.packet import Packet
 from plait.flows.pipeline import Table
+from plait.flows.trace import SwitchStep, expected_steps
 from plait.model.services import Affinity, Backend
 from plait.model.view.records import Change
 from plait.net.appctl import appctl

@@ -12,11 +12,10 @@ import pytest
 from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch
 
 from plait.flows import packet as packets
-from plait.flows.agreement import expected_steps
 from plait.flows.connection import ANSWER, FIRST, LATER, State
 from plait.flows.flow import Flow, Group, flow
 from plait.flows.packet import Packet
-from plait.flows.trace import Delivered, Dropped, NotSimulated, Punted, Switch
+from plait.flows.trace import Delivered, Dropped, NotSimulated, Punted, Switch, expected_steps
 from plait.wire.internet import ETH_IPV4
 from plait.wire.openflow.actions import (
     apply,

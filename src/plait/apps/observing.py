@@ -15,14 +15,13 @@ from enum import IntEnum
 from itertools import product
 from typing import Literal
 
-from plait.apps.security_groups import LOGGED_BYTES
+from plait.apps.security_groups import FIRST, LOGGED_BYTES
 from plait.apps.taps import Tap, number_of
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, Meter, flow
 from plait.flows.matches import ANSWERING, ARP, ETH_TYPES, MULTICAST, Fields, version_of
 from plait.flows.pipeline import Table
-from plait.flows.policy_match import FIRST
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import DOMAIN, NETWORK, OBSERVATION, OUT_PORT, TAP
 from plait.model.entities import Endpoint, Port

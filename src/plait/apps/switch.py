@@ -148,37 +148,13 @@ def _arp_reply() -> Flow:
 
 def _solicitations_turned() -> Iterator[Flow]:
     """A solicitation from :: is answered to all nodes. Source: RFC 4861, 7.2.4."""
-    become_advertisement = (
-        move("nd_target", "ipv6_src", 128),
-        set_field("icmpv6_type", ND_NEIGHBOUR_ADVERTISEMENT),
-    )
-    yield flow(
-        Table.ANSWER,
-        100,
-        match(**ANY_SOLICITATION),
-        instructions(
-            apply(
-                SWAP_MACS,
-                move("ipv6_src", "ipv6_dst", 128),
-                *become_advertisement,
-            ),
-            goto(Table.ANSWER_ND),
-        ),
-    )
-    yield flow(
-        Table.ANSWER,
-        110,
-        match(**ANY_SOLICITATION, ipv6_src=0),
-        instructions(
-            apply(
-                move("eth_dst", "eth_src", 48),
-                set_field("eth_dst", ALL_NODES_MAC),
-                set_field("ipv6_dst", ALL_NODES),
-                *become_advertisement,
-            ),
-            goto(Table.ANSWER_ND),
-        ),
-    )
+    to_sender = SWAP_MACS + move("ipv6_src", "ipv6_dst", 128)
+    to_all = move("eth_dst", "eth_src", 48) + set_field("eth_dst", ALL_NODES_MAC)
+    to_all += set_field("ipv6_dst", ALL_NODES)
+    advertised = move("nd_target", "ipv6_src", 128) + set_field("icmpv6_type", ND_NEIGHBOUR_ADVERTISEMENT)
+    for priority, sender, addressed in ((100, {}, to_sender), (110, {"ipv6_src": 0}, to_all)):
+        turned = instructions(apply(addressed, advertised), goto(Table.ANSWER_ND))
+        yield flow(Table.ANSWER, priority, match(**ANY_SOLICITATION, **sender), turned)
 
 
 def _advertisements() -> Iterator[Flow]:

@@ -26,12 +26,11 @@ policy is not whole yet, or has no number, passes no packet.
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from plait.apps.security_groups import is_stateful
+from plait.apps.security_groups import ADMIT, is_stateful
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
 from plait.flows.matches import FRAGMENT, INVALID, IP_TYPES, LATER_FRAGMENT, MULTICAST, NEW, RELATED
 from plait.flows.pipeline import FIRST, Table
-from plait.flows.policy_match import ADMIT
 from plait.flows.registers import DOMAIN, NAT_ZONE, OUT_PORT, POLICY, UNJUDGED
 from plait.flows.zones import nat_zone
 from plait.model.view.lens import Lens

@@ -4,7 +4,7 @@ Actions address bits of fields; wide registers are made of narrow ones.
 """
 
 from collections.abc import Mapping
-from functools import lru_cache
+from functools import lru_cache, partial
 
 import msgspec
 
@@ -136,28 +136,22 @@ def echo_request(
     return ip(source_mac, target_mac, source, target, proto=proto, fields=fields, size_bytes=size_bytes)
 
 
-def tcp(
-    source_mac: int, target_mac: int, source: str, target: str, port: int, *, size_bytes: int | None = None
+def _to_port(
+    proto: int,
+    source_mac: int,
+    target_mac: int,
+    source: str,
+    target: str,
+    port: int,
+    *,
+    size_bytes: int | None = None,
 ) -> Packet:
-    """A TCP segment to `port`."""
-    fields = {"tcp_src": _EPHEMERAL_PORT, "tcp_dst": port}
-    return ip(source_mac, target_mac, source, target, proto=PROTO_TCP, fields=fields, size_bytes=size_bytes)
+    """A packet of TCP, UDP or SCTP to `port`."""
+    fields = {f"{_PROTOCOLS[proto]}_src": _EPHEMERAL_PORT, f"{_PROTOCOLS[proto]}_dst": port}
+    return ip(source_mac, target_mac, source, target, proto=proto, fields=fields, size_bytes=size_bytes)
 
 
-def udp(
-    source_mac: int, target_mac: int, source: str, target: str, port: int, *, size_bytes: int | None = None
-) -> Packet:
-    """A UDP datagram to `port`."""
-    fields = {"udp_src": _EPHEMERAL_PORT, "udp_dst": port}
-    return ip(source_mac, target_mac, source, target, proto=PROTO_UDP, fields=fields, size_bytes=size_bytes)
-
-
-def sctp(
-    source_mac: int, target_mac: int, source: str, target: str, port: int, *, size_bytes: int | None = None
-) -> Packet:
-    """An SCTP packet to `port`."""
-    fields = {"sctp_src": _EPHEMERAL_PORT, "sctp_dst": port}
-    return ip(source_mac, target_mac, source, target, proto=PROTO_SCTP, fields=fields, size_bytes=size_bytes)
+tcp, udp, sctp = partial(_to_port, PROTO_TCP), partial(_to_port, PROTO_UDP), partial(_to_port, PROTO_SCTP)
 
 
 def answer(packet: Packet, source_mac: int, target_mac: int) -> Packet:

@@ -12,10 +12,15 @@ Rule 6: a packet that `ct` sends to a table is looked up again by the datapath, 
 group selects by a hash. Open vSwitch's own datapath does that RECIRCULATIONS_MAX times, and drops the packet
 where it should once more. A tunnel's decapsulation counts as one.
 Source: OpenFlow 1.4.0, 5; ovs-actions(7); MAX_RECIRC_DEPTH in lib/dpif-netdev.c of 3.1.
+
+Whether a real switch takes the same path as the simulated one, by the output of `ofproto/trace`.
+
+A step is (table, priority, cookie): enough to tell flows apart, whatever numbers a switch gave its ports.
 """
 
+import re
 from collections import deque
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -30,11 +35,10 @@ from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.tracker import FixedState, Seen, Tracker
 from plait.flows.trunk import TAGGED
-from plait.wire.errors import MalformedMessage
 from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow import parsed
-from plait.wire.openflow.decode import decode_actions, decode_instructions
-from plait.wire.openflow.mods import BUCKET, GroupType
+from plait.wire.openflow.decode import decode_buckets, decode_instructions
+from plait.wire.openflow.mods import GroupType
 from plait.wire.openflow.ports import IN_PORT
 
 DEPTH_MAX: Final = 64
@@ -63,6 +67,9 @@ _LEFT_BEHIND: Final = frozenset(
     }
 )
 """The fields that belong to a packet's stay in one switch, and are not on the wire."""
+SwitchStep = tuple[int, int, int]
+
+_STEP: Final = re.compile(r"^ *(\d+)\. (?:.*, )?priority (\d+), cookie (0x[0-9a-f]+)$", re.MULTILINE)
 
 
 class Step(msgspec.Struct, frozen=True):
@@ -439,11 +446,20 @@ def _acts(instructions: bytes) -> tuple[_Act, ...]:
 @lru_cache(maxsize=10_000)
 def _buckets(data: bytes) -> tuple[tuple[parsed.Action, ...], ...]:
     """The actions of every bucket. Raises MalformedMessage."""
-    buckets, offset = [], 0
-    while offset < len(data):
-        length = int.from_bytes(data[offset : offset + 2], "big")
-        if length < BUCKET.size or offset + length > len(data):
-            raise MalformedMessage("bucket", offset, f"length {length} with {len(data) - offset} bytes left")
-        buckets.append(decode_actions(data[offset + BUCKET.size : offset + length]))
-        offset += length
-    return tuple(buckets)
+    return tuple(actions for *_, actions in decode_buckets(data))
+
+
+def steps_of(text: str) -> tuple[SwitchStep, ...]:
+    """The flows that `ofproto/trace` names; those without a cookie are not ours (other bridges, misses)."""
+    return tuple(
+        (int(table), int(priority), int(cookie, 16)) for table, priority, cookie in _STEP.findall(text)
+    )
+
+
+def expected_steps(
+    send: Callable[[Packet], Trace], packet: Packet, cookie_of: Callable[[Flow], int]
+) -> tuple[SwitchStep, ...]:
+    """Return the steps that `ofproto/trace` should print. Where the packet's size decides, it follows both
+    paths: first that of a packet that is too large."""
+    flows = (step.flow for step in send(Packet(packet.fields, None)).steps if step.flow is not None)
+    return tuple((flow.table, flow.priority, cookie_of(flow)) for flow in flows)

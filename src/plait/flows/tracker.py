@@ -11,6 +11,7 @@ Source: ovs-actions(7), "ct"; RFC 5382 and RFC 4787 for what endpoints may expec
 """
 
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from plait.flows.connection import ANSWER, FIRST, LATER, State
@@ -42,17 +43,15 @@ class Ends(NamedTuple):
         )
 
 
+@dataclass(slots=True, eq=False)
 class Connection:
     """`asked` are the ends of its first packet as it came, `answered` those of its answers."""
 
-    __slots__ = ("answered", "asked", "has_answer", "label", "mark")
-
-    def __init__(self, asked: Ends, answered: Ends) -> None:
-        self.asked = asked
-        self.answered = answered
-        self.has_answer = False
-        self.mark = 0
-        self.label = 0
+    asked: Ends
+    answered: Ends
+    has_answer: bool = False
+    mark: int = 0
+    label: int = 0
 
 
 class Seen(NamedTuple):

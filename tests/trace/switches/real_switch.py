@@ -11,10 +11,9 @@ from tests.trace.scenes.scene import TUNNELS, VTEPS
 
 from plait.agent.switch.flows import actual, carry_out, encoded
 from plait.compile import Compiler
-from plait.flows.agreement import SwitchStep, steps_of
 from plait.flows.connection import FIRST, State, state_text
 from plait.flows.flow import Flow, Group, Meter
-from plait.flows.trace import Answered, Delivered, Dropped, End, Punted, Sent
+from plait.flows.trace import Answered, Delivered, Dropped, End, Punted, Sent, SwitchStep, steps_of
 from plait.model.entities import Transport
 from plait.net.appctl import appctl
 from plait.net.openflow import OpenFlowConnection

@@ -25,7 +25,7 @@ WORDS = {
         r"(importlib|packet|message|each)\.metadata|metadata=(declared|\(HAS)"
         r'|\("metadata"[,)]|reg\d+ metadata',
     ),
-    "mirrors": (r"mirror", r"(?:and|meets), mirrored,"),
+    "mirrors": (r"mirror", ""),
 }
 """For each feature: its words in any case, also within names and comments; and their unrelated uses."""
 OTHER_MEANINGS = {

@@ -11,11 +11,11 @@ from plait.agent.switch.flows import FlowProgramming, actual, groups_and_meters
 from plait.apps.catalogue import APP_NAMES, DEFAULTS, RULES
 from plait.apps.l2 import unknown_destination
 from plait.apps.port_security import refused, without_ipv6
+from plait.apps.security_groups import ADMIT
 from plait.compile import Compiler, EntryKey, FlowEntry, app_of, compile_all, cookie, cookies_of
 from plait.flows.connection import FIRST, state_text
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table, table_name
-from plait.flows.policy_match import ADMIT
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.policy import Rule
 from plait.model.qos import Way

@@ -36,7 +36,7 @@ from typing import NamedTuple
 from plait.flows.actions import LARGEST_MTU_BYTES, answer_with, check_mtu, set_address, tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
-from plait.flows.matches import ETH_TYPES, FRAGMENT, REPLY, SOLICITATION, request_for, to_vtep
+from plait.flows.matches import ETH_TYPES, FRAGMENT, REPLY, SOLICITATION, Fields, request_for, to_vtep
 from plait.flows.pipeline import Table
 from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OVERSIZE, RECEIVER_NUMBER, SENDER, SENDER_NUMBER
@@ -131,17 +131,23 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
 
 def host(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows to another host, for each family of which both have a range."""
+    for own, theirs, to_host, leave in _paths_to(lens, id):
+        if not own.numbers_connections(theirs):
+            ends = _numbered("src", own, SENDER_NUMBER.field), _numbered("dst", theirs, RECEIVER_NUMBER.field)
+            yield flow(Table.DIRECT, 100, match(**to_host), apply(*ends, leave))
+
+
+def _paths_to(lens: Lens, host: str) -> Iterator[tuple[DirectRange, DirectRange, Fields, bytes]]:
+    """Yield for each family: both ranges, the match of packets to another host, and their output actions."""
     here = here_of(lens)
-    if here is None or id == lens.here_is():
+    if here is None or host == lens.here_is():
         return
-    living, far = lens.host(id), lens.direct_link(id)
+    living, far = lens.host(host), lens.direct_link(host)
     if living is None or far is None:
         return
     for own, theirs in shared_ranges(here.link, far):
-        if not own.numbers_connections(theirs) and (leave := here.leave(far, own.version)) is not None:
-            to_host = match(eth_type=ETH_TYPES[own.version], **to_vtep(living.vtep))
-            ends = _numbered("src", own, SENDER_NUMBER.field), _numbered("dst", theirs, RECEIVER_NUMBER.field)
-            yield flow(Table.DIRECT, 100, to_host, apply(*ends, leave))
+        if (leave := here.leave(far, own.version)) is not None:
+            yield own, theirs, {"eth_type": ETH_TYPES[own.version], **to_vtep(living.vtep)}, leave
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow]:
@@ -275,19 +281,12 @@ class _End(NamedTuple):
 
 def numbered_host(lens: Lens, id: str) -> Iterator[Flow]:
     """The packets to and from another host that the agent gets. Those of strangers never reach it."""
-    here = here_of(lens)
-    if here is None or id == lens.here_is():
-        return
-    living, far = lens.host(id), lens.direct_link(id)
-    if living is None or far is None:
-        return
-    unnumbered = punt(Punt.DIRECT_OPENING, WHOLE_PACKET)
-    unknown = punt(Punt.DIRECT_NUMBER, WHOLE_PACKET, note=id.encode())
-    message = punt(Punt.DIRECT_MESSAGE, WHOLE_PACKET, note=id.encode())
-    for own, theirs in shared_ranges(here.link, far):
-        if not own.numbers_connections(theirs) or here.leave(far, own.version) is None:
+    for own, theirs, to_host, _ in _paths_to(lens, id):
+        if not own.numbers_connections(theirs):
             continue
-        to_host = {"eth_type": ETH_TYPES[own.version], **to_vtep(living.vtep)}
+        unnumbered = punt(Punt.DIRECT_OPENING, WHOLE_PACKET)
+        unknown = punt(Punt.DIRECT_NUMBER, WHOLE_PACKET, note=id.encode())
+        message = punt(Punt.DIRECT_MESSAGE, WHOLE_PACKET, note=id.encode())
         for first in _FIRST_PACKETS:
             yield flow(Table.DIRECT, 110, match(**to_host, **first), apply(unnumbered))
         from_host = {**prefix_match(theirs.public, "src"), **prefix_match(own.own, "dst")}

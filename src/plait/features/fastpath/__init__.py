@@ -1,9 +1,8 @@
 """The fast path beside the userspace datapath: Open vSwitch decides, and eBPF programs repeat that.
 
 agent.py          the part that loads the programs, decides when they learn, and reads their counters
-links.py          the veth pairs between endpoints and the switch, and which ports may learn
+links.py          the veth pairs between endpoints and the switch, which ports may learn, their packet sizes
 wires.py          the devices towards other hosts and physical networks
 openings.py       connections that opened on the fast path, added to the switch's conntrack
-packet_sizes.py   larger packets between containers of this host
 bpf/              the programs and their maps, which per-port limits use, too
 """

@@ -21,12 +21,12 @@ from functools import cache
 from ipaddress import IPv6Address
 
 from plait.apps.balance import networks_of_clients
+from plait.apps.security_groups import from_or_to
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.flow import Flow, Meter, flow
 from plait.flows.matches import IP_TYPES, REQUEST, SOLICITATION, UNICAST, Fields, next_hop_is, request_for
 from plait.flows.pipeline import Table
-from plait.flows.policy_match import from_or_to
 from plait.flows.punt import HINTS_METER, METERS_OF_FIRST_PACKETS, Punt, punt
 from plait.flows.registers import (
     ASKED,

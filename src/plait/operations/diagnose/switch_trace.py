@@ -7,11 +7,11 @@ from plait.apps.catalogue import SPARING
 from plait.compile import app_of
 from plait.diagnose.path import Conditions, SimulatedHost
 from plait.diagnose.tracing import TracedPacket, TraceVerdict
-from plait.flows.agreement import SwitchStep, expected_steps, steps_of
 from plait.flows.connection import state_text
 from plait.flows.flow import Flow
 from plait.flows.packet import exact_text
 from plait.flows.pipeline import Table
+from plait.flows.trace import SwitchStep, expected_steps, steps_of
 
 TIMEOUT_S = 5.0
 

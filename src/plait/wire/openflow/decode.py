@@ -13,6 +13,7 @@ from plait.wire.openflow import conntrack as ct
 from plait.wire.openflow import instructions as ins
 from plait.wire.openflow import learning, parsed
 from plait.wire.openflow.fields import FIELDS
+from plait.wire.openflow.mods import BUCKET
 from plait.wire.openflow.nicira import NICIRA, Bits
 from plait.wire.openflow.oxm import HEADERS
 
@@ -21,6 +22,21 @@ _DEPTH_MAX: Final = 16
 
 _HEAD: Final = Struct("!HH")
 _LEARN: Final = Struct("!HHHQHBxHH")
+
+
+def decode_buckets(data: bytes) -> Iterator[tuple[int, int, int, tuple[parsed.Action, ...]]]:
+    """Yield weight, watched port, watched group and actions of each bucket. Raises MalformedMessage."""
+    offset = 0
+    while offset < len(data):
+        if len(data) - offset < BUCKET.size:
+            raise MalformedMessage(
+                "bucket", offset, f"{len(data) - offset} bytes left, {BUCKET.size} are needed"
+            )
+        length, weight, watch_port, watch_group = BUCKET.unpack_from(data, offset)
+        if length < BUCKET.size or offset + length > len(data):
+            raise MalformedMessage("bucket", offset, f"length {length} with {len(data) - offset} bytes left")
+        yield weight, watch_port, watch_group, decode_actions(data[offset + BUCKET.size : offset + length])
+        offset += length
 
 
 def decode_instructions(data: bytes) -> tuple[parsed.Instruction, ...]:

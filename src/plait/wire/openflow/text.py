@@ -4,9 +4,9 @@ from typing import Final
 
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow.action_text import actions_text, instructions_text
-from plait.wire.openflow.decode import decode_actions
+from plait.wire.openflow.decode import decode_buckets
 from plait.wire.openflow.match_text import match_text
-from plait.wire.openflow.mods import BAND, BUCKET, FlowMod, GroupMod, GroupType, MeterFlag
+from plait.wire.openflow.mods import BAND, FlowMod, GroupMod, GroupType, MeterFlag
 from plait.wire.openflow.multipart import FlowStats, GroupDesc
 from plait.wire.openflow.ports import ANY, ANY_GROUP
 
@@ -40,22 +40,13 @@ def group_text(group: GroupDesc | GroupMod) -> str:
     """One group on one line. Raises MalformedMessage for bytes that are no buckets."""
     kind = _GROUP_TYPES[group.type] if group.type < len(_GROUP_TYPES) else str(group.type)
     fields = [f"group_id={group.group_id},type={kind}"]
-    offset, data = 0, group.buckets
-    while offset < len(data):
-        if len(data) - offset < BUCKET.size:
-            raise MalformedMessage(
-                "bucket", offset, f"{len(data) - offset} bytes left, {BUCKET.size} are needed"
-            )
-        length, weight, watch_port, watch_group = BUCKET.unpack_from(data, offset)
-        if length < BUCKET.size or offset + length > len(data):
-            raise MalformedMessage("bucket", offset, f"length {length} with {len(data) - offset} bytes left")
+    for weight, watch_port, watch_group, actions in decode_buckets(group.buckets):
         usual_weight = 1 if group.type == GroupType.SELECT else 0
         parts = [f"weight:{weight}"] if weight != usual_weight else []
         parts += [f"watch_port:{watch_port}"] if watch_port != ANY else []
         parts += [f"watch_group:{watch_group}"] if watch_group != ANY_GROUP else []
-        parts.append(f"actions={actions_text(decode_actions(data[offset + BUCKET.size : offset + length]))}")
+        parts.append(f"actions={actions_text(actions)}")
         fields.append(f"bucket={','.join(parts)}")
-        offset += length
     return ",".join(fields)
 
 

@@ -51,15 +51,12 @@ class Forward(msgspec.Struct, frozen=True, gc=False):
     is_near: bool
 
 
-class _CachedAnswer:
+class _CachedAnswer(msgspec.Struct, gc=False):
     """An encoded answer without id and question; its addresses rotate, so there is a body for each order."""
 
-    __slots__ = ("at", "bodies", "head")
-
-    def __init__(self, head: bytes, bodies: tuple[bytes, ...]) -> None:
-        self.head = head
-        self.bodies = bodies
-        self.at = 0
+    head: bytes
+    bodies: tuple[bytes, ...]
+    at: int = 0
 
 
 class Answering:

@@ -22,7 +22,7 @@ merging the networks would show their names to all endpoints in them.
 
 import re
 from collections.abc import Iterable
-from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
+from ipaddress import ip_address, ip_network
 
 import msgspec
 
@@ -174,7 +174,7 @@ class _VisibleNetwork:
     def domain_of(self, address: bytes) -> Labels | None:
         """The domain of the subnet that has an address, () if it has none; None: no subnet has it."""
         wanted = ip_address(address)
-        return next((domain for prefix, domain in self._prefixes if _has(prefix, wanted)), None)
+        return next((domain for prefix, domain in self._prefixes if wanted in prefix), None)
 
 
 class NameIndex:
@@ -285,10 +285,6 @@ def _find(networks: Iterable[_VisibleNetwork], name: Labels) -> NameRecords | No
     return None
 
 
-def _has(prefix: IPv4Network | IPv6Network, address: object) -> bool:
-    return address in prefix
-
-
 def address_of(name: Labels) -> bytes | None:
     """The packed address that a name stands for, lower-case labels; None if it stands for none.
 
@@ -304,8 +300,3 @@ def address_of(name: Labels) -> bytes | None:
             return None
         return bytes(high << 4 | low for high, low in zip(known[::2], known[1::2], strict=True))
     return None
-
-
-def name_of(address: str) -> Labels:
-    """The name that stands for an address."""
-    return tuple(label.encode() for label in ip_address(address).reverse_pointer.split("."))

@@ -211,7 +211,6 @@ class ClientLimits:
         self._burst = burst
         self._buckets: dict[int, _Bucket] = {}
         self._counted_since = 0.0
-        self.refused = 0
 
     def admits(self, client: int, now: float) -> bool:
         """Whether a client may send one more query now; it is counted."""
@@ -224,7 +223,6 @@ class ClientLimits:
         bucket.queries += 1
         if tokens < 1:
             bucket.tokens = tokens
-            self.refused += 1
             return False
         bucket.tokens = min(tokens, self._burst) - 1
         return True
