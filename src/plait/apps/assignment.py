@@ -23,12 +23,7 @@ from plait.flows.registers import NETWORK
 from plait.model.entities import Ipv6Mode
 from plait.model.view.lens import Lens
 from plait.wire.dhcp import MAX_MESSAGE_BYTES
-from plait.wire.internet import (
-    ARP_REPLY,
-    ETH_IPV6,
-    ETHERNET_HEADER_BYTES,
-    PROTO_UDP,
-)
+from plait.wire.internet import ARP_REPLY, ETH_IPV6, ETHERNET_HEADER_BYTES, PROTO_UDP
 from plait.wire.openflow.actions import apply, output
 from plait.wire.openflow.oxm import match
 

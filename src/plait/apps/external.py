@@ -23,14 +23,7 @@ from plait.flows.flow import Flow, flow
 from plait.flows.matches import ADVERTISEMENT, ANY_SOLICITATION, ARP, ETH_TYPES, IP_TYPES, NEW
 from plait.flows.pipeline import GUARD_PRIORITY, Table
 from plait.flows.punt import Punt
-from plait.flows.registers import (
-    FROM_TUNNEL,
-    LINK,
-    NETWORK,
-    OVERSIZE,
-    TO_OURS,
-    UNJUDGED,
-)
+from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, OVERSIZE, TO_OURS, UNJUDGED
 from plait.model.entities import LiveHost, Network, Subnet
 from plait.model.external import ours, uplink_mtu_bytes
 from plait.model.host_uplink import GATEWAY_MAC, is_host_uplink, tunnel_ports

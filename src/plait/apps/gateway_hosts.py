@@ -35,17 +35,7 @@ from plait.model.external import RouterGateway, V6Way
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.lens import Lens
 from plait.model.view.router_peers import first_living, in_order
-from plait.wire.openflow.actions import (
-    apply,
-    ct,
-    dec_ttl,
-    goto,
-    group,
-    instructions,
-    nat,
-    output,
-    set_field,
-)
+from plait.wire.openflow.actions import apply, ct, dec_ttl, goto, group, instructions, nat, output, set_field
 from plait.wire.openflow.mods import GroupType, bucket
 from plait.wire.openflow.oxm import Value, match
 

@@ -44,14 +44,7 @@ from plait.model.services import Check, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import HostServices, ResolvedEndpoint
 from plait.wire import dns
-from plait.wire.internet import (
-    PROTO_ICMP,
-    PROTO_ICMPV6,
-    PROTO_TCP,
-    PROTO_UDP,
-    UNREACHABLE,
-    UNREACHABLE_V6,
-)
+from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP, UNREACHABLE, UNREACHABLE_V6
 from plait.wire.openflow.actions import apply, goto, instructions, meter, move, set_field
 from plait.wire.openflow.oxm import match
 

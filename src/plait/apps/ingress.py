@@ -19,14 +19,7 @@ from plait.model.routers import RouterInterface
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
-from plait.wire.openflow.actions import (
-    apply,
-    ct,
-    dec_ttl,
-    goto,
-    instructions,
-    set_field,
-)
+from plait.wire.openflow.actions import apply, ct, dec_ttl, goto, instructions, set_field
 
 
 class IngressTarget(NamedTuple):

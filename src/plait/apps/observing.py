@@ -31,13 +31,7 @@ from plait.model.slots import port_prefixes
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key, Observed
 from plait.model.view.view import View
-from plait.wire.internet import (
-    ND_NEIGHBOUR_SOLICITATION,
-    PROTO_ICMPV6,
-    PROTO_TCP,
-    TCP_ACK,
-    TCP_SYN,
-)
+from plait.wire.internet import ND_NEIGHBOUR_SOLICITATION, PROTO_ICMPV6, PROTO_TCP, TCP_ACK, TCP_SYN
 from plait.wire.openflow.actions import apply, resubmit, set_field
 from plait.wire.openflow.oxm import match
 

@@ -59,9 +59,7 @@ from plait.flows.registers import FROM_TUNNEL, NETWORK, NEXT_HOP, UNJUDGED
 from plait.model.addresses import mac_of
 from plait.model.entities import Ipv6Mode, Network
 from plait.model.view.lens import Lens
-from plait.wire.internet import (
-    MLD_QUERY,
-)
+from plait.wire.internet import MLD_QUERY
 from plait.wire.openflow.actions import WHOLE_PACKET, apply, ct, goto, output, set_field
 from plait.wire.openflow.oxm import Value, decode_match, match
 

@@ -50,13 +50,7 @@ from plait.flows.zones import nat_zone
 from plait.model.qos import Way
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
-from plait.wire.internet import (
-    ETH_ARP,
-    ETH_IPV4,
-    ETH_IPV6,
-    ETHERNET_HEADER_BYTES,
-    MLD_V2_REPORT,
-)
+from plait.wire.internet import ETH_ARP, ETH_IPV4, ETH_IPV6, ETHERNET_HEADER_BYTES, MLD_V2_REPORT
 from plait.wire.openflow.actions import apply, goto, instructions, output, pop_vlan, push_vlan, set_field
 from plait.wire.openflow.oxm import Value, match
 

@@ -54,18 +54,8 @@ from plait.model.host_address import resolver_of
 from plait.model.routers import router_mac, segment_between
 from plait.model.topology import Hop, Route, span
 from plait.model.view.lens import Lens
-from plait.wire.internet import (
-    PROTO_FRAGMENT,
-)
-from plait.wire.openflow.actions import (
-    apply,
-    dec_ttl,
-    goto,
-    instructions,
-    move,
-    multipath,
-    set_field,
-)
+from plait.wire.internet import PROTO_FRAGMENT
+from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, move, multipath, set_field
 from plait.wire.openflow.oxm import Value, match
 
 LINKS_PER_HOP = 4

@@ -32,15 +32,7 @@ from plait.wire.internet import (
     PROTO_FRAGMENT,
 )
 from plait.wire.offender import QUOTED_V4_BYTES, QUOTED_V6_BYTES
-from plait.wire.openflow.actions import (
-    IN_PORT,
-    apply,
-    goto,
-    instructions,
-    move,
-    output,
-    set_field,
-)
+from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, move, output, set_field
 from plait.wire.openflow.oxm import match
 
 OWN_ADDRESS_PRIORITY = 1000

@@ -43,15 +43,7 @@ from plait.model.external import V6Way, ours
 from plait.model.routers import Router
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.wire.openflow.actions import (
-    apply,
-    ct,
-    dec_ttl,
-    goto,
-    instructions,
-    nat,
-    set_field,
-)
+from plait.wire.openflow.actions import apply, ct, dec_ttl, goto, instructions, nat, set_field
 from plait.wire.openflow.oxm import Value, match
 
 _KNOWN: dict[str, Value] = {"ct_state": (State.TRACKED, State.TRACKED | State.NEW | State.INVALID)}

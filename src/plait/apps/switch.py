@@ -27,15 +27,7 @@ from plait.flows.matches import (
 )
 from plait.flows.pipeline import Table
 from plait.flows.punt import METERS, METERS_OF_ASKERS, Punt, punt
-from plait.flows.registers import (
-    FROM_TUNNEL,
-    NAT_ZONE,
-    OUT_PORT,
-    OVERSIZE,
-    ROUTER,
-    SCRATCH,
-    TUNNEL_PORT,
-)
+from plait.flows.registers import FROM_TUNNEL, NAT_ZONE, OUT_PORT, OVERSIZE, ROUTER, SCRATCH, TUNNEL_PORT
 from plait.flows.zones import nat_zone
 from plait.model.view.lens import Lens
 from plait.wire.internet import (

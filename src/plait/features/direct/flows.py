@@ -55,15 +55,7 @@ from plait.wire.internet import (
     TCP_FIN,
     TCP_RST,
 )
-from plait.wire.openflow.actions import (
-    WHOLE_PACKET,
-    apply,
-    goto,
-    instructions,
-    move,
-    output,
-    set_field,
-)
+from plait.wire.openflow.actions import WHOLE_PACKET, apply, goto, instructions, move, output, set_field
 from plait.wire.openflow.oxm import Value, match
 
 _ON_LINK_TTLS = (1, 255)

@@ -24,13 +24,7 @@ from plait.features.encryption.peers import KEEPALIVE_S, PeerLiveness, endpoints
 from plait.features.encryption.questions import RELAY, WHERE
 from plait.model.checks import Invalid
 from plait.model.entities import Contact
-from plait.model.mesh import (
-    FIRST_RELAY_PORT,
-    LAST_RELAY_PORT,
-    MeshHost,
-    endpoint,
-    endpoint_text,
-)
+from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint, endpoint_text
 from plait.net.process_id import ProcessId
 from plait.own_modules import environment
 from plait.retry import Retry

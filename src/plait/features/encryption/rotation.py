@@ -33,13 +33,7 @@ from plait.features.encryption.peers import PeerLiveness
 from plait.features.encryption.questions import DETOUR, Questions
 from plait.intent.errors import some
 from plait.model.entities import LiveHost
-from plait.model.mesh import (
-    KEY_COMPONENT,
-    KEY_LASTS_S,
-    QUESTIONS_PORT,
-    KeyRequest,
-    MeshHost,
-)
+from plait.model.mesh import KEY_COMPONENT, KEY_LASTS_S, QUESTIONS_PORT, KeyRequest, MeshHost
 from plait.net.threads import to_its_end
 from plait.reach.refusals import Refusals
 from plait.store import keys

@@ -14,13 +14,7 @@ from plait.features import FeatureKey
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.collectors import Collector, collector
-from plait.model.entities import (
-    DEFAULT_PROJECT,
-    MAX_VNI,
-    Entity,
-    Port,
-    ProjectObject,
-)
+from plait.model.entities import DEFAULT_PROJECT, MAX_VNI, Entity, Port, ProjectObject
 
 MIRRORS = "mirrors"
 """The ability of an agent to copy packets."""
