@@ -22,7 +22,7 @@ WORDS = {
     ),
     "metadata": (
         r"metadata",
-        r"(importlib|packet|message|each)\.metadata|metadata=(declared|\(HAS)"
+        r"(importlib|packet|message|each)\.metadata|metadata=(\{Field|\(HAS)"
         r'|\("metadata"[,)]|reg\d+ metadata',
     ),
     "mirrors": (r"mirror", ""),
