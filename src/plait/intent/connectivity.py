@@ -18,7 +18,6 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.intent import Intent
 from plait.intent.lookup.outside import load_external
 from plait.intent.services.service_spec import ServiceSpec
-from plait.model.codec import decode
 from plait.model.connectivity import (
     ALLOWED_PORT,
     CLIENT,
@@ -40,6 +39,7 @@ from plait.model.services import ServicePort
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, Store
+from plait.store.reads import read_object
 
 _PUBLISHED = range(61000, 65000)
 """Above the port numbers that connections from inside leave with."""
@@ -115,10 +115,8 @@ async def read_ways(intent: Intent, request: Request) -> Ways | None:
     gateway = (await intent.routers.get(ROUTER)).gateway
     if gateway is None:
         return None
-    key = keys.network(gateway.network)
-    found = (await intent.store.get([key])).items
-    owner = decode(Network, found[key].value).project if key in found else intent.project
-    external = await load_external(intent.store, owner, gateway.network)
+    network, _ = await read_object(intent.store, Network, keys.network(gateway.network))
+    external = await load_external(intent.store, (network or intent).project, gateway.network)
     routers = {
         version: each.gateway
         for version in VERSIONS

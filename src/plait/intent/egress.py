@@ -13,13 +13,12 @@ from plait.intent.lookup import names
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.outside import find_host_uplink
 from plait.model import host_uplink
-from plait.model.codec import decode
 from plait.model.entities import Network
 from plait.model.external import Publication
 from plait.model.routers import Router, RouterInterface
 from plait.store import keys
 from plait.store.api import Store
-from plait.store.reads import read_all, read_below, read_objects
+from plait.store.reads import read_below, read_objects
 
 
 def own_router(network: Network) -> str:
@@ -146,8 +145,7 @@ async def routers_to(store: Store, external: Network) -> list[Router]:
     """Return the routers of all projects that have a gateway to an external network."""
     prefix = keys.gateway_prefix(external.id)
     ids = [key.removeprefix(prefix) for key in (await store.snapshot(prefix)).items]
-    records = await read_all(store, [keys.router(id) for id in ids])
-    return [decode(Router, item.value) for item in records.values()]
+    return await read_objects(store, Router, map(keys.router, ids))
 
 
 async def networks_of(store: Store, router: Router) -> list[Network]:

@@ -1,6 +1,6 @@
 """The operations that all parts of an `Intent` share: finding an object, and changing its plain fields."""
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
@@ -12,6 +12,7 @@ from plait.intent.lookup import names
 from plait.intent.lookup.names import Named
 from plait.model.entities import ProjectObject
 from plait.store.api import Compare, Revision, Store
+from plait.store.reads import read_all, with_revisions
 
 Other = TypeVar("Other", bound=ProjectObject)
 
@@ -32,9 +33,18 @@ class NamedObjects(InProject, Generic[Named]):
 
     kind: type[Named]
 
+    async def find(self, ref: str) -> tuple[Named, Revision]:
+        """Return an object and its record's revision. Raises NotFound, IntentError if several match."""
+        return await self._resolve(self.kind, ref)
+
     async def get(self, ref: str) -> Named:
-        """Return an object by its name or id. Raises NotFound."""
-        return (await self._resolve(self.kind, ref))[0]
+        """Return an object. Raises as `find`."""
+        return (await self.find(ref))[0]
+
+    async def _read_own(self, records: Iterable[str]) -> list[tuple[Named, Revision]]:
+        """Return those of the objects at some keys that belong to the project."""
+        found = with_revisions(self.kind, await read_all(self.store, records))
+        return [each for each in found if each[0].project == self.project]
 
     async def _refuse_taken(self, name: str | None, failed: Failed) -> None:
         """Raise Taken if the last attempt failed at claiming a name that is still claimed."""

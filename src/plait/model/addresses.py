@@ -42,6 +42,11 @@ def _usable(within: str, gateway: str | None, resolver: str | None) -> Space:
     return Space(first, last, frozenset(reserved))
 
 
+def is_reserved(address: IPAddress, prefix: IPNetwork) -> bool:
+    """Whether an address of `prefix` is one of those that `usable` leaves out of every subnet."""
+    return address in prefix and int(address) not in _usable(str(prefix), None, None)
+
+
 def default_gateway(prefix: IPNetwork) -> str | None:
     """Return the first address of `prefix`; None if it is too small to spare one (/31, /32, /127, /128)."""
     return str(prefix.network_address + 1) if prefix.num_addresses > 2 else None

@@ -2,6 +2,7 @@
 
 import ipaddress
 import re
+from collections.abc import Sized
 from contextlib import suppress
 from functools import lru_cache
 from socket import AF_INET, AF_INET6, inet_pton
@@ -59,6 +60,12 @@ def rule_name(value: str) -> str:
     if not _RULE_NAME.match(value):
         raise Invalid(f"rule {value!r} is not a name: use letters, digits, '.', '_' or '-'")
     return value
+
+
+def at_most(most: int, parts: Sized, what: str, owner: str) -> None:
+    """Raise Invalid if an object would have too many parts of one kind."""
+    if len(parts) > most:
+        raise Invalid(f"{owner} would have {len(parts)} {what}: {most} is the most")
 
 
 def device(value: str) -> str:

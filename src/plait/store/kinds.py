@@ -300,3 +300,8 @@ def records_of(thing: Any) -> Records:
     for key, value in kind.derived(thing):
         records[key] = value.encode() if isinstance(value, str) else own if value is thing else encode(value)
     return records
+
+
+def records_of_all(things: Iterable[Entity]) -> Records:
+    """Return the records of several objects, in their order."""
+    return {key: value for thing in things for key, value in records_of(thing).items()}

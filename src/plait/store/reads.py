@@ -11,7 +11,7 @@ from typing import TypeVar
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Entity
-from plait.store.api import ABSENT, MAX_COMMIT_OPS, Item, KeyAt, Reader
+from plait.store.api import ABSENT, MAX_COMMIT_OPS, Item, KeyAt, Reader, Revision
 
 E = TypeVar("E", bound=Entity)
 T = TypeVar("T")
@@ -50,6 +50,10 @@ async def read_below(store: Reader, kind: type[E], prefix: str) -> list[E]:
 
 def decode_all(kind: type[E], items: Items) -> list[E]:
     return [decode(kind, item.value) for item in items.values()]
+
+
+def with_revisions(kind: type[E], items: Items) -> list[tuple[E, Revision]]:
+    return [(decode(kind, item.value), item.revision) for item in items.values()]
 
 
 def readable(kind: type[E], items: Items) -> Iterator[E]:

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, remove_all
+from plait.intent.commit.transactions import Failed, Plan, born, carry_out, remove_all, remove_object
 from plait.intent.errors import NotFound, Stale
 from plait.intent.lookup.network_view import load, touched
 from plait.model.codec import decode, encode
@@ -16,20 +16,18 @@ from plait.model.docker import DockerNetwork
 from plait.store import keys
 from plait.store.api import KeyAt, Put, Store
 from plait.store.kinds import records_of
-from plait.store.reads import decode_all, read_all, read_object
+from plait.store.reads import read_all, read_below, read_objects
 
 
 async def docker_networks(store: Store, host: str) -> list[DockerNetwork]:
     """Return the Docker networks of a host."""
-    found = (await store.snapshot(keys.docker_prefix(host))).items
-    return decode_all(DockerNetwork, found)
+    return await read_below(store, DockerNetwork, keys.docker_prefix(host))
 
 
 async def docked_networks(store: Store, network: str) -> list[DockerNetwork]:
     """Return the Docker networks of all hosts that map to a network (an id)."""
     docked = (await store.snapshot(keys.docked_prefix(network))).items
-    found = await read_all(store, [_record(key) for key in docked])
-    return decode_all(DockerNetwork, found)
+    return await read_objects(store, DockerNetwork, map(_record, docked))
 
 
 async def write_docker(store: Store, docker: DockerNetwork) -> None:
@@ -67,12 +65,7 @@ async def write_docker(store: Store, docker: DockerNetwork) -> None:
 
 async def remove_docker(store: Store, host: str, id: str) -> DockerNetwork | None:
     """Remove a Docker network; returns None if there was none."""
-
-    async def make(failed: Failed) -> Plan[DockerNetwork | None]:
-        docker, unchanged = await read_object(store, DockerNetwork, keys.docker(host, id))
-        return Plan(None) if docker is None else Plan(docker, [unchanged], gone(records_of(docker)))
-
-    return await carry_out(store, make, f"Docker network {id}")
+    return await remove_object(store, DockerNetwork, keys.docker(host, id), f"Docker network {id}")
 
 
 async def forget_docker(store: Store, docked: Iterable[str]) -> None:

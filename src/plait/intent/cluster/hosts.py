@@ -15,7 +15,6 @@ from plait.intent.cluster.silent_hosts import has_ended_on_purpose, note_silence
 from plait.intent.commit.transactions import (
     Failed,
     Plan,
-    born,
     carry_out,
     gone,
     plan_change,
@@ -23,14 +22,13 @@ from plait.intent.commit.transactions import (
     remove_all,
 )
 from plait.intent.errors import InUse, NotFound, Taken, counted
-from plait.model.codec import decode
 from plait.model.entities import Host
 from plait.model.external import Exit
 from plait.model.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import ABSENT, Delete, KeyAt, PrefixUnchanged, Put, Store, StoreUnavailable
-from plait.store.kinds import records_of
-from plait.store.reads import read_object
+from plait.store.kinds import records_of, records_of_all
+from plait.store.reads import decode_all, read_object
 
 _CUT_OFF_WITHIN_S = 10
 _MAY_RETURN_S = 30 * 86400.0
@@ -50,8 +48,7 @@ class Hosts:
         async def make(failed: Failed) -> Plan[Host]:
             if keys.inventory(name) in failed and (await self.store.get([keys.inventory(name)])).items:
                 raise Taken(f"host {name!r} is known already", f"'plait host set {name}' changes it")
-            compares, writes = born(records_of(host))
-            return Plan(host, compares, writes)
+            return plan_creation(host)
 
         return await carry_out(self.store, make, f"host {name!r}")
 
@@ -119,10 +116,7 @@ class Hosts:
             removed = [*records_of(state.host), keys.host(name), keys.accepted(name), keys.rekey(name)]
             if state.agentless is not None:
                 removed.extend(_of_pool(name))
-            if part is not None:
-                removed.extend(records_of(part))
-            for item in exits.items.values():
-                removed.extend(records_of(decode(Exit, item.value)))
+            removed.extend(records_of_all(filter(None, (part, *decode_all(Exit, exits.items)))))
             return Plan(state.host, compares, (*gone(removed), last_write))
 
         # Without it an agent that is started again would take this store for an older backup.

@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, IPv4Network, ip_address
 
 from msgspec.structs import replace
 
-from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, gone
+from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, remove_object
 from plait.intent.errors import Full, Taken
 from plait.model.mesh import MeshHost
 from plait.store import keys
@@ -44,12 +44,7 @@ async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshH
 
 async def leave_mesh(store: Store, host: str) -> None:
     """Remove a host's part in the mesh, if it has one: other hosts then drop its packets. Raises Stale."""
-
-    async def make(failed: Failed) -> Plan[None]:
-        known, unchanged = await read_object(store, MeshHost, keys.mesh_host(host))
-        return Plan(None, (unchanged,), gone(records_of(known) if known else ()))
-
-    await carry_out(store, make, f"the part of host {host!r} in the mesh")
+    await remove_object(store, MeshHost, keys.mesh_host(host), f"the part of host {host!r} in the mesh")
 
 
 async def _refuse_rival(store: Reader, host: str) -> None:

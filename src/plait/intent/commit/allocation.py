@@ -8,11 +8,15 @@ once for all numbers of a request.
 
 import asyncio
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
+from plait.model import addresses
+from plait.model.checks import IPAddress
+from plait.model.entities import Subnet
 from plait.model.numbers import Space
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Item, Put, Store, Write
+from plait.store.reads import Items, read_all
 
 _RUN = MAX_COMMIT_OPS
 """How many claims are looked at after a collision, in one read. The cursor is that of the last commit, not of
@@ -46,18 +50,13 @@ class Search:
         self._claims = claims
         self._key = key
         self._number = number
-        self._cursor = keys.cursor(name)
+        self.cursor_key = keys.cursor(name)
         self._position: int | None = None
         self._mine: set[int] = set()
         self._claimed: set[int] = set()
         self._unavailable: set[int] = set()
         self._collisions = 0
         self._lock = asyncio.Lock()
-
-    @property
-    def cursor_key(self) -> str:
-        """The key of the cursor in the store."""
-        return self._cursor
 
     @property
     def is_at_end(self) -> bool:
@@ -82,7 +81,7 @@ class Search:
 
     def cursor(self) -> Write:
         """Return the write of the cursor, a hint for the next search, to be committed with a claim."""
-        return Put(self._cursor, b"%d" % (self._space.first if self._position is None else self._position))
+        return Put(self.cursor_key, b"%d" % (self._space.first if self._position is None else self._position))
 
     async def propose(self) -> int:
         """Return a number without a known claim. Raises SpaceExhausted, with all claims just read."""
@@ -90,7 +89,7 @@ class Search:
             number = self._space.after(self._position, self._unavailable)
             if number is None:
                 await self._read_all()
-                number = self._lowest_free()
+                number = self._space.after(None, self._unavailable)
             if number is None:
                 self._position = self._space.last
                 raise SpaceExhausted(self._space.size)
@@ -122,11 +121,40 @@ class Search:
         self._claimed = {self._number(key.removeprefix(self._claims)) for key in claimed}
         self._unavailable = self._mine | self._claimed
 
-    def _lowest_free(self) -> int | None:
-        return self._space.after(None, self._unavailable)
+
+def address_search(store: Store, subnet: Subnet) -> Search:
+    """A search among the addresses of `subnet`."""
+    return Search(
+        store,
+        addresses.space(subnet),
+        name=subnet.id,
+        claims=keys.address_prefix(subnet.id),
+        key=lambda number: keys.address(subnet.id, addresses.text(subnet, number)),
+        number=addresses.number,
+    )
 
 
-def cursors_of(searches: Iterable[Search]) -> list[Write]:
-    """The cursors of all, each written once: a subnet that was changed meanwhile is searched anew, by the
-    same cursor."""
-    return list({search.cursor_key: search.cursor() for search in searches}.values())
+class AddressSearches(dict[Subnet, Search]):
+    """The searches of one request, one for each subnet as it is now: another gateway makes another space."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    async def begin(self, subnets: Iterable[Subnet], avoided: Sequence[IPAddress] = ()) -> None:
+        """Add the subnets that were not searched yet, with one read for their cursors."""
+        new = [each for each in subnets if each not in self]
+        cursors = await read_all(self._store, [keys.cursor(each.id) for each in new])
+        for subnet in new:
+            self.add(subnet, cursors, avoided)
+
+    def add(self, subnet: Subnet, cursors: Items, avoided: Iterable[IPAddress]) -> None:
+        """Add a search that begins at its cursor, and never proposes one of the `avoided` addresses."""
+        search = self[subnet] = address_search(self._store, subnet)
+        search.begin(cursors.get(search.cursor_key))
+        for address in avoided:
+            if address.version == subnet.version:
+                search.avoid(int(address))
+
+    def cursors(self, subnets: Iterable[Subnet]) -> list[Write]:
+        """Return the writes of their cursors, each once: a subnet that has changed keeps its cursor."""
+        return list({subnet.id: self[subnet].cursor() for subnet in subnets}.values())

@@ -28,7 +28,7 @@ from plait.store.api import (
 )
 from plait.store.keys import REPORTS
 from plait.store.kinds import key_of, records_of
-from plait.store.reads import portions
+from plait.store.reads import portions, read_object
 
 ATTEMPTS = 64
 FIRST_PAUSE_S = 0.001
@@ -130,6 +130,16 @@ def plan_deletion(thing: E, revision: Revision, *conditions: Compare) -> Plan[E]
 def gone(keys: Iterable[str]) -> list[Write]:
     """Return the deletions of these keys, whether they exist or not."""
     return [Delete(key) for key in sorted(keys)]
+
+
+async def remove_object(store: Store, kind: type[E], key: str, what: str) -> E | None:
+    """Remove the object at a key with all its records, and return it; None if there is none. Raises Stale."""
+
+    async def make(failed: Failed) -> Plan[E | None]:
+        thing, unchanged = await read_object(store, kind, key)
+        return Plan(None) if thing is None else Plan(thing, [unchanged], gone(records_of(thing)))
+
+    return await carry_out(store, make, what)
 
 
 async def remove_all(store: Store, removed: Sequence[str], *compares: Compare) -> None:

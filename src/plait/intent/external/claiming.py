@@ -11,7 +11,7 @@ one. Routed IPv6 needs only its MAC there.
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, gone
+from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, remove_object
 from plait.intent.errors import Full, NotFound
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup.network_view import NetworkView, load
@@ -21,7 +21,7 @@ from plait.model.external import Exit
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.kinds import records_of
-from plait.store.reads import decode_all, read_object
+from plait.store.reads import read_below, read_object
 
 VERSIONS = (4, 6)
 
@@ -36,8 +36,7 @@ class Claimed:
 
 async def exits_of_host(store: Store, host: str) -> list[Exit]:
     """Return the host's SNAT addresses on all external networks."""
-    found = (await store.snapshot(keys.exit_prefix(host))).items
-    return decode_all(Exit, found)
+    return await read_below(store, Exit, keys.exit_prefix(host))
 
 
 async def claim_exit(
@@ -80,14 +79,7 @@ async def claim_exit(
 
 async def give_back_exit(store: Store, host: str, network: str) -> None:
     """Release the host's SNAT addresses on an external network (an id). Raises Stale."""
-
-    async def make(failed: Failed) -> Plan[None]:
-        standing, same = await read_object(store, Exit, keys.exit(host, network))
-        if standing is None:
-            return Plan(None)
-        return Plan(None, (same,), gone(records_of(standing)))
-
-    await carry_out(store, make, f"external addresses of host {host!r}")
+    await remove_object(store, Exit, keys.exit(host, network), f"external addresses of host {host!r}")
 
 
 async def _load(store: Store, network: str) -> NetworkView | None:

@@ -7,12 +7,12 @@ Rule 1: the subnet is removed first. An agent claims only from existing subnets,
 import msgspec
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, gone
-from plait.model.codec import decode
 from plait.model.entities import Subnet
 from plait.model.external import Exit
 from plait.store import keys
 from plait.store.api import Compare, Revision, Store, Write
 from plait.store.kinds import records_of
+from plait.store.reads import with_revisions
 
 _AT_ONCE = 20
 """The number of hosts whose SNAT addresses one commit changes."""
@@ -26,11 +26,7 @@ def is_exit(owner: bytes) -> bool:
 async def exits_of(store: Store, network: str) -> list[tuple[Exit, Revision]]:
     """Return the hosts' SNAT addresses on an external network (an id), with their revisions."""
     found = (await store.snapshot(keys.EXITS)).items
-    return [
-        (decode(Exit, item.value), item.revision)
-        for key, item in found.items()
-        if key.rpartition("/")[2] == network
-    ]
+    return with_revisions(Exit, {key: item for key, item in found.items() if key.endswith(f"/{network}")})
 
 
 class Leaving(msgspec.Struct, frozen=True):

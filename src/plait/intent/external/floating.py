@@ -1,6 +1,6 @@
 """Floating IPs: addresses of an external network that are assigned to an endpoint, or reserved for one."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
@@ -21,12 +21,12 @@ from plait.intent.lookup.uses import released, uses_of
 from plait.intent.objects import NamedObjects
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.entities import FixedAddress, Network, Port
 from plait.model.external import FloatingAddress
+from plait.model.topology import span
 from plait.store import keys
-from plait.store.api import Compare, Item, KeyAt, PrefixUnchanged, Revision
-from plait.store.reads import decode_all, read_all, read_object
+from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision
+from plait.store.reads import decode_all, read_all, read_below, read_object
 
 
 class FloatingAddresses(NamedObjects[FloatingAddress]):
@@ -120,13 +120,12 @@ class FloatingAddresses(NamedObjects[FloatingAddress]):
 
         return await carry_out(self.store, make, f"floating IP {ref!r}")
 
-    async def get(self, ref: str) -> FloatingAddress:
-        """Return one. Raises NotFound, IntentError for an address that exists on several networks."""
-        return (await self.find(ref))[0]
-
     async def list(self) -> list[FloatingAddress]:
         """Return all of the project, by address."""
-        return [floating for floating, _ in await self._all()]
+        found = await read_below(self.store, FloatingAddress, keys.FLOATING)
+        return sorted(
+            (each for each in found if each.project == self.project), key=lambda each: span(each.address)
+        )
 
     async def delete(self, ref: str) -> FloatingAddress:
         """Delete a floating IP, which frees its address. Raises NotFound; InUse if ports of it
@@ -184,7 +183,7 @@ class FloatingAddresses(NamedObjects[FloatingAddress]):
         return network
 
     async def find(self, ref: str) -> tuple[FloatingAddress, Revision]:
-        """Return a floating IP and its record's revision. Raises as `get`."""
+        """Raises NotFound, and IntentError for an address that exists on several networks."""
         try:
             address = str(spelling.address(ref))
         except Invalid:
@@ -203,19 +202,7 @@ class FloatingAddresses(NamedObjects[FloatingAddress]):
             key.rpartition("/")[2] for each in await self.store.snapshots(prefixes) for key in each.items
         ]
         claims = await read_all(self.store, [keys.address(subnet, address) for subnet in subnets])
-        records = [keys.floating(claim.value.decode()) for claim in claims.values()]
-        return self._decoded(await read_all(self.store, records))
-
-    async def _all(self) -> Sequence[tuple[FloatingAddress, Revision]]:
-        return self._decoded((await self.store.snapshot(keys.FLOATING)).items)
-
-    def _decoded(self, items: Mapping[str, Item]) -> Sequence[tuple[FloatingAddress, Revision]]:
-        """Return those of the project, by address."""
-        every = [(decode(FloatingAddress, item.value), item.revision) for item in items.values()]
-        return sorted(
-            (each for each in every if each[0].project == self.project),
-            key=lambda each: (":" in each[0].address, addresses.number(each[0].address)),
-        )
+        return await self._read_own(keys.floating(claim.value.decode()) for claim in claims.values())
 
 
 def _refuse_second(

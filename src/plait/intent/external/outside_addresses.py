@@ -2,18 +2,17 @@
 
 from collections.abc import Collection
 
-from plait.intent.commit.allocation import Search, SpaceExhausted
+from plait.intent.commit.allocation import AddressSearches, SpaceExhausted
 from plait.intent.commit.transactions import Failed
-from plait.intent.errors import Full, NotFound, Taken
+from plait.intent.errors import Full, NotFound
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView
-from plait.intent.ports.creation import address_search
 from plait.intent.ports.draft import choosable, subnet_around
 from plait.model import addresses, checks, spelling
+from plait.model.checks import IPAddress
 from plait.model.entities import FixedAddress, Subnet
 from plait.store import keys
 from plait.store.api import Store, Write
-from plait.store.reads import read_all, read_item
 
 
 class AddressChoice:
@@ -23,18 +22,18 @@ class AddressChoice:
         self, store: Store, version: int, asked_for: str | None = None, *, avoided: Collection[str] = ()
     ) -> None:
         """`asked_for`: this one and no other. `avoided` are never chosen. Raises Invalid."""
-        self._avoided = [each for each in map(checks.ip, avoided) if each.version == version]
+        self._avoided = [checks.ip(each) for each in avoided]
         self._store = store
         self._asked_for = None if asked_for is None else spelling.address(asked_for)
         self._version = version if self._asked_for is None else self._asked_for.version
-        self._searches: dict[Subnet, Search] = {}
+        self._searches = AddressSearches(store)
         self._chosen: tuple[Subnet, int] | None = None
 
     async def address(self, view: NetworkView, failed: Failed) -> FixedAddress:
         """Return the next address to try. Raises Taken, IntentError, Invalid for a requested one; Full,
         NotFound."""
         if self._asked_for is not None:
-            return await self._as_asked(view)
+            return await self._as_asked(self._asked_for, view)
         candidates = choosable([each for each in view.subnets if each.version == self._version])
         if not candidates:
             raise NotFound(
@@ -58,7 +57,7 @@ class AddressChoice:
         return [] if self._chosen is None else [self._searches[self._chosen[0]].cursor()]
 
     async def _choose(self, candidates: list[Subnet], view: NetworkView) -> tuple[Subnet, int]:
-        await self._begin(candidates)
+        await self._searches.begin(candidates, self._avoided)
         for subnet in sorted(candidates, key=lambda each: self._searches[each].is_at_end):
             try:
                 return subnet, await self._searches[subnet].propose()
@@ -74,24 +73,8 @@ class AddressChoice:
             f"'plait subnet create PREFIX --network {view.network.name}'",
         )
 
-    async def _begin(self, subnets: list[Subnet]) -> None:
-        """One read for the cursors of subnets that were not searched yet."""
-        new = {each: address_search(self._store, each) for each in subnets if each not in self._searches}
-        found = await read_all(self._store, [search.cursor_key for search in new.values()])
-        for search in new.values():
-            search.begin(found.get(search.cursor_key))
-            for address in self._avoided:
-                search.avoid(int(address))
-        self._searches |= new
-
-    async def _as_asked(self, view: NetworkView) -> FixedAddress:
-        asked = self._asked_for
-        assert asked is not None
+    async def _as_asked(self, asked: IPAddress, view: NetworkView) -> FixedAddress:
         subnet = subnet_around(asked, view)
         addresses.check_choice(subnet, asked)
-        key = keys.address(subnet.id, str(asked))
-        claim = await read_item(self._store, key)
-        if claim is not None:
-            holder = await names.describe_port(self._store, claim.value)
-            raise Taken(f"address {asked} is taken by {holder}", "choose another or leave it out")
+        await names.refuse_claimed(self._store, keys.address(subnet.id, str(asked)), f"address {asked}")
         return FixedAddress(subnet.id, str(asked))

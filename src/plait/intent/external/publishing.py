@@ -12,7 +12,7 @@ private link. The host's kernel then decides whether its addresses are free.
 import asyncio
 import random
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TypedDict, Unpack
@@ -35,7 +35,6 @@ from plait.intent.lookup.outside import external_networks, load_external
 from plait.intent.objects import NamedObjects
 from plait.model import spelling
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.entities import Network, Port
 from plait.model.external import AT_FLOATING, LAST_PORT, LAST_SHARED_PORT, Publication
 from plait.model.host_uplink import EVERY_ADDRESS, Listener, is_host_uplink, listen_addresses, listeners
@@ -54,7 +53,7 @@ from plait.store.api import (
     Write,
 )
 from plait.store.kinds import records_of
-from plait.store.reads import as_read, decode_all, portions, read_all, read_object, read_objects
+from plait.store.reads import as_read, decode_all, portions, read_all, read_below, read_object, read_objects
 
 _TOGETHER = MAX_COMMIT_OPS // 7
 """Published ports in one commit: each has six claims that are compared, and their target has some, too."""
@@ -123,6 +122,19 @@ def parse_numbers(text: str) -> Sequence[PortNumber]:
 
 def _range(first: str, last: str | None) -> range:
     return range(int(first), int(last or first) + 1)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Target:
+    """The target of a published port; `compares` hold while packets can reach it through `router`."""
+
+    compares: tuple[Compare, ...]
+    port: str | None = None
+    port_network: str | None = None
+    inside: tuple[str, ...] = ()
+    is_shared: bool = False
+    service: str | None = None
+    router: Router
 
 
 class PublishingOptions(TypedDict, total=False):
@@ -249,7 +261,7 @@ class PublishedPorts(NamedObjects[Publication]):
         """Remove a published port. Raises NotFound, and IntentError if several match."""
 
         async def make(failed: Failed) -> Plan[Publication]:
-            return plan_deletion(*await self._find(ref))
+            return plan_deletion(*await self.find(ref))
 
         return await carry_out(self.store, make, f"published port {ref!r}")
 
@@ -264,19 +276,14 @@ class PublishedPorts(NamedObjects[Publication]):
         for portion in portions([keys.publication(id) for id in ids], _TOGETHER):
             await carry_out(self.store, partial(make, portion), f"{len(portion)} published ports")
 
-    async def get(self, ref: str) -> Publication:
-        """Raises NotFound, IntentError if several are meant."""
-        return (await self._find(ref))[0]
-
     async def list(self) -> list[Publication]:
         """All of the project, by number."""
-        return [publication for publication, _ in await self._all()]
+        found = await read_below(self.store, Publication, keys.PUBLICATIONS)
+        return sorted((each for each in found if each.project == self.project), key=_order)
 
     # -- the target
 
-    async def _to_port(
-        self, ref: str, external: Network, inside: Sequence[str], at: Front | None
-    ) -> "_Target":
+    async def _to_port(self, ref: str, external: Network, inside: Sequence[str], at: Front | None) -> _Target:
         port, revision = await self._resolve(Port, ref)
         way = await read_way_out(self.store, port, external)
         shared = set(port.shared_ips) - set(port.ips)
@@ -312,7 +319,7 @@ class PublishedPorts(NamedObjects[Publication]):
 
     async def _to_service(
         self, ref: str, external: Network, wanted: Sequence[PortNumber], at: Front | None
-    ) -> "_Target":
+    ) -> _Target:
         service, revision = await self._resolve(Service, ref)
         for each in wanted:
             if not any((has.protocol, has.number) == (each.protocol, each.inside) for has in service.ports):
@@ -370,16 +377,12 @@ class PublishedPorts(NamedObjects[Publication]):
         def claim(of: PortNumber, at: str | None) -> str:
             return keys.published(network.id, str(of.protocol), of.number, at)
 
-        if at is not None:
-            held = {claim(each, at.holder): each for each in wanted}
-            for key, item in (await read_all(self.store, list(held))).items():
-                raise await self._taken(network, held[key], key, item, at)
-            return []
-        if host is not None:
-            claims = {claim(each, at): each for each in wanted for at in (None, host)}
-            for key, item in (await read_all(self.store, list(claims))).items():
-                raise await self._taken(network, claims[key], key, item)
-            return [KeyAt(claim(each, None), ABSENT) for each in wanted]
+        if at is not None or host is not None:
+            holders = (None, host) if at is None else (at.holder,)
+            claims = {claim(each, holder): each for each in wanted for holder in holders}
+            for key, item in (await read_all(self.store, claims)).items():
+                raise await self._taken(network, claims[key], key, item, at)
+            return [KeyAt(claim(each, None), ABSENT) for each in wanted if at is None]
         prefixes = [keys.published_prefix(network.id, str(each.protocol), each.number) for each in wanted]
         snapshots = await self.store.snapshots(prefixes)
         for each, prefix, found in zip(wanted, prefixes, snapshots, strict=True):
@@ -409,12 +412,13 @@ class PublishedPorts(NamedObjects[Publication]):
         holder = (publication.port or publication.service or "").encode()
         return f"as {publication.name!r}, and forwards to {await names.describe_port(self.store, holder)}"
 
-    async def _find(self, ref: str) -> tuple[Publication, Revision]:
+    async def find(self, ref: str) -> tuple[Publication, Revision]:
+        """Raises NotFound, and IntentError if several are meant."""
         if "/" not in ref:
             return await self._resolve(Publication, ref)
         meant = await self._published(ref)
         if len(meant) > 1:
-            called = ", ".join(each.name for each, _ in meant)
+            called = ", ".join(each.name for each in sorted((each for each, _ in meant), key=_order))
             raise IntentError(f"{len(meant)} published ports are {ref} ({called})", "use a name or an id")
         if not meant:
             raise names.not_found(Publication, self.project, ref)
@@ -432,35 +436,15 @@ class PublishedPorts(NamedObjects[Publication]):
         ]
         claims = [item for each in await self.store.snapshots(prefixes) for item in each.items.values()]
         records = [keys.publication(claim.value.decode()) for claim in claims]
-        if found := _of_project(await read_all(self.store, records), self.project):
+        if found := await self._read_own(records):
             return found
         port = wanted.protocol, wanted.number
-        return [each for each in await self._all() if (each[0].protocol, each[0].host_number) == port]
-
-    async def _all(self) -> Sequence[tuple[Publication, Revision]]:
-        return _of_project((await self.store.snapshot(keys.PUBLICATIONS)).items, self.project)
+        beside = (each for each in await self.list() if (each.protocol, each.host_number) == port)
+        return await self._read_own([keys.publication(each.id) for each in beside])
 
 
-def _of_project(items: Mapping[str, Item], project: str) -> Sequence[tuple[Publication, Revision]]:
-    """The published ports of a project, by number."""
-    every = [(decode(Publication, item.value), item.revision) for item in items.values()]
-    return sorted(
-        (each for each in every if each[0].project == project),
-        key=lambda each: (each[0].number, each[0].protocol, each[0].network, each[0].holder or ""),
-    )
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Target:
-    """The target of a published port; `compares` hold while packets can reach it through `router`."""
-
-    compares: tuple[Compare, ...]
-    port: str | None = None
-    port_network: str | None = None
-    inside: tuple[str, ...] = ()
-    is_shared: bool = False
-    service: str | None = None
-    router: Router
+def _order(published: Publication) -> tuple[int, str, str, str]:
+    return published.number, published.protocol, published.network, published.holder or ""
 
 
 def _overlap(some: Iterable[Listener], others: Sequence[Listener]) -> bool:

@@ -1,6 +1,7 @@
 """Whether endpoints have egress to an external network, through a router on their subnet."""
 
-from collections.abc import Iterable
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
 from plait.intent.errors import IntentError
 from plait.model.codec import decode
@@ -10,29 +11,21 @@ from plait.model.services import Service
 from plait.model.topology import span
 from plait.model.view.way import no_router_on
 from plait.store import keys
-from plait.store.api import Compare, Item, KeyAt, Store
-from plait.store.reads import decode_all, read_all, read_below
+from plait.store.api import Compare, Store
+from plait.store.reads import Items, as_read, below, decode_all, read_all, read_below
 
 
+@dataclass(frozen=True, slots=True)
 class WayOut:
-    """The routers on the network of a port or a service, and their gateways."""
+    """The routers on the network of a port or a service, by id, and their gateways."""
 
-    def __init__(
-        self,
-        thing: Port | Service,
-        external: Network,
-        interfaces: Iterable[RouterInterface],
-        routers: dict[str, Item],
-        *,
-        inside: Network | None = None,
-    ) -> None:
-        """`inside`: the network of the port or service."""
-        self._inside = inside
-        self._thing = thing
-        self._external = external
-        self._interfaces = sorted(interfaces, key=lambda each: each.router)
-        self._items = routers
-        self._routers = {id: decode(Router, item.value) for id, item in routers.items()}
+    thing: Port | Service
+    external: Network
+    inside: Network | None
+    """The network of the port or service."""
+    interfaces: Sequence[RouterInterface]
+    routers: Mapping[str, Router]
+    items: Items
 
     def has(self, fixed: FixedAddress) -> bool:
         """Whether packets from this address reach the external network, and replies return."""
@@ -43,40 +36,39 @@ class WayOut:
         found = self._at(fixed)
         if found is None:
             raise IntentError(*self._missing(fixed))
-        return self._routers[found]
+        return self.routers[found]
 
     def check(self, fixed: FixedAddress) -> Compare:
         """Return compares that hold while there is egress. Raises IntentError, with the command to fix it."""
-        router = self.router(fixed).id
-        return KeyAt(keys.router(router), self._items[router].revision)
+        return as_read(self.items, keys.router(self.router(fixed).id))
 
     def _at(self, fixed: FixedAddress) -> str | None:
-        on_subnet = (each.router for each in self._interfaces if each.subnet == fixed.subnet)
+        on_subnet = (each.router for each in self.interfaces if each.subnet == fixed.subnet)
         return next((id for id in on_subnet if self._leads_there(id)), None)
 
     def _leads_there(self, id: str) -> bool:
-        router = self._routers.get(id)
+        router = self.routers.get(id)
         return (
-            router is not None and router.gateway is not None and router.gateway.network == self._external.id
+            router is not None and router.gateway is not None and router.gateway.network == self.external.id
         )
 
     def _missing(self, fixed: FixedAddress) -> tuple[str, str]:
         """Return the problem and its remedy."""
-        called = self._external.name
-        whose = f"{self._thing.kind} {self._thing.name!r}"
+        called = self.external.name
+        whose = f"{self.thing.kind} {self.thing.name!r}"
         problem = f"no router connects address {fixed.address} of {whose} to network {called!r}"
-        if self._inside is not None and self._inside.is_internal:
-            return problem, ": ".join(no_router_on(self._inside))
-        for interface in self._interfaces:
-            router = self._routers.get(interface.router)
+        if self.inside is not None and self.inside.is_internal:
+            return problem, ": ".join(no_router_on(self.inside))
+        for interface in self.interfaces:
+            router = self.routers.get(interface.router)
             if router is not None and self._leads_there(router.id):
                 command = f"plait router interface add {router.name} {fixed.subnet}"
                 return (
                     problem,
                     f"'{command}' attaches its subnet to router {router.name!r}, which has that gateway",
                 )
-        for interface in self._interfaces:
-            router = self._routers.get(interface.router)
+        for interface in self.interfaces:
+            router = self.routers.get(interface.router)
             if router is None or interface.subnet != fixed.subnet:
                 continue
             if router.gateway is None:
@@ -97,14 +89,12 @@ class WayOut:
 
 async def read_way_out(store: Store, thing: Port | Service, external: Network) -> WayOut:
     """Read the current state, in two requests."""
-    found = (await store.snapshot(keys.routers_on_network_prefix(thing.network))).items
-    interfaces = decode_all(RouterInterface, found)
-    ids = dict.fromkeys(each.router for each in interfaces)
+    interfaces = await read_below(store, RouterInterface, keys.routers_on_network_prefix(thing.network))
     own = keys.network(thing.network)
-    items = await read_all(store, [own, *(keys.router(id) for id in ids)])
-    routers = {id: items[keys.router(id)] for id in ids if keys.router(id) in items}
+    items = await read_all(store, [own, *{keys.router(each.router) for each in interfaces}])
+    routers = {each.id: each for each in decode_all(Router, below(items, keys.ROUTERS))}
     inside = decode(Network, items[own].value) if own in items else None
-    return WayOut(thing, external, interfaces, routers, inside=inside)
+    return WayOut(thing, external, inside, sorted(interfaces, key=lambda each: each.router), routers, items)
 
 
 async def shared_address(store: Store, port: Port, inside: str) -> FixedAddress:

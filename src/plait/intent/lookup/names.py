@@ -19,7 +19,7 @@ from plait.model.policy import PERSONAL
 from plait.model.routers import Router
 from plait.model.services import Service
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Item, Reader, Revision
+from plait.store.api import ABSENT, MAX_COMMIT_OPS, Item, KeyAt, Reader, Revision
 from plait.store.kinds import kind_of
 from plait.store.reads import portions, read_all, read_item, read_objects
 
@@ -201,6 +201,15 @@ async def refuse_taken(store: Reader, kind: type[Named], project: str, name: str
         )
 
 
+async def refuse_claimed(
+    store: Reader, key: str, what: str, way_out: str = "choose another or leave it out"
+) -> KeyAt:
+    """Return a compare that holds while `what`, a MAC or an address, is not claimed. Raises Taken."""
+    if (claim := await read_item(store, key)) is not None:
+        raise Taken(f"{what} is taken by {await describe_port(store, claim.value)}", way_out)
+    return KeyAt(key, ABSENT)
+
+
 def _term(kind: str) -> str:
     """Return the noun for a kind in messages. The kind itself is a value in JSON, so it stays."""
     return "floating IP" if kind == FloatingAddress.kind else kind
@@ -222,14 +231,17 @@ def not_found(kind: type[Entity], project: str, ref: str) -> NotFound:
 
 
 async def network_names(store: Reader, ids: Iterable[str], *, project: str) -> dict[str, str]:
-    """Return the names of networks by id, as users of `project` write them: NAME, or PROJECT/NAME."""
+    """Return the names of networks by id, as users of `project` write them."""
     wanted = {keys.network(id): id for id in ids}
     called = {id: id for id in wanted.values()}
     for network in await read_objects(store, Network, wanted):
-        called[network.id] = (
-            network.name if network.project == project else f"{network.project}/{network.name}"
-        )
+        called[network.id] = qualified_name(network, project=project)
     return called
+
+
+def qualified_name(thing: ProjectObject, *, project: str) -> str:
+    """Return an object's name as users of `project` write it: NAME, or PROJECT/NAME."""
+    return thing.name if thing.project == project else f"{thing.project}/{thing.name}"
 
 
 async def describe_port(store: Reader, owner: bytes) -> str:
@@ -239,18 +251,16 @@ async def describe_port(store: Reader, owner: bytes) -> str:
         return f"host {id.partition('/')[2]!r}"
     if len(id) == _ID_LENGTH:
         found = (await store.get([keys.router(id), keys.service(id), keys.floating(id)])).items
-        if keys.service(id) in found:
-            return described(decode(Service, found[keys.service(id)].value))
-        if keys.floating(id) in found:
-            return described(decode(FloatingAddress, found[keys.floating(id)].value))
-        router = found.get(keys.router(id))
-        return f"router {id}" if router is None else described(decode(Router, router.value))
+        for kind in (Service, FloatingAddress, Router):
+            if (holder := found.get(kind_of(kind).key(id))) is not None:
+                return described(decode(kind, holder.value))
+        return f"router {id}"
     key = record_key(Port, id)
     item = None if key is None else await read_item(store, key)
     return f"port {id}" if item is None else described(decode(Port, item.value))
 
 
-def described(thing: Named) -> str:
+def described(thing: ProjectObject) -> str:
     """Like "port 'web-1' (1f…)"; the id alone if it has no other name."""
     title = thing.title_aside if isinstance(thing, Titled) else ""
     if thing.name == thing.id:

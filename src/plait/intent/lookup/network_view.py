@@ -13,7 +13,7 @@ from plait.model.entities import AddressPair, Network, Subnet
 from plait.model.routers import RouterInterface
 from plait.store import keys
 from plait.store.api import KeyAt, Put, Revision, Snapshot, Store
-from plait.store.reads import portions
+from plait.store.reads import portions, with_revisions
 
 _ATTEMPTS = 8
 _AT_ONCE = 50
@@ -88,7 +88,7 @@ def _view(network: str, found: Sequence[Snapshot]) -> NetworkView | None:
     record = info.get(keys.network(network))
     if record is None:
         return None
-    by_revision = [(decode(Subnet, item.value), item.revision) for item in subnets.values()]
+    by_revision = with_revisions(Subnet, subnets)
     return NetworkView(
         network=decode(Network, record.value),
         subnets=tuple(

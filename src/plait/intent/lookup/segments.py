@@ -61,14 +61,18 @@ async def check_place(store: Store, subnet: Subnet, view: NetworkView) -> tuple[
         return ()
     if any(each.subnet == subnet.id for each in view.interfaces):
         raise InUse(f"a router is on subnet {subnet.prefix}", "run 'plait router interface remove' first")
-    leading = await store.snapshot(keys.gateway_prefix(network.id))
-    if leading.items:
-        called = [item.value.decode() for item in leading.items.values()]
+    way_out = "put the subnet on all segments, or run 'plait router unset-gateway ROUTER' first"
+    return (await refuse_gateways_on(store, network, " on every host", way_out),)
+
+
+async def refuse_gateways_on(store: Store, network: Network, where: str, way_out: str) -> Compare:
+    """Return a compare that holds while no router has its gateway on a network. Raises InUse."""
+    found = await store.snapshot(keys.gateway_prefix(network.id))
+    if called := [item.value.decode() for item in found.items.values()]:
         raise InUse(
-            f"network {network.name!r} is the gateway network of {some('router', called)} on every host",
-            "put the subnet on all segments, or run 'plait router unset-gateway ROUTER' first",
+            f"network {network.name!r} is the gateway network of {some('router', called)}{where}", way_out
         )
-    return (PrefixUnchanged(keys.gateway_prefix(network.id), leading.revision),)
+    return PrefixUnchanged(keys.gateway_prefix(network.id), found.revision)
 
 
 def refuse_lost_place(network: Network, subnets: Iterable[Subnet]) -> None:

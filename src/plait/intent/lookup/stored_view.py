@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import count
 from typing import Any, Final, TypeVar
 
-from plait import features
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.model.entities import Endpoint, Entity, LiveHost, Network, Port, Subnet, Titled, Transport
 from plait.model.external import Exit, FloatingAddress, Publication
@@ -17,6 +16,7 @@ from plait.model.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.view.autoconfiguration import replaced
+from plait.model.view.kinds import view_kinds
 from plait.model.view.needs import Needs, collectors
 from plait.model.view.numbering import renumber
 from plait.model.view.records import (
@@ -127,26 +127,19 @@ class Stored:
         match kind:
             case "host":
                 return id
-            case "network":
-                return self.networks[id].name if id in self.networks else id
-            case "router":
-                return self.routers[id].name if id in self.routers else id
             case "interface":
-                return self._interface_name(id)
-            case "group":
-                return self._group_name(id)
+                router, _, subnet = id.partition("/")
+                return f"{self._name(Router, router)}/{self._name(Subnet, subnet)}"
+            case "group" if id.startswith(PERSONAL):  # A port's own group goes by the port's name.
+                return self._name(Port, id.removeprefix(PERSONAL))
             case "address group":
-                return self.address_groups[id].name if id in self.address_groups else id
+                return self._name(AddressGroup, id)
             case "policy":
-                return ",".join(map(self._group_name, id.split(",")))
-            case "rule":
-                return self.rules[id].name if id in self.rules else id
-            case "service" | "backends":
-                return self.services[id].name if id in self.services else id
+                return ",".join(self.name_of("group", each) for each in id.split(","))
+            case "backends":
+                return self._name(Service, id)
             case "floating":
                 return self.floating[id].address if id in self.floating else id
-            case "publication":
-                return self.publications[id].name if id in self.publications else id
             case "neighbour":
                 return id.partition("/")[2]
             case "question":
@@ -154,8 +147,10 @@ class Stored:
                 return self.name_of("service", subject) if about == "service" else subject
             case "exit":
                 return self.name_of("network", id.partition("/")[0])
-        of_features = (type for each in features.VIEW for type, of in each.kinds.items() if of.key == kind)
-        return str(getattr(self._objects[next(of_features, Port)].get(id), "name", id))
+        return self._name(next((type for type, of in view_kinds().items() if of.key == kind), Port), id)
+
+    def _name(self, kind: type, id: str) -> str:
+        return str(getattr(self._objects[kind].get(id), "name", id))
 
     def title_of(self, kind: str, id: str) -> str:
         """Return the title of a group, network or port as text behind its name; "" if it has none."""
@@ -180,17 +175,6 @@ class Stored:
     def _made_at(self, port: Port) -> tuple[str, ...]:
         announced = (each for each in self.claims if (each.port, each.host) == (port.id, port.host))
         return tuple(made for each in announced for made in each.learned)
-
-    def _interface_name(self, id: str) -> str:
-        router, _, subnet = id.partition("/")
-        name = self.subnets[subnet].name if subnet in self.subnets else subnet
-        return f"{self.name_of('router', router)}/{name}"
-
-    def _group_name(self, id: str) -> str:
-        """A group that is a port's own goes by the port's name."""
-        if id.startswith(PERSONAL):
-            return self.name_of("station", id.removeprefix(PERSONAL))
-        return self.groups[id].name if id in self.groups else id
 
     def view(self, host: str) -> View:
         """Return the view that the agent of `host` has: only the entities that it needs."""

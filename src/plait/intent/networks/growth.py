@@ -36,8 +36,7 @@ async def plan_growth(
             raise Clash(f"router {state.router.name!r} has a route for {after.prefix}", "remove it first")
         interfaces = tuple(new if each.subnet == before.id else each for each in state.interfaces)
         planned.put(msgspec.structs.replace(state, interfaces=interfaces))
-        for peer in sorted(state.asked):
-            await planned.peek(peer)
+        await planned.read_peers(state)
         roots |= {old.router, *planned.joined(old.router)}
         present = records_of(old)
         writes += (Put(key, value) for key, value in records_of(new).items() if value != present[key])

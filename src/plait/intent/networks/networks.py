@@ -13,14 +13,13 @@ from plait.intent.errors import IntentError, InUse, some
 from plait.intent.external.exits import leave_network
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.abilities import refuse_older_agents
-from plait.intent.lookup.segments import refuse_lost_place, refuse_taken_segments
+from plait.intent.lookup.segments import refuse_gateways_on, refuse_lost_place, refuse_taken_segments
 from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.subnets import FIRST_ADDRESS, Subnets, check_overlap, make_subnet
 from plait.intent.objects import NamedObjects
 from plait.intent.ports.ports import Ports
 from plait.intent.services.services import delete_service
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.entities import (
     ASKS,
     DISABLES,
@@ -37,7 +36,7 @@ from plait.model.numbers import Space
 from plait.model.segments import place_of
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision
-from plait.store.kinds import records_of
+from plait.store.kinds import records_of, records_of_all
 from plait.store.reads import decode_all, read_all, read_below
 
 MAX_SUBNETS_AT_CREATION = 32
@@ -101,14 +100,12 @@ class Networks(NamedObjects[Network]):
                 **carried,
             )
             alone = await refuse_taken_segments(self.store, network)
-            everything = records_of(network)
             made: tuple[Subnet, ...] = ()
             for prefix in subnets:
                 subnet = make_subnet(network, prefix, name=None, gateway=FIRST_ADDRESS)
                 check_overlap(subnet, network, made)
                 made += (subnet,)
-                everything |= records_of(subnet)
-            compares, writes = born(everything)
+            compares, writes = born(records_of_all((network, *made)))
             return Plan(network, (*alone, *compares), (*writes, *choice.cursor()))
 
         return await carry_out(self.store, make, f"network {name or ''}".strip())
@@ -231,13 +228,9 @@ class Networks(NamedObjects[Network]):
 
     async def _unused_outside(self, network: Network) -> tuple[Compare, ...]:
         """Return compares that hold while an external network has no egress or ingress. Raises InUse."""
-        leading = await self.store.snapshot(keys.gateway_prefix(network.id))
-        if leading.items:
-            called = [item.value.decode() for item in leading.items.values()]
-            raise InUse(
-                f"network {network.name!r} is the gateway network of {some('router', called)}",
-                "run 'plait router unset-gateway ROUTER' first",
-            )
+        unrouted = await refuse_gateways_on(
+            self.store, network, "", "run 'plait router unset-gateway ROUTER' first"
+        )
         prefix = keys.publications_prefix(network.id)
         published = await self.store.snapshot(prefix)
         if published.items:
@@ -256,20 +249,15 @@ class Networks(NamedObjects[Network]):
                     f"network {network.name!r} has {some('floating IP', held)}",
                     "run 'plait floating delete' first",
                 )
-        return (
-            PrefixUnchanged(keys.gateway_prefix(network.id), leading.revision),
-            PrefixUnchanged(prefix, published.revision),
-        )
+        return unrouted, PrefixUnchanged(prefix, published.revision)
 
     async def _emptied(self, network: Network, *, cascade: bool) -> Revision:
         """A revision at which the network had neither ports nor subnets."""
         await self._refuse_joined(network)
         services = await self.store.snapshot(keys.services_on_network_prefix(network.id))
         if services.items and not cascade:
-            called = [item.value.decode().split()[0] for item in services.items.values()]
-            raise InUse(
-                f"network {network.name!r} has {some('service', called)}",
-                "delete them first, or all at once with --force",
+            raise _not_empty(
+                network, "service", [item.value.decode().split()[0] for item in services.items.values()]
             )
         for key in services.items:
             await delete_service(
@@ -284,24 +272,21 @@ class Networks(NamedObjects[Network]):
             )
         await forget_docker(self.store, docked.items)
         ports = await self.store.snapshot(keys.port_prefix(network.id))
-        if ports.items and cascade:
-            await self.ports.delete_all(decode_all(Port, ports.items))
+        if holders := decode_all(Port, ports.items):
+            if not cascade:
+                raise _not_empty(network, "port", [each.name for each in holders])
+            await self.ports.delete_all(holders)
             return await self._emptied(network, cascade=cascade)
         subnets = await self.store.snapshot(keys.subnet_prefix(network.id))
-        prefixes = decode_all(Subnet, subnets.items)
-        if ports.items:
-            holders = [decode(Port, item.value).name for item in ports.items.values()]
-            raise InUse(
-                f"network {network.name!r} has {some('port', holders)}",
-                "delete them first, or all at once with --force",
-            )
-        if prefixes and not cascade:
-            raise InUse(
-                f"network {network.name!r} has {some('subnet', [each.prefix for each in prefixes])}",
-                "delete them first, or all at once with --force",
-            )
-        if prefixes:
-            for subnet in prefixes:
+        if remaining := decode_all(Subnet, subnets.items):
+            if not cascade:
+                raise _not_empty(network, "subnet", [each.prefix for each in remaining])
+            for subnet in remaining:
                 await self.subnets.delete(subnet.id, missing_is_fine=True)
             return await self._emptied(network, cascade=cascade)
         return min(docked.revision, ports.revision, subnets.revision)
+
+
+def _not_empty(network: Network, kind: str, called: Sequence[str]) -> InUse:
+    way_out = "delete them first, or all at once with --force"
+    return InUse(f"network {network.name!r} has {some(kind, called)}", way_out)

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from plait.intent.commit.transactions import Failed, Plan, carry_out, updated
+from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
 from plait.intent.errors import IntentError
 from plait.intent.external.floating import FloatingAddresses
 from plait.intent.objects import InProject
@@ -74,9 +74,7 @@ class Limits(InProject):
                 raise IntentError(
                     f"floating IP {before.address} can't set a DSCP", "set the DSCP of the port itself"
                 )
-            after = msgspec.structs.replace(before, qos=qos)
-            compares, writes = updated(before, after, revision)
-            return Plan(after, compares, writes)
+            return plan_change(before, msgspec.structs.replace(before, qos=qos), revision)
 
         return await carry_out(self.store, make, f"limits of {kind} {ref!r}")
 

@@ -4,7 +4,8 @@ from typing import Any, TypedDict
 
 from plait.intent.ports.dhcp_options import check_options
 from plait.model import checks, spelling
-from plait.model.checks import Invalid, IPAddress
+from plait.model.addresses import is_reserved
+from plait.model.checks import Invalid
 from plait.model.entities import DhcpOption, HostRoute, Ipv6Mode, Subnet
 
 MAX_SERVERS = 8
@@ -52,14 +53,11 @@ def fields(settings: EndpointSettings) -> dict[str, Any]:
 
 def check(subnet: Subnet) -> None:
     """Raises Invalid for settings that its endpoints can't receive: too many, or of the other IP version."""
-    for count, most, what in (
-        (len(subnet.dns), MAX_SERVERS, "DNS servers"),
-        (len(subnet.ntp), MAX_SERVERS, "NTP servers"),
-        (len(subnet.search), MAX_SEARCH, "search domains"),
-        (len(subnet.routes), MAX_ROUTES, "routes"),
-    ):
-        if count > most:
-            raise Invalid(f"subnet {subnet.prefix} would have {count} {what}: {most} is the most")
+    owner = f"subnet {subnet.prefix}"
+    checks.at_most(MAX_SERVERS, subnet.dns, "DNS servers", owner)
+    checks.at_most(MAX_SERVERS, subnet.ntp, "NTP servers", owner)
+    checks.at_most(MAX_SEARCH, subnet.search, "search domains", owner)
+    checks.at_most(MAX_ROUTES, subnet.routes, "routes", owner)
     way_out = f"name it in a subnet of IPv{10 - subnet.version}"
     for address in (*subnet.dns, *subnet.ntp):
         if checks.ip(address).version != subnet.version:
@@ -68,25 +66,17 @@ def check(subnet: Subnet) -> None:
         if checks.ip(route.next_hop).version != subnet.version:
             raise Invalid(f"route {route.destination} is not of the family of {subnet.prefix}: {way_out}")
         checks.next_hop(route.next_hop, checks.prefix(subnet.prefix), "next hop")
-    if subnet.resolver is not None:
-        _check_resolver(subnet, checks.ip(subnet.resolver))
+    if subnet.resolver is not None and is_reserved(checks.ip(subnet.resolver), checks.prefix(subnet.prefix)):
+        raise Invalid(
+            f"resolver {subnet.resolver} is the network or broadcast address of {subnet.prefix}: choose "
+            "another, or leave it out to have names answered at the gateway"
+        )
     for option in subnet.dhcp_options:
         if option.version != subnet.version:
             raise Invalid(
                 f"DHCP option {option.code} of version {option.version} means nothing in {subnet.prefix}: "
                 f"{way_out}"
             )
-
-
-def _check_resolver(subnet: Subnet, resolver: IPAddress) -> None:
-    """Raises Invalid for the first and last address of the prefix, which no endpoint can have."""
-    prefix = checks.prefix(subnet.prefix)
-    ends = [prefix.network_address, *((prefix.broadcast_address,) if subnet.version == 4 else ())]
-    if prefix.num_addresses > 2 and resolver in ends:
-        raise Invalid(
-            f"resolver {resolver} is the network or broadcast address of {prefix}: choose another, or leave "
-            "it out to have names answered at the gateway"
-        )
 
 
 def parse_pool(text: str) -> tuple[str, str]:

@@ -27,10 +27,11 @@ from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port, Subnet
 from plait.model.host_address import refuse_reserved
+from plait.model.routers import RouterInterface
 from plait.store import keys
-from plait.store.api import ABSENT, Compare, KeyAt, PrefixUnchanged
+from plait.store.api import Compare, KeyAt, PrefixUnchanged
 from plait.store.kinds import records_of
-from plait.store.reads import read_below, read_item
+from plait.store.reads import read_below
 
 FIRST_ADDRESS = "first"
 """As a gateway: the first address of the prefix, where it is large enough to spare one."""
@@ -147,7 +148,7 @@ class Subnets(NamedObjects[Subnet]):
                 raise
             interface = next((each for each in view.interfaces if each.subnet == subnet.id), None)
             if interface is not None:
-                router = await self._router_at(subnet, interface.address, view)
+                router = await self._router_of(interface)
                 raise InUse(
                     f"subnet {subnet.prefix} is joined to {router}",
                     f"run 'plait router interface remove ROUTER {subnet.prefix}' first",
@@ -184,8 +185,8 @@ class Subnets(NamedObjects[Subnet]):
     async def _check_gateway(self, before: Subnet, after: Subnet, view: NetworkView) -> Sequence[Compare]:
         """Return compares that hold while no router or port prevents another gateway. Raises InUse, Taken."""
         interfaces = [each for each in view.interfaces if each.subnet == before.id]
-        if any(each.address == before.gateway for each in interfaces):
-            router = await self._router_at(before, before.gateway or "", view)
+        if at := next((each for each in interfaces if each.address == before.gateway), None):
+            router = await self._router_of(at)
             raise InUse(
                 f"{router} has the gateway {before.gateway} of subnet {before.prefix}",
                 f"run 'plait router interface remove ROUTER {before.prefix}' first",
@@ -198,9 +199,10 @@ class Subnets(NamedObjects[Subnet]):
         """Return compares that hold while the resolver is free, or the gateway. Raises Taken."""
         if after.resolver is None or after.resolver == after.gateway:
             return []
-        if any((each.subnet, each.address) == (after.id, after.resolver) for each in view.interfaces):
-            router = await self._router_at(after, after.resolver, view)
-            raise Taken(f"{router} has the address {after.resolver}", "choose another resolver")
+        for each in view.interfaces:
+            if (each.subnet, each.address) == (after.id, after.resolver):
+                router = await self._router_of(each)
+                raise Taken(f"{router} has the address {after.resolver}", "choose another resolver")
         return await self._check_free(after, after.resolver, "resolver", view)
 
     async def _check_free(
@@ -208,12 +210,8 @@ class Subnets(NamedObjects[Subnet]):
     ) -> Sequence[Compare]:
         """Return compares that hold while `address` is free to be the subnet's `what`. Raises Taken."""
         await refuse_covered(self.store, view, checks.ip(address), f"the {what} {address}")
-        key = keys.address(subnet.id, address)
-        holder = await read_item(self.store, key)
-        if holder is not None:
-            port = await names.describe_port(self.store, holder.value)
-            raise Taken(f"address {address} is taken by {port}", f"choose another {what}, or delete the port")
-        return [KeyAt(key, ABSENT)]
+        key, way_out = keys.address(subnet.id, address), f"choose another {what}, or delete the port"
+        return [await names.refuse_claimed(self.store, key, f"address {address}", way_out)]
 
     async def _check_autonomous(self, subnet: Subnet) -> Compare:
         """Return a compare that holds while all ports have the address of their MAC. Raises InUse."""
@@ -229,9 +227,8 @@ class Subnets(NamedObjects[Subnet]):
                     )
         return PrefixUnchanged(space, claims.revision)
 
-    async def _router_at(self, subnet: Subnet, address: str, view: NetworkView) -> str:
-        holder = next(each for each in view.interfaces if (each.subnet, each.address) == (subnet.id, address))
-        return await names.describe_port(self.store, holder.router.encode())
+    async def _router_of(self, interface: RouterInterface) -> str:
+        return await names.describe_port(self.store, interface.router.encode())
 
 
 def _refuse_gateways_of_others(subnet: Subnet, view: NetworkView) -> None:
@@ -293,14 +290,9 @@ def _gateway(requested: str | None, prefix: str) -> str | None:
     gateway = spelling.address(requested, "gateway")
     refuse_reserved(str(gateway), "gateway")
     # By IPv6 that address is every router's (RFC 4291, section 2.6.1).
-    if parsed.version == 4 and parsed.num_addresses > 2 and gateway == parsed.network_address:
-        raise Invalid(
-            f"gateway {gateway} is the network's own address of {prefix}: choose another, or leave it out"
-        )
-    if parsed.version == 4 and parsed.num_addresses > 2 and gateway == parsed.broadcast_address:
-        raise Invalid(
-            f"gateway {gateway} is the broadcast address of {prefix}: choose another, or leave it out"
-        )
+    if parsed.version == 4 and addresses.is_reserved(gateway, parsed):
+        what = "network's own" if gateway == parsed.network_address else "broadcast"
+        raise Invalid(f"gateway {gateway} is the {what} address of {prefix}: choose another, or leave it out")
     return str(gateway)
 
 

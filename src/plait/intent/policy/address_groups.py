@@ -24,10 +24,10 @@ from plait.intent.lookup import listing, names
 from plait.intent.objects import NamedObjects
 from plait.intent.policy.groups import group_called
 from plait.model import checks
-from plait.model.codec import encode
 from plait.model.policy import AddressEntry, AddressGroup
 from plait.store import keys
 from plait.store.api import ABSENT, KeyAt, PrefixUnchanged, Put, Write
+from plait.store.kinds import records_of_all
 from plait.store.reads import portions, read_all, read_below, read_item
 
 
@@ -76,10 +76,8 @@ class AddressGroups(NamedObjects[AddressGroup]):
         """
         parsed = canonical(prefixes)
         group = await self.get(ref)
-        await self._write(
-            group,
-            [Put(keys.address_entry(group.id, prefix), _entry(group, prefix)) for prefix in parsed],
-        )
+        entries = records_of_all(AddressEntry(group=group.id, prefix=prefix) for prefix in parsed)
+        await self._write(group, [Put(*record) for record in entries.items()])
         return len(parsed)
 
     async def remove(self, ref: str, prefixes: Sequence[str]) -> int:
@@ -141,7 +139,3 @@ class AddressGroups(NamedObjects[AddressGroup]):
 def canonical(prefixes: Sequence[str]) -> list[str]:
     """Each once, as text that equals itself; an address counts as the prefix of it alone. Raises Invalid."""
     return list(dict.fromkeys(str(checks.prefix(each)) for each in prefixes))
-
-
-def _entry(group: AddressGroup, prefix: str) -> bytes:
-    return encode(AddressEntry(group=group.id, prefix=prefix))

@@ -14,16 +14,16 @@ from contextlib import aclosing, suppress
 
 import msgspec
 
-from plait.intent.commit.transactions import Failed, Plan, carry_out
+from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
 from plait.intent.errors import NotConfirmed, NotFound, some
 from plait.intent.lookup import names
-from plait.model.codec import decode, encode
+from plait.model.codec import decode
 from plait.model.entities import CONFIRMS, Health, LiveHost, Port
 from plait.model.policy import Group, Memberships
 from plait.store import keys
-from plait.store.api import KeyAt, Put, Store
+from plait.store.api import Store
 from plait.store.follow import Changes, Followed, Full, follow
-from plait.store.reads import portions, read_all, read_objects
+from plait.store.reads import portions, read_objects
 
 MAX_AWAITED = 500
 """Ports in one barrier, which keeps the record of a group small."""
@@ -100,8 +100,7 @@ async def _raise_barrier(store: Store, project: str, ref: str, awaited: Membersh
         before, revision = await names.resolve(store, Group, project, ref)
         # The revision keeps the number rising after a frontend has written the group without it.
         after = msgspec.structs.replace(before, barrier=max(before.barrier + 1, revision), awaited=awaited)
-        key = keys.group(after.id)
-        return Plan(after, (KeyAt(key, revision),), (Put(key, encode(after)),))
+        return plan_change(before, after, revision)
 
     return await carry_out(store, make, f"group {ref!r}")
 
@@ -115,8 +114,7 @@ async def _hosts_of(store: Store, group: Group) -> set[str]:
 
 
 async def _with_older_agents(store: Store, hosts: set[str]) -> list[str]:
-    found = await read_all(store, [keys.host(name) for name in hosts])
-    living = (decode(LiveHost, item.value) for item in found.values())
+    living = await read_objects(store, LiveHost, map(keys.host, hosts))
     return sorted(host.name for host in living if CONFIRMS not in host.abilities)
 
 

@@ -6,7 +6,7 @@ have ids that follow from the pair, so that a pair is read and written by their 
 transaction. A port takes part by a group of its own (`intent/ports/own_groups.py`).
 """
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Mapping
 from enum import StrEnum
 
 import msgspec
@@ -21,7 +21,7 @@ from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.policy import MAX_PRIORITY, Action, Direction, Group, Rule
 from plait.store import keys
-from plait.store.api import ABSENT, Compare, Item, KeyAt, Put, Revision, Write
+from plait.store.api import ABSENT, Compare, KeyAt, Put, Revision, Write
 from plait.store.kinds import records_of
 from plait.store.reads import as_read, decode_all
 
@@ -175,10 +175,8 @@ class Connections(InProject):
         port = None if ref.startswith(GROUP) else await self._port(ref.removeprefix(PORT))
         if group is not None and port is not None:
             raise Invalid(f"{ref!r} is a group and a port: write {GROUP}{ref} or {PORT}{ref}")
-        if group is not None:
-            return group
-        if port is not None:
-            return port
+        if (end := group or port) is not None:
+            return end
         raise NotFound(
             f"there is no group and no port {ref!r} in project {self.project!r}",
             "'plait group list' and 'plait port list' show those that exist",
@@ -255,35 +253,17 @@ def _wanted(
     policy: Pair | None,
     possible: Mapping[str, Rule],
     ends: tuple[_End, _End],
-    found: Mapping[str, Item],
+    found: Container[str],
     silent: Container[str],
 ) -> set[str]:
-    match policy:
-        case Pair.CONNECT:
-            return _connected(possible, silent)
-        case Pair.DISCONNECT:
-            return _cut(possible, ends, found)
-        case None:
-            return set()
-
-
-def _connected(possible: Mapping[str, Rule], silent: Container[str]) -> set[str]:
-    """The rules that let both ends reach each other; the `silent` groups need one to let packets out."""
-    return {
-        key
-        for key, rule in possible.items()
-        if rule.action is Action.ALLOW and (rule.direction is Direction.INGRESS or rule.group in silent)
-    }
-
-
-def _cut(possible: Mapping[str, Rule], ends: tuple[_End, _End], found: Mapping[str, Item]) -> set[str]:
-    """The rules that cut both ends off from each other: none, where it is enough to connect them no more."""
-    cuts = set(_of(possible, Action.DENY))
-    was_connected = any(key in found for key in _of(possible, Action.ALLOW))
-    if was_connected and not any(end.lets_in for end in ends):
-        return set()
-    return cuts
-
-
-def _of(possible: Mapping[str, Rule], action: Action) -> Iterator[str]:
-    return (key for key, rule in possible.items() if rule.action is action)
+    """Return the keys of the rules of a policy; the `silent` groups need a rule to let packets out."""
+    allowing = {key: rule for key, rule in possible.items() if rule.action is Action.ALLOW}
+    if policy is Pair.CONNECT:
+        return {
+            key
+            for key, rule in allowing.items()
+            if rule.direction is Direction.INGRESS or rule.group in silent
+        }
+    # A cut needs no rules where it is enough to connect the ends no more.
+    is_cut_by_default = any(key in found for key in allowing) and not any(end.lets_in for end in ends)
+    return set() if policy is None or is_cut_by_default else possible.keys() - allowing.keys()

@@ -18,9 +18,9 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.policy import PERSONAL, Action, Direction, Group, Logged, Rule
 from plait.store import keys
-from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Reader, Snapshot, Store
-from plait.store.kinds import all_kinds, records_of
-from plait.store.reads import read_all, read_item, read_objects
+from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Reader, Store
+from plait.store.kinds import all_kinds, records_of_all
+from plait.store.reads import decode_all, read_all, read_item, read_objects
 
 MEMBERS_RULE = "members"
 """The rule of a group that lets its members reach each other."""
@@ -57,10 +57,8 @@ class Groups(NamedObjects[Group]):
                 stateful=stateful,
                 log=log,
             )
-            everything = records_of(group)
-            if not isolated:
-                everything |= records_of(_members_rule(group))
-            compares, writes = born(everything)
+            rules = [] if isolated else [_members_rule(names.new_id(group.id), group.id)]
+            compares, writes = born(records_of_all((group, *rules)))
             # Rules refer to groups and address groups by id alone.
             return Plan(group, (KeyAt(keys.address_group(group.id), ABSENT), *compares), writes)
 
@@ -122,19 +120,14 @@ class Groups(NamedObjects[Group]):
 
         async def make(failed: Failed) -> Plan[tuple[Group, Sequence[str]]]:
             group, revision = await self._resolve(Group, ref)
-            members = await self.store.snapshot(keys.member_prefix(group.id))
-            references = await self.store.snapshot(keys.reference_prefix(group.id))
-            await self._refuse_used(group, members, references)
+            unused = (*await self._without_members(group), await self._unreferenced(group))
             rules = await self.store.snapshot(keys.rule_prefix(group.id))
             compares = (
                 KeyAt(keys.group(group.id), revision),
-                PrefixUnchanged(keys.member_prefix(group.id), members.revision),
-                PrefixUnchanged(keys.reference_prefix(group.id), references.revision),
+                *unused,
                 PrefixUnchanged(keys.rule_prefix(group.id), rules.revision),
             )
-            removed = [*records_of(group)]
-            for item in rules.items.values():
-                removed.extend(records_of(decode(Rule, item.value)))
+            removed = [*records_of_all((group, *decode_all(Rule, rules.items)))]
             return Plan((group, removed[MAX_COMMIT_OPS:]), compares, gone(removed[:MAX_COMMIT_OPS]))
 
         group, rest = await carry_out(self.store, make, f"group {ref!r}")
@@ -145,17 +138,24 @@ class Groups(NamedObjects[Group]):
         """Return compares that hold while a group has no ports. Raises InUse."""
         prefix = keys.member_prefix(group.id)
         members = await self.store.snapshot(prefix)
-        _refuse_members(group, members)
+        if members.items:
+            called = [item.value.decode() for item in members.items.values()]
+            raise InUse(
+                f"group {group.name!r} is in use by {some('port', called)}",
+                f"'plait group member remove {group.name} PORT...' removes them",
+            )
         return [PrefixUnchanged(prefix, members.revision)]
 
-    async def _refuse_used(self, group: Group, members: Snapshot, references: Snapshot) -> None:
-        _refuse_members(group, members)
+    async def _unreferenced(self, group: Group) -> Compare:
+        """Return a compare that holds while no other group's rule refers to a group. Raises InUse."""
+        prefix = keys.reference_prefix(group.id)
+        references = await self.store.snapshot(prefix)
         for kind in all_kinds():
             if kind.refuse_delete is not None:
                 await kind.refuse_delete(self.store, group)
         others: dict[str, str] = {}
         for key, item in references.items.items():
-            of_group, _ = key.removeprefix(keys.reference_prefix(group.id)).split("/", 1)
+            of_group, _ = key.removeprefix(prefix).split("/", 1)
             if of_group != group.id:
                 others[item.value.decode()] = of_group
         if others:
@@ -166,15 +166,7 @@ class Groups(NamedObjects[Group]):
                 f"group {group.name!r} is in use by rule {rule!r} of {where}{more}",
                 "remove these rules, and 'plait disconnect --forget' those that were connected",
             )
-
-
-def _refuse_members(group: Group, members: Snapshot) -> None:
-    if members.items:
-        called = [item.value.decode() for item in members.items.values()]
-        raise InUse(
-            f"group {group.name!r} is in use by {some('port', called)}",
-            f"'plait group member remove {group.name} PORT...' removes them",
-        )
+        return PrefixUnchanged(prefix, references.revision)
 
 
 def check_group_name(name: str) -> None:
@@ -202,16 +194,8 @@ async def isolated_among(store: Reader, groups: Sequence[Group]) -> set[str]:
 
 def joins_members(rule: Rule) -> bool:
     """Return whether it is the rule that a group has unless it is isolated."""
-    return rule.name == MEMBERS_RULE and rule == Rule(
-        id=rule.id, name=rule.name, group=rule.group, direction=Direction.INGRESS, remote_group=rule.group
-    )
+    return rule.name == MEMBERS_RULE and rule == _members_rule(rule.id, rule.group)
 
 
-def _members_rule(group: Group) -> Rule:
-    return Rule(
-        id=names.new_id(group.id),
-        name=MEMBERS_RULE,
-        group=group.id,
-        direction=Direction.INGRESS,
-        remote_group=group.id,
-    )
+def _members_rule(id: str, group: str) -> Rule:
+    return Rule(id=id, name=MEMBERS_RULE, group=group, direction=Direction.INGRESS, remote_group=group)

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 
 from plait.intent.lookup import names
 from plait.model.codec import decode
-from plait.model.entities import Port
+from plait.model.entities import Port, ProjectObject
 from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
 from plait.store import keys
 from plait.store.api import Reader
@@ -13,27 +13,19 @@ from plait.store.reads import read_all
 
 async def labels(store: Reader, ids: Iterable[str]) -> dict[str, str]:
     """Return names by id. A port's own group has the port's name, and a deleted group has its id."""
-    wanted = sorted(set(ids))
-    found = await read_all(store, [key for id in wanted for key in _keys(id)])
-    called: dict[str, str] = {}
-    for id in wanted:
-        group, port = found.get(keys.group(id)), found.get(names.own_group_port_key(id))
-        addresses = found.get(keys.address_group(id))
-        if id.startswith(PERSONAL) and port is not None:
-            called[id] = decode(Port, port.value).name
-        elif group is not None:
-            called[id] = decode(Group, group.value).name
-        elif addresses is not None:
-            called[id] = decode(AddressGroup, addresses.value).name
-        else:
-            called[id] = id
-    return called
+    wanted = {id: _records(id) for id in sorted(set(ids))}
+    found = await read_all(store, [key for records in wanted.values() for key in records])
+    return {
+        id: next((decode(kind, found[key].value).name for key, kind in records.items() if key in found), id)
+        for id, records in wanted.items()
+    }
 
 
-def _keys(id: str) -> list[str]:
+def _records(id: str) -> dict[str, type[ProjectObject]]:
+    """Return the keys and types of the records that may have the name for an id."""
     if id.startswith(PERSONAL):
-        return [names.own_group_port_key(id)]
-    return [keys.group(id), keys.address_group(id)]
+        return {names.own_group_port_key(id): Port}
+    return {keys.group(id): Group, keys.address_group(id): AddressGroup}
 
 
 def ports_text(rule: Rule) -> str | None:

@@ -4,7 +4,7 @@ The port's record lists its `groups`; so does its copy below its host, and each 
 port (`keys.member`). The port's `sequence` stays, because the port stays on its host.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
@@ -18,14 +18,12 @@ from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.policy import Group
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, Write
-from plait.store.reads import portions, read_objects
+from plait.store.api import MAX_COMMIT_OPS, Compare, Write
+from plait.store.reads import as_read, portions, read_objects
 
 _WRITES_OF_A_PORT = 3
 """Its record, its projection, its seat."""
 _PORTS_AT_ONCE = (MAX_COMMIT_OPS - 1) // _WRITES_OF_A_PORT
-
-Groups = tuple[str, ...]
 
 
 class Members(InProject):
@@ -37,37 +35,35 @@ class Members(InProject):
         Every name is looked up before the first change; forty ports go in one commit. Raises NotFound,
         Invalid.
         """
-        return await self._change(group, ports, _with)
+        return await self._change(group, ports, is_member=True)
 
     async def remove(self, group: str, ports: Sequence[str]) -> list[Port]:
         """Take ports out of a group. Raises NotFound."""
-        return await self._change(group, ports, _without)
+        return await self._change(group, ports, is_member=False)
 
-    async def _change(
-        self, ref: str, refs: Sequence[str], change: Callable[[str, Groups], Groups]
-    ) -> list[Port]:
+    async def _change(self, ref: str, refs: Sequence[str], *, is_member: bool) -> list[Port]:
         group, _ = await self._resolve(Group, ref)
         found = await names.resolve_all(self.store, Port, self.project, refs)
         ports = list({port.id: port for port, _ in found}.values())
         for port in ports:
-            check_policy(_changed(port, group.id, change))
+            check_policy(_changed(port, group.id, is_member))
         done: dict[str, Port] = {}
 
         async def commit(chunk: Sequence[Port]) -> None:
-            done.update({port.id: port for port in await self._change_chunk(group, chunk, change)})
+            done.update(
+                {port.id: port for port in await self._change_chunk(group, chunk, is_member=is_member)}
+            )
 
         await in_flight(portions(ports, _PORTS_AT_ONCE), commit)
         return [done[port.id] for port in ports]
 
-    async def _change_chunk(
-        self, group: Group, ports: Sequence[Port], change: Callable[[str, Groups], Groups]
-    ) -> list[Port]:
+    async def _change_chunk(self, group: Group, ports: Sequence[Port], *, is_member: bool) -> list[Port]:
         async def make(failed: Failed) -> Plan[list[Port]]:
             wanted = [keys.group(group.id), *(keys.port(port.network, port.id) for port in ports)]
             found = (await self.store.get(wanted)).items
             if keys.group(group.id) not in found:
                 raise names.not_found(Group, self.project, group.name)
-            compares: list[Compare] = [KeyAt(keys.group(group.id), found[keys.group(group.id)].revision)]
+            compares: list[Compare] = [as_read(found, keys.group(group.id))]
             writes: list[Write] = []
             result: list[Port] = []
             for asked in ports:
@@ -75,7 +71,7 @@ class Members(InProject):
                 if key not in found:
                     raise NotFound(f"port {asked.name!r} is gone already", "leave it out")
                 before = decode(Port, found[key].value)
-                after = _changed(before, group.id, change)
+                after = _changed(before, group.id, is_member)
                 result.append(after)
                 if after == before:
                     continue
@@ -97,13 +93,6 @@ class Members(InProject):
             refuse_mixed(port.name, (groups[id] for id in port.groups if id in groups))
 
 
-def _changed(port: Port, group: str, change: Callable[[str, Groups], Groups]) -> Port:
-    return msgspec.structs.replace(port, groups=change(group, port.groups))
-
-
-def _with(group: str, groups: Groups) -> Groups:
-    return tuple(sorted({*groups, group}))
-
-
-def _without(group: str, groups: Groups) -> Groups:
-    return tuple(each for each in groups if each != group)
+def _changed(port: Port, group: str, is_member: bool) -> Port:
+    groups = sorted({*port.groups, group}) if is_member else (each for each in port.groups if each != group)
+    return msgspec.structs.replace(port, groups=tuple(groups))

@@ -19,8 +19,8 @@ from plait.model.entities import Port
 from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, Revision, Store
-from plait.store.kinds import records_of
-from plait.store.reads import decode_all, read_item
+from plait.store.kinds import records_of_all
+from plait.store.reads import read_below, read_item
 
 MAX_AT_ONCE = 32
 """Rules that fit into one commit."""
@@ -98,7 +98,7 @@ class Rules(InProject):
                 await self._rule(of, direction, each, settings, compares)
                 for each, settings in zip(called, rules, strict=True)
             ]
-            more, writes = born({key: value for each in made for key, value in records_of(each).items()})
+            more, writes = born(records_of_all(made))
             return Plan(made, (*compares, *more), writes)
 
         return await carry_out(self.store, make, f"rule {name or ''} of group {group!r}")
@@ -177,8 +177,7 @@ class Rules(InProject):
 
 async def rules_of(store: Store, group: str) -> list[Rule]:
     """Return all rules of the group with this id, in the order in which they decide."""
-    found = (await store.snapshot(keys.rule_prefix(group))).items
-    rules = decode_all(Rule, found)
+    rules = await read_below(store, Rule, keys.rule_prefix(group))
     return sorted(rules, key=lambda each: (each.direction, -each.priority, each.action, each.name))
 
 

@@ -14,8 +14,7 @@ from plait.model import checks
 from plait.model.checks import Invalid, IPAddress
 from plait.model.entities import AddressPair, Port
 from plait.store import keys
-from plait.store.api import ABSENT, Compare, KeyAt, Store
-from plait.store.reads import read_item
+from plait.store.api import Compare, Store
 
 _FREE = "leave it out, or choose an address that no port has"
 
@@ -62,19 +61,22 @@ async def check_port(store: Store, view: NetworkView, port: Port) -> list[Compar
         if other != port.id and pair.mac == port.mac:
             holder = await names.describe_port(store, other.encode())
             raise Taken(f"MAC {port.mac} is one that {holder} may send as", "choose another or leave it out")
-    compares: dict[str, Compare] = {}
+    compares: list[Compare] = []
     for pair in port.address_pairs:
         refuse_gateways(view, pair)
         if pair.mac is not None:
-            key = keys.mac(port.network, pair.mac)
-            compares[key] = await _free(store, key, f"MAC {pair.mac} of an address pair")
+            key, what = keys.mac(port.network, pair.mac), f"MAC {pair.mac} of an address pair"
+            compares.append(await names.refuse_claimed(store, key, what, _FREE))
         if pair.address is None or pair.address in port.ips:
             continue
         for subnet in view.subnets:
             if checks.ip(pair.address) in checks.prefix(subnet.prefix):
-                key = keys.address(subnet.id, pair.address)
-                compares[key] = await _free(store, key, f"address {pair.address} of an address pair")
-    return list(compares.values())
+                key, what = (
+                    keys.address(subnet.id, pair.address),
+                    f"address {pair.address} of an address pair",
+                )
+                compares.append(await names.refuse_claimed(store, key, what, _FREE))
+    return compares
 
 
 def check_among(ports: Sequence[Port]) -> None:
@@ -102,11 +104,3 @@ def refuse_gateways(view: NetworkView, pair: AddressPair) -> None:
             raise Invalid(
                 f"address pair {pair.prefix} is the address that a router has in {interface.prefix}: {_FREE}"
             )
-
-
-async def _free(store: Store, key: str, what: str) -> Compare:
-    """Return a compare that holds while `key` is not claimed. Raises Taken if it is."""
-    claim = await read_item(store, key)
-    if claim is not None:
-        raise Taken(f"{what} is taken by {await names.describe_port(store, claim.value)}", _FREE)
-    return KeyAt(key, ABSENT)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from plait.intent.commit.allocation import Search, cursors_of
+from plait.intent.commit.allocation import AddressSearches
 from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, born, carry_out, subject
 from plait.intent.errors import Taken
 from plait.intent.lookup.known_hosts import host_keys, known_host
@@ -62,7 +62,7 @@ class Creation:
         self._project = project
         self._views = views
         self._groups = groups
-        self._searches: dict[Subnet, Search] = {}
+        self._searches = AddressSearches(store)
         self._searching: set[str] = set()
         """Networks in which addresses are to be chosen; the cursors of others are not read."""
         self._known_hosts: dict[str, Compare] = {}
@@ -238,13 +238,8 @@ class Creation:
         wanted += [keys.cursor(subnet.id) for _, subnet in new][: MAX_COMMIT_OPS - len(wanted)]
         found = (await self._store.get(wanted)).items if wanted else {}
         for network, subnet in new:
-            if subnet in self._searches:
-                continue  # another worker was faster
-            search = self._searches[subnet] = address_search(self._store, subnet)
-            search.begin(found.get(search.cursor_key))
-            for address in self._asked_for[network]:
-                if address.version == subnet.version:
-                    search.avoid(int(address))
+            if subnet not in self._searches:  # Another worker may have been faster.
+                self._searches.add(subnet, found, self._asked_for[network])
         for host in hosts:
             if host not in known:
                 known[host] = self._known_hosts[host] = await known_host(self._store, host, found)
@@ -257,7 +252,7 @@ class Creation:
         for draft in drafts if self._searching else ():
             searched.setdefault(draft.spec.network, set()).update(draft.searched)
         some = {subnet for subnets in searched.values() for subnet in list(subnets)[:MAX_CURSORS]}
-        return cursors_of(self._searches[subnet] for subnet in some)
+        return self._searches.cursors(some)
 
 
 def _with_pairs(ports: Sequence[Port], views: Mapping[str, NetworkView]) -> list[Write]:
@@ -271,18 +266,6 @@ def _annexes(drafts: Sequence[Draft], ports: Sequence[Port]) -> Iterator[Write]:
     for draft, port in zip(drafts, ports, strict=True):
         for annex in draft.spec.annexes:
             yield Put(keys.annex(annex.kind, port.id), encode(replace(annex, port=port.id)))
-
-
-def address_search(store: Store, subnet: Subnet) -> Search:
-    """A search among the addresses of `subnet`."""
-    return Search(
-        store,
-        addresses.space(subnet),
-        name=subnet.id,
-        claims=keys.address_prefix(subnet.id),
-        key=lambda number: keys.address(subnet.id, addresses.text(subnet, number)),
-        number=addresses.number,
-    )
 
 
 def _new_records(ports: Sequence[Port]) -> tuple[list[Compare], list[Write]]:

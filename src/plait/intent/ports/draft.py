@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.intent.commit.allocation import Search, SpaceExhausted
+from plait.intent.commit.allocation import AddressSearches, Search, SpaceExhausted
 from plait.intent.commit.transactions import Failed
 from plait.intent.errors import Full, IntentError, NotFound
 from plait.intent.lookup import names
@@ -20,9 +20,6 @@ from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid, IPAddress
 from plait.model.entities import ANNEX_FLAGS, FixedAddress, Ipv6Mode, Network, Port, Subnet
 from plait.store import keys
-
-Searches = Mapping[Subnet, Search]
-"""One for each subnet as it is now: with another gateway it is another space."""
 
 
 @dataclass(slots=True)
@@ -46,7 +43,11 @@ class Draft:
         return {subnet for subnet, _ in self.chosen.values()} | self.full
 
     async def port(
-        self, view: NetworkView, searches: Searches, groups: Mapping[str, str], kept_free: Iterable[str]
+        self,
+        view: NetworkView,
+        searches: AddressSearches,
+        groups: Mapping[str, str],
+        kept_free: Iterable[str],
     ) -> Port:
         """The port as it would be now. Raises Full, NotFound (subnet), Invalid.
 
@@ -72,7 +73,7 @@ class Draft:
         return port
 
     async def addresses(
-        self, view: NetworkView, searches: Searches, mac: str, kept_free: Iterable[str]
+        self, view: NetworkView, searches: AddressSearches, mac: str, kept_free: Iterable[str]
     ) -> list[FixedAddress]:
         """Return the requested addresses and the chosen ones. Raises as `port`."""
         fixed = explicit_addresses(self.spec.addresses or (), view, mac)
@@ -90,7 +91,7 @@ class Draft:
             raise Invalid(f"an ipv6 mode like {Ipv6Mode.SLAAC} gives a port one address: ask for it once")
         return fixed
 
-    async def learn(self, port: Port, failed: Failed, searches: Searches) -> None:
+    async def learn(self, port: Port, failed: Failed, searches: AddressSearches) -> None:
         """Choose again the values of `port` that another writer took first: their keys are in `failed`."""
         own_name = keys.name(Port.kind, port.project, port.id)
         if keys.port(port.network, port.id) in failed or own_name in failed:
@@ -99,7 +100,7 @@ class Draft:
             self.mac_attempt += 1
         await self.choose_again(failed, searches)
 
-    async def choose_again(self, taken: Container[str], searches: Searches) -> None:
+    async def choose_again(self, taken: Container[str], searches: AddressSearches) -> None:
         """Let go of chosen addresses whose claims are among `taken`."""
         for index, (subnet, number) in list(self.chosen.items()):
             address = addresses.text(subnet, number)
@@ -127,7 +128,7 @@ class Draft:
         index: int,
         candidates: tuple[Subnet, ...],
         network: Network,
-        searches: Searches,
+        searches: AddressSearches,
         kept_free: Sequence["_Range"],
     ) -> tuple[Subnet, int]:
         kept = self.chosen.get(index)

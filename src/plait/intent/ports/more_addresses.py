@@ -2,22 +2,20 @@
 
 import msgspec
 
-from plait.intent.commit.allocation import Search, cursors_of
+from plait.intent.commit.allocation import AddressSearches
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
 from plait.intent.errors import NotFound
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.uses import readdressed
 from plait.intent.objects import InProject
 from plait.intent.ports.address_pairs import check_port
-from plait.intent.ports.creation import address_search
 from plait.intent.ports.draft import Draft
 from plait.intent.ports.port_conflicts import refuse_taken
 from plait.intent.ports.port_spec import PortSpec, check_counts
 from plait.model import addresses, spelling
 from plait.model.checks import Invalid
-from plait.model.entities import Port, Subnet
+from plait.model.entities import Port
 from plait.store.kinds import records_of
-from plait.store.reads import read_item
 
 
 class SecondaryAddresses(InProject):
@@ -40,7 +38,7 @@ class SecondaryAddresses(InProject):
         wanted = () if address is None else (address,)
         subnets = () if subnet is None else (subnet,)
         draft = Draft(PortSpec(network="", addresses=wanted, subnets=subnets, preferred=preferred), 0)
-        searches: dict[Subnet, Search] = {}
+        searches = AddressSearches(self.store)
         last: Port | None = None
 
         async def make(failed: Failed) -> Plan[Port]:
@@ -52,9 +50,7 @@ class SecondaryAddresses(InProject):
             before, revision = await self._resolve(Port, port)
             view = await load(self.store, self.project, before.network)
             draft.id = before.id
-            for each in view.subnets if subnet is not None else ():
-                if subnet in (each.id, each.name, each.prefix) and each not in searches:
-                    searches[each] = await self._search(each)
+            await searches.begin(each for each in view.subnets if subnet in (each.id, each.name, each.prefix))
             # Another command may have given the port the chosen address in the meantime.
             await draft.choose_again(records_of(before), searches)
             for each, search in searches.items():
@@ -70,17 +66,12 @@ class SecondaryAddresses(InProject):
             check_counts(len(after.addresses), len(after.multicast))
             last = after
             free = await check_port(self.store, view, after)
-            cursors = cursors_of(searches[each] for each in draft.searched)
+            cursors = searches.cursors(draft.searched)
             conditions, service_writes = await readdressed(self.store, before, after)
             writes = (*cursors, *service_writes)
             return plan_change(before, after, revision, view.unchanged, *free, *conditions, writes=writes)
 
         return await carry_out(self.store, make, f"an address of port {port!r}")
-
-    async def _search(self, subnet: Subnet) -> Search:
-        search = address_search(self.store, subnet)
-        search.begin(await read_item(self.store, search.cursor_key))
-        return search
 
     async def remove(self, port: str, address: str) -> Port:
         """Take an address from a port. Raises NotFound, Invalid."""

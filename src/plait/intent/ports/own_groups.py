@@ -15,8 +15,8 @@ from plait.model.entities import Port
 from plait.model.policy import PERSONAL, Action, Group, Rule
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Store, Write
-from plait.store.kinds import records_of
-from plait.store.reads import read_all
+from plait.store.kinds import key_of, records_of, records_of_all
+from plait.store.reads import decode_all, read_all
 
 Change = tuple[list[Compare], list[Write]]
 
@@ -37,20 +37,14 @@ def joined(port: Port, revision: Revision) -> Change:
     group = group_of(port)
     after = msgspec.structs.replace(port, groups=tuple(sorted((*port.groups, group.id))))
     check_policy(after)
-    records = records_of(after) | records_of(group)
-    return changed(records_of(port), records, key=keys.port(port.network, port.id), revision=revision)
+    return changed(records_of(port), records_of_all((after, group)), key=key_of(port), revision=revision)
 
 
 def left(port: Port, revision: Revision) -> Change:
     """Remove the port from its own group, and delete the group."""
     group = group_of(port)
     after = msgspec.structs.replace(port, groups=tuple(each for each in port.groups if each != group.id))
-    return changed(
-        {**records_of(port), **records_of(group)},
-        records_of(after),
-        key=keys.port(port.network, port.id),
-        revision=revision,
-    )
+    return changed(records_of_all((port, group)), records_of(after), key=key_of(port), revision=revision)
 
 
 async def tidy(store: Store, groups: Iterable[str]) -> None:
@@ -105,13 +99,11 @@ async def remains(store: Store, port: Port) -> Remains:
     references = await store.snapshot(prefix)
     there = [tuple(key.removeprefix(prefix).split("/", 1)) for key in references.items]
     others = await read_all(store, [keys.rule(of_group, rule) for of_group, rule in there])
-    removed = [*records_of(group)]
-    for item in (*rules.items.values(), *others.values()):
-        removed.extend(records_of(decode(Rule, item.value)))
+    removed = records_of_all((group, *decode_all(Rule, {**rules.items, **others})))
     compares = (
         PrefixUnchanged(keys.rule_prefix(group.id), rules.revision),
         PrefixUnchanged(prefix, references.revision),
     )
     partners = {of_group for of_group, _ in there}
     partners |= {each.split("/")[-3] for each in removed if each.startswith(keys.REFERENCES)}
-    return Remains(compares, tuple(dict.fromkeys(removed)), frozenset(partners - {group.id}))
+    return Remains(compares, tuple(removed), frozenset(partners - {group.id}))

@@ -17,11 +17,10 @@ from plait.intent.lookup import names
 from plait.intent.lookup.uses import Uses, uses_of
 from plait.intent.ports.port_spec import MAX_SUBPORTS
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.store import keys
 from plait.store.api import Compare, Delete, KeyAt, Revision, Store, Write
-from plait.store.reads import read_all
+from plait.store.reads import read_all, with_revisions
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,5 +108,4 @@ async def refuse_parent(store: Store, port: Port, uses: Uses) -> None:
 
 async def _read(store: Store, uses: Uses) -> list[tuple[Port, Revision]]:
     wanted = [key for id in uses.subports.values() if (key := names.record_key(Port, id)) is not None]
-    found = await read_all(store, wanted)
-    return [(decode(Port, item.value), item.revision) for item in found.values()]
+    return with_revisions(Port, await read_all(store, wanted))

@@ -11,7 +11,7 @@ from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.lookup.outside import load_external, refuse_host_uplink
 from plait.intent.objects import InProject
-from plait.intent.routing.router_checks import PlannedRouters, RouterState
+from plait.intent.routing.router_checks import PlannedRouters, RouterState, read_planned
 from plait.model import checks, spelling
 from plait.model.addresses import mac_of
 from plait.model.checks import Invalid
@@ -101,9 +101,7 @@ class Gateways(InProject):
         """Remove the router's gateway. Raises NotFound."""
 
         async def make(failed: Failed) -> Plan[Router]:
-            of, _ = await self._resolve(Router, router)
-            planned = PlannedRouters(self.store)
-            state = await planned.router(of.id)
+            planned, state = await read_planned(self.store, self.project, router)
             if state.router.gateway is None:
                 raise NotFound(f"router {state.router.name!r} has no gateway", "nothing is left to do")
             return await self._plan(planned, state, None)
@@ -120,8 +118,7 @@ class Gateways(InProject):
     ) -> Plan[Router]:
         after = msgspec.structs.replace(state.router, gateway=gateway)
         planned.put(msgspec.structs.replace(state, router=after))
-        for peer in sorted(state.asked):
-            await planned.peek(peer)
+        await planned.read_peers(state)
         checked = await planned.check([after.id], leading=[], project=self.project)
         return plan_change(state.router, after, state.revision, *checked)
 

@@ -18,7 +18,7 @@ from plait.intent.lookup.outside import refuse_host_uplink
 from plait.intent.lookup.segments import refuse_lone
 from plait.intent.objects import InProject
 from plait.intent.ports.address_pairs import refuse_covered
-from plait.intent.routing.router_checks import PlannedRouters, RouterState
+from plait.intent.routing.router_checks import PlannedRouters, RouterState, read_planned
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid, IPAddress
 from plait.model.codec import decode
@@ -123,9 +123,7 @@ class Interfaces(InProject):
         """
 
         async def make(failed: Failed) -> Plan[RouterInterface]:
-            of, _ = await self._resolve(Router, router)
-            planned = PlannedRouters(self.store)
-            state = await planned.router(of.id)
+            planned, state = await read_planned(self.store, self.project, router)
             interface = await self._find(state, subnet)
             _refuse_next_hop(state, interface)
             view = await load(self.store, interface.project, interface.network)
@@ -145,8 +143,7 @@ class Interfaces(InProject):
 
         Raises Clash.
         """
-        for peer in sorted(state.asked):
-            await planned.peek(peer)
+        await planned.read_peers(state)
         roots = {state.router.id, *planned.joined(state.router.id)}
         beside = {each.router for each in view.interfaces} - {state.router.id}
         if len(beside) > MAX_BESIDE:

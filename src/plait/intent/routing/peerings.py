@@ -7,14 +7,15 @@ import msgspec
 
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import InUse, NotFound, Taken, some
+from plait.intent.lookup.names import qualified_name
 from plait.intent.objects import InProject
-from plait.intent.routing.router_checks import PlannedRouters, RouterState, called, find_router, read_router
+from plait.intent.routing.router_checks import PlannedRouters, RouterState, find_router, read_router
 from plait.intent.routing.routes import Routes
 from plait.model.checks import Invalid
 from plait.model.routers import Peering, Router
 from plait.store import keys
 from plait.store.kinds import records_of
-from plait.store.reads import decode_all, read_all
+from plait.store.reads import read_objects
 
 MAX_PEERINGS = 64
 """Limit of one router: a change of its interfaces writes the records of all its peers in one commit."""
@@ -79,7 +80,7 @@ class Peerings(InProject):
             other = await find_router(self.store, self.project, peer)
             planned = PlannedRouters(self.store)
             state, theirs = await planned.router(of.id), await planned.router(other.id)
-            name = called(other, project=self.project)
+            name = qualified_name(other, project=self.project)
             if other.id not in state.asked:
                 raise NotFound(
                     f"router {of.name!r} does not ask to be joined to router {name!r}",
@@ -108,13 +109,12 @@ class Peerings(InProject):
         asked = state.asked if state is not None else frozenset[str]()
         prefix = keys.asked_prefix(of.id)
         asking = {key.removeprefix(prefix) for key in (await self.store.snapshot(prefix)).items}
-        found = await read_all(self.store, [keys.router(id) for id in sorted(asked | asking)])
-        routers = decode_all(Router, found)
+        routers = await read_objects(self.store, Router, map(keys.router, asked | asking))
         peers = [Peer(each, _state(each.id in asked, each.id in asking)) for each in routers]
         return sorted(peers, key=lambda each: (each.router.project, each.router.name))
 
     def _refuse(self, state: RouterState, other: Router, *, joins: bool) -> None:
-        name = called(other, project=self.project)
+        name = qualified_name(other, project=self.project)
         if other.id in state.asked:
             how = "is joined to" if joins else "has asked already, and waits for,"
             raise Taken(f"router {state.router.name!r} {how} router {name!r}", "nothing is left to do here")

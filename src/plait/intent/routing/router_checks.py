@@ -18,6 +18,7 @@ import msgspec
 
 from plait.intent.errors import Clash, NotFound
 from plait.intent.lookup import names
+from plait.intent.lookup.names import qualified_name
 from plait.model import checks
 from plait.model.codec import decode, encode
 from plait.model.entities import Network, Subnet
@@ -34,7 +35,16 @@ from plait.store.api import (
     Store,
     Write,
 )
-from plait.store.reads import as_read, below, decode_all, portions, read_all, read_item
+from plait.store.reads import (
+    as_read,
+    below,
+    decode_all,
+    portions,
+    read_all,
+    read_below,
+    read_item,
+    read_objects,
+)
 
 MAX_FOLLOWED = 80
 """Routers that one check may depend on, so that it fits into a commit."""
@@ -93,12 +103,12 @@ class PlannedRouters:
         """Return the routers that it is joined to, among those that were read."""
         state = self._states.get(id)
         asked = state.asked if state is not None else frozenset[str]()
-        return sorted(each for each in asked if self._wants(each, id))
+        return sorted(each for each in asked if (peer := self._states.get(each)) and id in peer.asked)
 
     def name(self, id: str, *, project: str) -> str:
         """Return the name of a router that was read, as users of `project` write it."""
         state = self._states.get(id)
-        return id if state is None else called(state.router, project=project)
+        return id if state is None else qualified_name(state.router, project=project)
 
     async def check(
         self, routers: Iterable[str], *, project: str, leading: Iterable[str]
@@ -193,10 +203,6 @@ class PlannedRouters:
     def _known(self) -> Iterator[tuple[str, RouterState]]:
         return ((id, state) for id, state in self._states.items() if state is not None)
 
-    def _wants(self, router: str, peer: str) -> bool:
-        state = self._states.get(router)
-        return state is not None and peer in state.asked
-
     async def _refuse_outside_inside(self, id: str, topology: Topology) -> None:
         """Raises Clash if addresses of a router's gateway network are also used inside."""
         state = self._states[id]
@@ -205,8 +211,7 @@ class PlannedRouters:
         network = keys.network(state.router.gateway.network)
         self._followed[network] = as_read((await self._store.get([network])).items, network)
         # Read behind the network's record: if they have changed since, so has the record.
-        found = (await self._store.snapshot(keys.subnet_prefix(state.router.gateway.network))).items
-        outside = [decode(Subnet, each.value) for each in found.values()]
+        outside = await read_below(self._store, Subnet, keys.subnet_prefix(state.router.gateway.network))
         inside = [*topology.interfaces(id)]
         for peer in topology.peers(id):
             inside.extend(topology.interfaces(peer))
@@ -261,13 +266,10 @@ async def refuse_reached(store: Store, network: Network, subnet: Subnet) -> list
     prefix = keys.gateway_prefix(network.id)
     leading = await store.snapshot(prefix)
     ids = [key.removeprefix(prefix) for key in leading.items]
-    routers = await read_all(store, [keys.router(id) for id in ids])
-    for some in portions(ids):
-        snapshots = await store.snapshots([keys.router_interface_prefix(id) for id in some])
-        for id, found in zip(some, snapshots, strict=True):
-            if keys.router(id) in routers:
-                inside = decode_all(RouterInterface, found.items)
-                refuse_overlap(decode(Router, routers[keys.router(id)].value), inside, [subnet])
+    for some in portions(await read_objects(store, Router, map(keys.router, ids))):
+        snapshots = await store.snapshots([keys.router_interface_prefix(each.id) for each in some])
+        for router, found in zip(some, snapshots, strict=True):
+            refuse_overlap(router, decode_all(RouterInterface, found.items), [subnet])
     return [PrefixUnchanged(prefix, leading.revision)]
 
 
@@ -282,11 +284,6 @@ def refuse_overlap(router: Router, inside: Iterable[RouterInterface], outside: S
                     f"{subnet.prefix} outside, which overlap",
                     "choose another prefix inside, or another router",
                 )
-
-
-def called(router: Router, *, project: str) -> str:
-    """Return a router's name as users of `project` write it."""
-    return router.name if router.project == project else f"{router.project}/{router.name}"
 
 
 async def find_router(store: Store, project: str, ref: str) -> Router:

@@ -11,16 +11,19 @@ from plait.intent.commit.vnis import VniChoice
 from plait.intent.errors import InUse, some
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.abilities import refuse_older_agents
+from plait.intent.lookup.names import qualified_name
 from plait.intent.objects import NamedObjects
 from plait.intent.routing.interfaces import Interfaces
 from plait.intent.routing.peerings import Peerings
-from plait.intent.routing.router_checks import RouterState, called, read_router
+from plait.intent.routing.router_checks import RouterState, read_router
 from plait.model.entities import DISABLES
 from plait.model.numbers import Space
 from plait.model.routers import ROUTES_MULTICAST, Peering, Router
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged
-from plait.store.kinds import Records, records_of
+from plait.store.kinds import records_of
+
+_WAY_OUT = "remove these first, or all at once with --force"
 
 
 @dataclass(frozen=True)
@@ -102,7 +105,7 @@ class Routers(NamedObjects[Router]):
             if state.asked:
                 peers = [each.router.name for each in await self._states(sorted(state.asked))]
                 raise InUse(f"router {router.name!r} is to be joined to {some('router', peers)}", _WAY_OUT)
-            asked = [key for other in asking for key in _records_of_request(other, router)]
+            asked = [key for other in asking for key in records_of(Peering(router=other, peer=router.id))]
             removed = [*records_of(router), *asked]
             # Requests of other routers that don't fit into this commit may be removed before it.
             await remove_all(self.store, removed[MAX_COMMIT_OPS:])
@@ -136,17 +139,10 @@ class Routers(NamedObjects[Router]):
         for other in others:
             through = [route.destination for route in other.router.routes if route.router == router.id]
             if through:
-                name = called(other.router, project=self.project)
+                name = qualified_name(other.router, project=self.project)
                 raise InUse(
                     f"router {name!r} has {some('route', through)} through router {router.name!r}",
                     "these have to be removed first",
                 )
         # No more routes can come: for these the router would have to agree to be joined.
         return [other.router.id for other in others], [PrefixUnchanged(prefix, asked.revision)]
-
-
-def _records_of_request(other: str, router: Router) -> Records:
-    return records_of(Peering(router=other, peer=router.id))
-
-
-_WAY_OUT = "remove these first, or all at once with --force"

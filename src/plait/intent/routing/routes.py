@@ -7,9 +7,11 @@ import msgspec
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import Clash, NotFound, Taken
+from plait.intent.lookup.names import qualified_name
 from plait.intent.objects import InProject
-from plait.intent.routing.router_checks import PlannedRouters, RouterState, called, find_router
+from plait.intent.routing.router_checks import PlannedRouters, RouterState, find_router, read_planned
 from plait.model import checks, spelling
+from plait.model.addresses import is_reserved
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Subnet
@@ -44,9 +46,7 @@ class Routes(InProject):
         hops = tuple(str(spelling.address(each, "next hop")) for each in next_hops)
 
         async def make(failed: Failed) -> Plan[Router]:
-            of, _ = await self._resolve(Router, router)
-            planned = PlannedRouters(self.store)
-            state = await planned.router(of.id)
+            planned, state = await read_planned(self.store, self.project, router)
             other = None if via is None else await self._joined(planned, state, via)
             route = StaticRoute(prefix, hops, None if other is None else other.id)
             self._refuse_known(state, prefix)
@@ -61,9 +61,7 @@ class Routes(InProject):
         prefix = str(spelling.destination(destination, ()))
 
         async def make(failed: Failed) -> Plan[Router]:
-            of, _ = await self._resolve(Router, router)
-            planned = PlannedRouters(self.store)
-            state = await planned.router(of.id)
+            planned, state = await read_planned(self.store, self.project, router)
             kept = tuple(each for each in state.router.routes if each.destination != prefix)
             if len(kept) == len(state.router.routes):
                 raise NotFound(
@@ -87,7 +85,7 @@ class Routes(InProject):
     async def _joined(self, planned: PlannedRouters, state: RouterState, ref: str) -> Router:
         """The router to go by. Raises NotFound, Clash if it is not joined."""
         other = await find_router(self.store, self.project, ref)
-        mine, theirs = state.router, called(other, project=state.router.project)
+        mine, theirs = state.router, qualified_name(other, project=state.router.project)
         if other.id == mine.id:
             raise Invalid(f"router {mine.name!r} can't have a route through itself: name another router")
         their_state = await planned.router(other.id)
@@ -97,7 +95,7 @@ class Routes(InProject):
                 f"'plait router peer add {mine.name} {theirs}' asks for it",
             )
         if mine.id not in their_state.asked:
-            own_name = called(mine, project=other.project)
+            own_name = qualified_name(mine, project=other.project)
             raise Clash(
                 f"router {theirs!r} has not agreed to be joined to router {mine.name!r}",
                 f"it waits for 'plait -p {other.project} router peer add {other.name} {own_name}'",
@@ -150,10 +148,8 @@ class Routes(InProject):
                 raise Invalid(
                     f"next hop {hop} is router {state.router.name!r} itself: choose another address"
                 )
-            prefix = checks.prefix(own.prefix)
-            ends = (prefix.network_address, prefix.broadcast_address)
-            if prefix.version == 4 and prefix.num_addresses > 2 and checks.ip(hop) in ends:
-                raise Invalid(f"next hop {hop} is not a usable address in {prefix}: choose another")
+            if own.version == 4 and is_reserved(checks.ip(hop), checks.prefix(own.prefix)):
+                raise Invalid(f"next hop {hop} is not a usable address in {own.prefix}: choose another")
             if hop in routers:
                 raise Invalid(
                     f"next hop {hop} is another router, which can't share the load with other next hops: "

@@ -108,12 +108,8 @@ def check(service: Service) -> None:
     label = f"service {service.name!r}"
     if not service.ports:
         raise Invalid(f"{label} has no port: give one with --port, like 80:8080/tcp")
-    for count, most, what in (
-        (len(service.ports), MAX_PORTS, "ports"),
-        (len(service.aliases), MAX_ALIASES, "aliases"),
-    ):
-        if count > most:
-            raise Invalid(f"{label} would have {count} {what}: {most} is the most")
+    checks.at_most(MAX_PORTS, service.ports, "ports", label)
+    checks.at_most(MAX_ALIASES, service.aliases, "aliases", label)
     named = [(port.name.lower(), port.protocol) for port in service.ports if port.name]
     twice = next((name for name, protocol in named if named.count((name, protocol)) > 1), None)
     if twice is not None:

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from plait.intent.commit.allocation import Search, cursors_of
+from plait.intent.commit.allocation import AddressSearches
 from plait.intent.commit.transactions import (
     Failed,
     Plan,
@@ -19,13 +19,12 @@ from plait.intent.commit.transactions import (
     remove_all,
     updated,
 )
-from plait.intent.errors import IntentError, InUse, NotFound, Taken, some
+from plait.intent.errors import IntentError, InUse, NotFound, some
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.network_view import NetworkView, load, touched
+from plait.intent.lookup.network_view import load, touched
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
 from plait.intent.ports.address_pairs import refuse_covered
-from plait.intent.ports.creation import address_search
 from plait.intent.ports.dns_names import check_service
 from plait.intent.ports.draft import Draft
 from plait.intent.ports.port_spec import PortSpec
@@ -35,7 +34,6 @@ from plait.intent.services.service_state import ServiceState, read_state
 from plait.model import addresses, checks, spelling
 from plait.model.codec import decode
 from plait.model.dns_names import names_of_service
-from plait.model.entities import Subnet
 from plait.model.services import Affinity, Backend, Declaration, Service, ServicePort
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
@@ -130,7 +128,7 @@ class _Making:
         self._spec = spec
         port_spec = PortSpec(network=spec.network, addresses=spec.addresses or None, subnets=spec.subnets)
         self._draft = Draft(port_spec, 0)
-        self._searches: dict[Subnet, Search] = {}
+        self._searches = AddressSearches(store)
         self._id = names.new_id()
         self._mac_attempt = 0
         self._last: Service | None = None
@@ -146,7 +144,8 @@ class _Making:
                 f"network {view.network.name!r} is external, so it can't have a service",
                 "choose a network that is not external, and expose the service with 'plait publish'",
             )
-        await self._begin(view)
+        if spec.subnets or not spec.addresses:
+            await self._searches.begin(view.subnets, [checks.ip(each) for each in spec.addresses])
         mac = addresses.mac_of(self._id, self._mac_attempt)
         kept_free = [pair.prefix for _, pair in view.pairs]
         fixed = await self._draft.addresses(view, self._searches, mac, kept_free)
@@ -172,22 +171,8 @@ class _Making:
         for each in fixed:
             await refuse_covered(self._store, view, checks.ip(each.address), f"address {each.address}")
         named = await check_service(self._store, view, service)
-        cursors = cursors_of(self._searches[each] for each in self._draft.searched)
+        cursors = self._searches.cursors(self._draft.searched)
         return plan_creation(service, view.unchanged, *named, writes=(*cursors, touched(view.network)))
-
-    async def _begin(self, view: NetworkView) -> None:
-        """One read for the cursors of subnets that were not searched yet."""
-        if self._spec.addresses and not self._spec.subnets:
-            return
-        new = [each for each in view.subnets if each not in self._searches]
-        wanted = [keys.cursor(each.id) for each in new][:MAX_COMMIT_OPS]
-        found = (await self._store.get(wanted)).items if wanted else {}
-        for each in new:
-            search = self._searches[each] = address_search(self._store, each)
-            search.begin(found.get(search.cursor_key))
-            for address in self._spec.addresses:
-                if checks.ip(address).version == each.version:
-                    search.avoid(addresses.number(address))
 
     async def _learn(self, last: Service, failed: Failed) -> None:
         """Choose again the values that another writer took first. Raises Taken for requested ones."""
@@ -197,18 +182,11 @@ class _Making:
         if keys.mac(last.network, last.mac) in failed:
             self._mac_attempt += 1
         asked = {str(spelling.address(address)) for address in self._spec.addresses}
-        suspects = [
-            key
-            for fixed in last.addresses
-            if fixed.address in asked and (key := keys.address(fixed.subnet, fixed.address)) in failed
-        ]
-        for key, item in (await self._store.get(suspects)).items.items() if suspects else ():
-            holder = await names.describe_port(self._store, item.value)
-            raise Taken(
-                f"address {key.rpartition('/')[2]} is taken by {holder}", "choose another or leave it out"
-            )
-        chosen = {addresses.text(each, number) for each, number in self._draft.chosen.values()}
         own = {keys.address(each.subnet, each.address): each.address for each in last.addresses}
+        for key, address in own.items():
+            if address in asked and key in failed:
+                await names.refuse_claimed(self._store, key, f"address {address}")
+        chosen = {addresses.text(each, number) for each, number in self._draft.chosen.values()}
         if any(key in failed and address not in chosen | asked for key, address in own.items()):
             self._mac_attempt += 1  # an address that follows from the MAC
         await self._draft.choose_again(failed, self._searches)

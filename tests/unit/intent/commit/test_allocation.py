@@ -1,7 +1,6 @@
 from msgspec.structs import replace
 
-from plait.intent.commit.allocation import cursors_of
-from plait.intent.ports.creation import address_search
+from plait.intent.commit.allocation import address_search, cursors_of
 from plait.model.entities import Subnet
 from plait.store.memory import MemoryStore
 
