@@ -62,6 +62,12 @@ def rule_name(value: str) -> str:
     return value
 
 
+def in_range(value: int | None, first: int, last: int, what: str, hint: str = "") -> None:
+    """Raise Invalid for a number outside of a closed range; None passes. `hint` ends the message."""
+    if value is not None and not first <= value <= last:
+        raise Invalid(f"{what} {value} is out of range: choose {first} to {last}{hint}")
+
+
 def at_most(most: int, parts: Sized, what: str, owner: str) -> None:
     """Raise Invalid if an object would have too many parts of one kind."""
     if len(parts) > most:
@@ -100,6 +106,12 @@ def mac(value: str) -> str:
     if text == "00:00:00:00:00:00":
         raise Invalid(f"MAC {value!r} is not a valid interface address: choose another or leave it out")
     return text
+
+
+def canonical_mac(value: str) -> None:
+    """Raise Invalid unless a MAC address has the form that records have."""
+    if not _CANONICAL_MAC.fullmatch(value):
+        raise Invalid(f"MAC {value!r} is not in canonical form: write {mac(value)}")
 
 
 def ip(value: str, what: str = "address") -> IPAddress:
@@ -171,6 +183,12 @@ def prefix(value: str) -> IPNetwork:
         way_out = "write it like 10.0.0.0/24 or fd00::/64"
         raise Invalid(f"prefix {value!r} is not a subnet: {way_out}") from None
     raise Invalid(f"prefix {value!r} is not a subnet: did you mean {found}?")
+
+
+def canonical_prefix(value: str) -> None:
+    """Raise Invalid unless a prefix has the form that records have."""
+    if str(prefix(value)) != value:
+        raise Invalid(f"prefix {value!r} is not in canonical form: write {prefix(value)}")
 
 
 def pool(first: str, last: str, *, within: IPNetwork) -> tuple[IPAddress, IPAddress]:

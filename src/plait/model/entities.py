@@ -114,6 +114,12 @@ class Titled(ProjectObject, frozen=True, kw_only=True, gc=False):
 
     title: str = ""
 
+    def __post_init__(self) -> None:
+        checks.name(self.id, f"{self.kind} id")
+        checks.name(self.name, self.kind)
+        checks.title(self.title)
+        checks.name(self.project, "project")
+
     @property
     def title_aside(self) -> str:
         """The title as text to print after the name; "" if there is none."""
@@ -154,10 +160,7 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     reach: ReachMode = ReachMode.ALL
 
     def __post_init__(self) -> None:
-        checks.name(self.id, "network id")
-        checks.name(self.name, "network")
-        checks.title(self.title)
-        checks.name(self.project, "project")
+        super().__post_init__()
         if self.physical is not None:
             checks.name(self.physical, "physical network")
             if self.is_internal:
@@ -177,8 +180,7 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
             check_vlan(self.vlan)
         if self.other_segments:
             self._check_segments()
-        if not 1 <= self.vni <= MAX_VNI:
-            raise Invalid(f"VNI {self.vni} is out of range: choose 1 to {MAX_VNI}, or leave it out")
+        checks.in_range(self.vni, 1, MAX_VNI, "VNI", ", or leave it out")
         check_mtu(self.mtu_bytes)
         for target in (*self.import_targets, *self.export_targets):
             checks.route_target(target)
@@ -304,10 +306,7 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
     ipam: str | None = None
 
     def __post_init__(self) -> None:
-        checks.name(self.id, "subnet id")
-        checks.name(self.name, "subnet")
-        checks.title(self.title)
-        checks.name(self.project, "project")
+        super().__post_init__()
         checks.name(self.network, "network id")
         prefix = checks.prefix(self.prefix)
         if prefix.network_address.is_multicast or prefix.is_loopback:
@@ -364,12 +363,9 @@ class AddressPair(msgspec.Struct, frozen=True, gc=False):
     mac: str | None = None
 
     def __post_init__(self) -> None:
-        if str(checks.prefix(self.prefix)) != self.prefix:
-            raise Invalid(
-                f"prefix {self.prefix!r} is not in canonical form: write {checks.prefix(self.prefix)}"
-            )
-        if self.mac is not None and checks.mac(self.mac) != self.mac:
-            raise Invalid(f"MAC {self.mac!r} is not in canonical form: write {checks.mac(self.mac)}")
+        checks.canonical_prefix(self.prefix)
+        if self.mac is not None:
+            checks.canonical_mac(self.mac)
 
     @property
     def address(self) -> str | None:
@@ -450,13 +446,9 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     other_names: OtherNames = OtherNames.FORWARD
 
     def __post_init__(self) -> None:
-        checks.name(self.id, "port id")
-        checks.name(self.name, "port")
-        checks.title(self.title)
-        checks.name(self.project, "project")
+        super().__post_init__()
         checks.name(self.network, "network id")
-        if checks.mac(self.mac) != self.mac:
-            raise Invalid(f"MAC {self.mac!r} is not in canonical form: write {checks.mac(self.mac)}")
+        checks.canonical_mac(self.mac)
         for fixed in self.addresses:
             checks.address(fixed.address)
         for group in self.multicast:
@@ -467,8 +459,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
             checks.device(self.device)
         if (self.parent is None) != (self.vlan is None):
             raise Invalid("a subport needs a parent and a VLAN tag: name both, or neither")
-        if self.vlan is not None and not 1 <= self.vlan <= MAX_VLAN:
-            raise Invalid(f"VLAN tag {self.vlan} is out of range: choose 1 to {MAX_VLAN}")
+        checks.in_range(self.vlan, 1, MAX_VLAN, "VLAN tag")
 
     @property
     def annexes(self) -> list[str]:
@@ -563,8 +554,7 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
             checks.address(vtep, "underlay address")
         checks.hex_digits(self.public_key, "public key")
         for port in (self.vxlan_port, self.geneve_port, *self.sends_also_to):
-            if not 1 <= port <= MAX_UDP_PORT:
-                raise Invalid(f"UDP port {port} is out of range: choose 1 to {MAX_UDP_PORT}")
+            checks.in_range(port, 1, MAX_UDP_PORT, "UDP port")
 
     @property
     def vteps(self) -> tuple[str, ...]:
@@ -615,10 +605,8 @@ class Endpoint(Entity, frozen=True, kw_only=True, gc=False):
     direct_number: int = 0
 
     def __post_init__(self) -> None:
-        if not 0 <= self.direct_number <= LAST_NUMBER:
-            raise Invalid(f"direct number {self.direct_number} is out of range: choose 0 to {LAST_NUMBER}")
-        if checks.mac(self.mac) != self.mac:
-            raise Invalid(f"MAC {self.mac!r} is not in canonical form: write {checks.mac(self.mac)}")
+        checks.in_range(self.direct_number, 0, LAST_NUMBER, "direct number")
+        checks.canonical_mac(self.mac)
         for address in self.ips:
             checks.address(address)
         for _, mac in self.macs:
@@ -708,6 +696,4 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
 
 def check_mtu(mtu_bytes: int | None) -> None:
     """Raise Invalid for an MTU that no network can have; None means that Plait chooses the MTU."""
-    if mtu_bytes is not None and not MIN_MTU_BYTES <= mtu_bytes <= MAX_MTU_BYTES:
-        way_out = f"choose {MIN_MTU_BYTES} to {MAX_MTU_BYTES} bytes, or leave it out"
-        raise Invalid(f"MTU {mtu_bytes} is out of range: {way_out}")
+    checks.in_range(mtu_bytes, MIN_MTU_BYTES, MAX_MTU_BYTES, "MTU", " bytes, or leave it out")

@@ -131,8 +131,7 @@ class FloatingAddress(ProjectObject, frozen=True, kw_only=True, gc=False):
         checks.name(self.id, "floating IP id")
         checks.name(self.name, "floating IP")
         version = checks.ip(self.address).version
-        if checks.mac(self.mac) != self.mac:
-            raise Invalid(f"MAC {self.mac!r} is not in canonical form: write {checks.mac(self.mac)}")
+        checks.canonical_mac(self.mac)
         if len({self.port is None, self.port_network is None, self.inside is None}) != 1:
             raise Invalid(f"floating IP {self.address} needs a port, its network and one of its addresses")
         if self.port is not None and self.router is not None:
@@ -186,8 +185,7 @@ class Publication(ProjectObject, frozen=True, kw_only=True, gc=False):
         if self.protocol not in (Protocol.TCP, Protocol.UDP):
             raise Invalid(f"{self.protocol} can't be published: choose tcp or udp")
         for number in (self.number, self.public_number, self.target_port):
-            if not 1 <= number <= 65535:
-                raise Invalid(f"port {number} is out of range: choose 1 to 65535")
+            checks.in_range(number, 1, 65535, "port")
         if (self.port is None) == (self.service is None):
             raise Invalid(f"published port {self.number} must forward to either a port or a service")
         if self.floating is not None and self.host is not None:
@@ -235,8 +233,7 @@ class Exit(Entity, frozen=True, kw_only=True, gc=False):
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")
-        if checks.mac(self.mac) != self.mac:
-            raise Invalid(f"MAC {self.mac!r} is not in canonical form: write {checks.mac(self.mac)}")
+        checks.canonical_mac(self.mac)
         for fixed in self.addresses:
             checks.address(fixed.address)
 

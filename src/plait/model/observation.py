@@ -118,8 +118,7 @@ class Selector(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
                 "security group"
             )
         for prefix in self.prefixes:
-            if str(checks.prefix(prefix)) != prefix:
-                raise Invalid(f"prefix {prefix!r} is not in canonical form: write {checks.prefix(prefix)}")
+            checks.canonical_prefix(prefix)
 
     def __len__(self) -> int:
         return len(self.ports) + len(self.groups) + len(self.networks) + len(self.prefixes)

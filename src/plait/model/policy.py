@@ -153,12 +153,6 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     awaited: Memberships = ()
     chains: tuple[str, ...] = ()
 
-    def __post_init__(self) -> None:
-        checks.name(self.id, "group id")
-        checks.name(self.name, "group")
-        checks.title(self.title)
-        checks.name(self.project, "project")
-
     @property
     def needs_schema(self) -> int:
         """An agent that does not know chains would let packets bypass their functions."""
@@ -209,8 +203,7 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
         checks.name(self.id, "rule id")
         checks.rule_name(self.name)
         checks.name(self.group, "group id")
-        if not 0 <= self.priority <= MAX_PRIORITY:
-            raise Invalid(f"priority {self.priority} is out of range: choose 0 to {MAX_PRIORITY}")
+        checks.in_range(self.priority, 0, MAX_PRIORITY, "priority")
         if self.family not in (None, 4, 6):
             raise Invalid(f"family {self.family} does not exist: choose 4 or 6, or leave it out for both")
         self._check_protocol()
@@ -281,8 +274,7 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
         if self.icmp_type is None:
             raise Invalid(f"ICMP code {self.icmp_code} needs a type: choose one, or leave the code out")
         for what, value in (("type", self.icmp_type), ("type", self.icmpv6_type), ("code", self.icmp_code)):
-            if value is not None and not 0 <= value <= 255:
-                raise Invalid(f"ICMP {what} {value} is out of range: choose 0 to 255")
+            checks.in_range(value, 0, 255, f"ICMP {what}")
         if self.icmpv6_type is not None:
             if self.family != 4 or self.cidr is not None:
                 raise Invalid("types of both ICMPs are for both families: leave the CIDR out")
@@ -318,12 +310,6 @@ class AddressGroup(Titled, frozen=True, kw_only=True, gc=False):
     name: str
     project: str = DEFAULT_PROJECT
 
-    def __post_init__(self) -> None:
-        checks.name(self.id, "address group id")
-        checks.name(self.name, "address group")
-        checks.title(self.title)
-        checks.name(self.project, "project")
-
 
 class AddressEntry(Entity, frozen=True, kw_only=True, gc=False):
     """One prefix of an address group."""
@@ -335,10 +321,7 @@ class AddressEntry(Entity, frozen=True, kw_only=True, gc=False):
 
     def __post_init__(self) -> None:
         checks.name(self.group, "address group id")
-        if str(checks.prefix(self.prefix)) != self.prefix:
-            raise Invalid(
-                f"prefix {self.prefix!r} is not in canonical form: write {checks.prefix(self.prefix)}"
-            )
+        checks.canonical_prefix(self.prefix)
 
     @property
     def id(self) -> str:

@@ -86,8 +86,7 @@ class Controller(Entity, frozen=True, kw_only=True, gc=False):
         checks.name(self.name, "controller")
         checks.address(self.address, "address")
         for port in (self.openflow_port, self.ovsdb_port):
-            if not 1 <= port <= MAX_UDP_PORT:
-                raise Invalid(f"port {port} is out of range: choose 1 to {MAX_UDP_PORT}")
+            checks.in_range(port, 1, MAX_UDP_PORT, "port")
         if self.openflow_port == self.ovsdb_port:
             raise Invalid(f"OpenFlow and OVSDB both have port {self.ovsdb_port}: change one of them")
 

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from plait.model import checks
 from plait.model.checks import Invalid
 
 MAX_KBIT_S = 0xFFFFFFFF
@@ -47,8 +48,7 @@ class Qos(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
                     raise Invalid(f"{what} of {number} kbit is out of range: choose 1 to {MAX_KBIT_S}")
             if burst is not None and rate is None:
                 raise Invalid(f"{what} burst of {burst} kbit has no rate: give one too")
-        if self.dscp is not None and not 0 <= self.dscp <= MAX_DSCP:
-            raise Invalid(f"DSCP {self.dscp} is out of range: choose 0 to {MAX_DSCP}")
+        checks.in_range(self.dscp, 0, MAX_DSCP, "DSCP")
 
     def limit(self, way: Way) -> Limit | None:
         """Return the limit of a direction; None if there is none."""

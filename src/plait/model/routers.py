@@ -76,12 +76,8 @@ class Router(Titled, frozen=True, kw_only=True, gc=False):
     def __post_init__(self) -> None:
         for target in (*self.import_targets, *self.export_targets):
             checks.route_target(target)
-        checks.name(self.id, "router id")
-        checks.name(self.name, "router")
-        checks.title(self.title)
-        checks.name(self.project, "project")
-        if not 1 <= self.vni <= MAX_VNI:
-            raise Invalid(f"VNI {self.vni} is out of range: choose 1 to {MAX_VNI}, or leave it out")
+        super().__post_init__()
+        checks.in_range(self.vni, 1, MAX_VNI, "VNI", ", or leave it out")
         destinations = [route.destination for route in self.routes]
         if len(set(destinations)) != len(destinations):
             double = next(each for each in destinations if destinations.count(each) > 1)
@@ -124,8 +120,7 @@ class RouterInterface(Entity, frozen=True, kw_only=True, gc=False):
         checks.name(self.network, "network id")
         checks.name(self.subnet, "subnet id")
         checks.next_hop(self.address, checks.prefix(self.prefix), "address")
-        if checks.mac(self.mac) != self.mac:
-            raise Invalid(f"MAC {self.mac!r} is not in canonical form: write {checks.mac(self.mac)}")
+        checks.canonical_mac(self.mac)
 
     @property
     def id(self) -> str:

@@ -40,14 +40,13 @@ def place_of(segment: str) -> tuple[str, int | None]:
         return physical, None
     if not (vlan.isascii() and vlan.isdecimal()):
         raise Invalid(f"segment {segment!r} can't be read: write it like office/100, or office if untagged")
-    return physical, check_vlan(int(vlan))
+    check_vlan(int(vlan))
+    return physical, int(vlan)
 
 
-def check_vlan(vlan: int) -> int:
-    """Return the VLAN. Raises Invalid if it is out of range."""
-    if not 1 <= vlan <= MAX_VLAN:
-        raise Invalid(f"VLAN {vlan} is out of range: choose 1 to {MAX_VLAN}, or leave it out")
-    return vlan
+def check_vlan(vlan: int) -> None:
+    """Raise Invalid if a VLAN is out of range."""
+    checks.in_range(vlan, 1, MAX_VLAN, "VLAN", ", or leave it out")
 
 
 class DirectRange(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
@@ -137,8 +136,7 @@ class DirectLink(msgspec.Struct, frozen=True, gc=False):
     ranges: tuple[DirectRange, ...]
 
     def __post_init__(self) -> None:
-        if checks.mac(self.mac) != self.mac:
-            raise Invalid(f"MAC {self.mac!r} is not in canonical form: write {checks.mac(self.mac)}")
+        checks.canonical_mac(self.mac)
         if len({each.version for each in self.ranges}) != len(self.ranges):
             named = " and ".join(each.prefix for each in self.ranges)
             raise Invalid(f"two of the ranges {named} have the same IP version: leave one out")

@@ -60,8 +60,7 @@ class HealthCheck(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
                 f"health check every {self.interval_ms} ms with a timeout of {self.timeout_ms} ms: "
                 f"choose at least {MIN_INTERVAL_MS} ms, and a timeout that is not longer"
             )
-        if self.port is not None and not 1 <= self.port <= 65535:
-            raise Invalid(f"health check port {self.port} is out of range: choose 1 to 65535")
+        checks.in_range(self.port, 1, 65535, "health check port")
         if self.rise < 1 or self.fall < 1:
             raise Invalid(f"health check with rise {self.rise} and fall {self.fall}: both are at least 1")
         if not self.path.startswith("/") or not self.path.isascii() or not self.path.isprintable():
@@ -80,8 +79,7 @@ class ServicePort(msgspec.Struct, frozen=True, gc=False):
         if not self.protocol.has_ports:
             raise Invalid(f"{self.protocol} has no ports: choose tcp, udp or sctp")
         for number in (self.number, self.target):
-            if not 1 <= number <= 65535:
-                raise Invalid(f"port {number} is out of range: choose 1 to 65535")
+            checks.in_range(number, 1, 65535, "port")
         # Open vSwitch's own datapath translates addresses of SCTP, never ports.
         if self.protocol is Protocol.SCTP and self.target != self.number:
             raise Invalid(
@@ -149,8 +147,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
         checks.name(self.name, "service")
         checks.name(self.project, "project")
         checks.name(self.network, "network id")
-        if checks.mac(self.mac) != self.mac:
-            raise Invalid(f"MAC {self.mac!r} is not in canonical form: write {checks.mac(self.mac)}")
+        checks.canonical_mac(self.mac)
         for fixed in self.addresses:
             checks.address(fixed.address)
         numbers = [(port.protocol, port.number) for port in self.ports]

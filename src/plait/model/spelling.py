@@ -256,16 +256,12 @@ def _kbit(text: str, whole: str) -> int:
     if unit.lower() != "bit":
         # "mbps" means bytes to tc(8), but bits to iperf3 and most people.
         raise Invalid(
-            f"rate {whole!r} may mean bits or bytes: write {number}{name}, or {_eightfold(number)}{name}"
+            f"rate {whole!r} may mean bits or bytes: write {number}{name}, or {Decimal(number) * 8:f}{name}"
         )
     kbit = Decimal(number) * _UNITS[name]
     if kbit != kbit.to_integral_value() or kbit < 1:
         raise Invalid(f"rate {whole!r} is not a whole number of kbit: {_LIKE}")
     return int(kbit)
-
-
-def _eightfold(number: str) -> str:
-    return f"{Decimal(number) * 8:f}"
 
 
 def rate_text(kbit: int) -> str:

@@ -58,6 +58,10 @@ class Span(NamedTuple):
     def overlaps(self, other: "Span") -> bool:
         return self.covers(other) or other.covers(self)
 
+    def narrower(self, other: "Span") -> "Span":
+        """Return the inner one of two overlapping spans."""
+        return self if self.bits >= other.bits else other
+
 
 @lru_cache(maxsize=65536)
 def span(prefix: str) -> Span:
@@ -70,11 +74,6 @@ _EVERYTHING = (Span(4, 0, 0), Span(6, 0, 0))
 _Path = tuple[tuple[str, Span], ...]
 """The routers that a packet has passed, each with the prefix of the route that it took there."""
 _Loops = list[tuple[str, ...]]
-
-
-def _narrower(one: Span, other: Span) -> Span:
-    """Return the inner one of two overlapping spans."""
-    return one if one.bits >= other.bits else other
 
 
 def _knows_better(known: Iterable[Span], mine: Span, narrow: Span) -> bool:
@@ -207,7 +206,7 @@ class Topology:
         known = self._known(router)
         for static in self._statics(router):
             mine = span(static.destination)
-            asked = _narrower(mine, within)
+            asked = mine.narrower(within)
             # A longer prefix of this router wins, so the next router is not asked.
             if not mine.overlaps(within) or _knows_better(known, mine, asked):
                 continue

@@ -10,6 +10,7 @@ from ipaddress import ip_network
 
 import msgspec
 
+from plait.model import checks
 from plait.model.checks import Invalid, ip
 from plait.model.entities import Port
 from plait.model.policy import Action, Direction, Group, Protocol, Rule
@@ -40,8 +41,7 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
             )
         if self.protocol is Protocol.ANY:
             raise Invalid("an attempt has one protocol: choose its name or number")
-        if not 0 <= self.number <= MAX_NUMBER:
-            raise Invalid(f"port {self.number} is out of range: choose 0 to {MAX_NUMBER}")
+        checks.in_range(self.number, 0, MAX_NUMBER, "port")
 
     @property
     def family(self) -> int:
@@ -131,20 +131,17 @@ def judge(
             continue
         others.append(PassedOver(rule, reason or _outranked(rule, decisive)))
     if decisive is not None:
-        return Judgement(
-            port=port,
-            direction=direction,
-            is_allowed=decisive.action is Action.ALLOW,
-            rule=decisive,
-            group=next((each for each in own if each.id == decisive.group), None),
-            others=tuple(others),
-        )
-    denying = next((each for each in own if default_of(each, direction) is Action.DENY), None)
+        group = next((each for each in own if each.id == decisive.group), None)
+        is_allowed = decisive.action is Action.ALLOW
+    else:
+        group = next((each for each in own if default_of(each, direction) is Action.DENY), None)
+        is_allowed = group is None
     return Judgement(
         port=port,
         direction=direction,
-        is_allowed=denying is None,
-        group=denying,
+        is_allowed=is_allowed,
+        rule=decisive,
+        group=group,
         others=tuple(others),
     )
 

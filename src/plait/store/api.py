@@ -147,8 +147,8 @@ class Reader(Protocol):
     """The part of a store that listings need. Every method may raise `StoreUnavailable`."""
 
     async def snapshot(self, prefix: str) -> Snapshot:
-        """Return all keys that start with `prefix`, at one revision."""
-        ...
+        """Return all keys that start with `prefix`, at one revision. A subclass inherits this method."""
+        return (await self.snapshots([prefix]))[0]
 
     async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
         """Return snapshots of several prefixes, all at one revision, in fewer requests than one for each."""

@@ -24,6 +24,7 @@ from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys, relations
 from plait.store.api import Revision, Store, Write
 from plait.store.identity import HeldHost
+from plait.store.relations import refers_to
 
 if TYPE_CHECKING:
     from plait.model.view.records import KeyKind
@@ -67,6 +68,8 @@ class RecordKind:
     derived: Callable[[Any], Iterable[tuple[str, str | Entity]]] = lambda _: ()
     needs: Callable[[Any], Iterable[str]] = lambda _: ()
     """See `relations.py`."""
+    used_as: str = ""
+    """The kind's word in the keys of uses (`keys.used`), if its objects use ports, services or networks."""
     release: Callable[[Any, str, Revision], Sequence[Write]] | None = None
     """Returns the writes that take a deleted port or network (its id) out of an object that uses it."""
     refuse_delete: Callable[[Store, Entity], Awaitable[None]] | None = None
@@ -129,16 +132,17 @@ _CORE = (
     RecordKind(keys.network("{id}"), INTENT | BUNDLED, Network, names="network",
                derived=relations.of_network, view_id="{id}"),
     RecordKind(keys.subnet("{network}", "{id}"), INTENT | BUNDLED, Subnet, names="subnet",
-               needs=relations.subnet_needs, view_id="{id}", view_set="subnets"),
+               needs=refers_to(keys.network("{network}")), view_id="{id}", view_set="subnets"),
     RecordKind(keys.port("{network}", "{id}"), INTENT | BUNDLED, Port, names="port",
                derived=relations.of_port, needs=relations.port_needs),
     RecordKind(keys.router("{id}"), INTENT | BUNDLED, Router, names="router",
                derived=relations.of_router, needs=relations.router_needs, view_id="{id}"),
     RecordKind(keys.router_interface("{router}", "{subnet}"), INTENT | BUNDLED, RouterInterface,
-               derived=relations.of_interface, needs=relations.interface_needs,
+               derived=relations.of_interface,
+               needs=refers_to(keys.router("{router}"), keys.subnet("{network}", "{subnet}")),
                view_id="{router}/{subnet}", view_set="interfaces"),
     RecordKind(keys.peering("{router}", "{peer}"), INTENT | BUNDLED, Peering,
-               derived=relations.of_peering, needs=relations.peering_needs,
+               derived=relations.of_peering, needs=refers_to(keys.router("{router}"), keys.router("{peer}")),
                view_id="{router}/{peer}", view_set="peerings"),
     RecordKind(keys.group("{id}"), INTENT | BUNDLED, Group,
                names="group", has_name=lambda group: not group.is_personal,
@@ -148,19 +152,22 @@ _CORE = (
     RecordKind(keys.address_group("{id}"), INTENT | BUNDLED, AddressGroup,
                names="address-group", command="addresses"),
     RecordKind(keys.address_entry("{group}", "{prefix}"), INTENT | BUNDLED, AddressEntry,
-               needs=relations.entry_needs, view_id="{group}/{prefix}", view_set="entries"),
+               needs=refers_to(keys.address_group("{group}")),
+               view_id="{group}/{prefix}", view_set="entries"),
     RecordKind(keys.service("{id}"), INTENT | BUNDLED, Service, names="service",
                derived=relations.of_service, needs=relations.service_needs, view_id="{id}"),
     RecordKind(keys.backend("{service}", "{port}"), INTENT | BUNDLED, Backend,
-               derived=relations.of_backend, needs=relations.backend_needs,
+               derived=relations.of_backend, used_as=Service.kind,
+               needs=refers_to(keys.service("{service}"), keys.port("{network}", "{port}")),
                view_id="{service}/{port}", view_set="backends"),
     RecordKind(keys.backend_health("{service}", "{port}"), INTENT | BUNDLED, BackendHealth,
-               needs=relations.backend_health_needs, view_id="{service}/{port}", view_set="healths"),
+               needs=refers_to(keys.backend("{service}", "{port}")),
+               view_id="{service}/{port}", view_set="healths"),
     RecordKind(keys.floating("{id}"), INTENT | BUNDLED, FloatingAddress,
-               names=relations.FLOATING, command="floating",
+               names=relations.FLOATING, used_as=relations.FLOATING, command="floating",
                derived=relations.of_floating, needs=relations.floating_needs),
     RecordKind(keys.publication("{id}"), INTENT | BUNDLED, Publication,
-               names=relations.PUBLICATION, command="published",
+               names=relations.PUBLICATION, used_as=relations.PUBLICATION, command="published",
                derived=relations.of_publication, needs=relations.publication_needs),
     RecordKind(keys.docker("{host}", "{id}"), INTENT | BUNDLED, DockerNetwork,
                derived=relations.of_docker, needs=relations.docker_needs),
@@ -168,7 +175,7 @@ _CORE = (
     # -- Objects of the cluster
     RecordKind(keys.inventory("{name}"), OBJECT | BUNDLED, Host),
     RecordKind(keys.agentless("{name}"), OBJECT | BUNDLED, AgentlessHost,
-               needs=relations.agentless_host_needs),
+               needs=refers_to(keys.inventory("{name}"))),
     RecordKind(keys.controller("{name}"), OBJECT | LOCAL | BUNDLED, Controller),
     RecordKind(keys.mesh_host("{name}"), OBJECT | BUNDLED, MeshHost, derived=relations.of_mesh_host),
     RecordKind(keys.exit("{host}", "{network}"), OBJECT | BUNDLED, Exit,

@@ -5,12 +5,14 @@ Time is the event loop's: in a loop with virtual time leases expire in virtual t
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
+from dataclasses import dataclass
 
 from plait.store.api import (
     Batch,
     Committed,
     Compare,
     Conflict,
+    Driver,
     LeaseId,
     LeaseLost,
     Revision,
@@ -23,15 +25,13 @@ from plait.store.interest import Interest, Watch
 from plait.store.limits import check_commit, check_get, check_ttl
 
 
+@dataclass(slots=True)
 class _Lease:
-    __slots__ = ("expires", "ttl_s")
-
-    def __init__(self, ttl_s: float, expires: float) -> None:
-        self.ttl_s = ttl_s
-        self.expires = expires
+    ttl_s: float
+    expires: float
 
 
-class MemoryStore:
+class MemoryStore(Driver):
     """The store contract in memory; `history_commits` is how far back a watch can begin."""
 
     def __init__(self, *, history_commits: int = 10_000) -> None:
@@ -41,9 +41,6 @@ class MemoryStore:
         self._interest = Interest()
         self._contents = Contents(self._interest, history_commits=history_commits)
         self._closed = False
-
-    async def snapshot(self, prefix: str) -> Snapshot:
-        return (await self.snapshots([prefix]))[0]
 
     async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
         await self._turn()

@@ -4,20 +4,19 @@ of_KIND      the claims, copies and indexes that are written with the object, be
 KIND_needs   the keys of the records that must exist as long as the object does
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
 from plait.model.dns_names import names_of_port, names_of_service
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Entity, FixedAddress, Network, Port, Subnet
+from plait.model.entities import Entity, FixedAddress, Network, Port
 from plait.model.external import Exit, FloatingAddress, Publication
 from plait.model.mesh import MeshHost
-from plait.model.policy import PERSONAL, AddressEntry, Group, Rule
-from plait.model.pool import AgentlessHost
+from plait.model.policy import PERSONAL, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.segments import place_of
-from plait.model.services import Backend, BackendHealth, Service
+from plait.model.services import Backend, Service
 from plait.store import keys
 
 Derived = Iterator[tuple[str, str | Entity]]
@@ -28,6 +27,11 @@ PUBLICATION = "publication"
 """The kinds as they appear in the keys of name claims and of a port's uses."""
 SUBPORT = "subport"
 """The kind of a port's use by a subport, whose key ends in the VLAN tag."""
+
+
+def refers_to(*patterns: str) -> Callable[[Entity], Iterable[str]]:
+    """Declare the records that an object needs, by patterns whose placeholders are its fields."""
+    return lambda thing: [each.format_map(msgspec.structs.asdict(thing)) for each in patterns]
 
 
 def _claims_in(network: str, mac: str | None, addresses: tuple[FixedAddress, ...], owner: str) -> Derived:
@@ -52,10 +56,6 @@ def of_network(network: Network) -> Derived:
         yield keys.external(physical, network.id), network.name
         if vlan is not None:
             yield keys.vlan(physical, vlan), network.id
-
-
-def subnet_needs(subnet: Subnet) -> Iterator[str]:
-    yield keys.network(subnet.network)
 
 
 def of_port(port: Port) -> Derived:
@@ -108,18 +108,9 @@ def of_interface(interface: RouterInterface) -> Derived:
     yield keys.address(interface.subnet, interface.address), interface.router
 
 
-def interface_needs(interface: RouterInterface) -> Iterator[str]:
-    yield keys.router(interface.router)
-    yield keys.subnet(interface.network, interface.subnet)
-
-
 def of_peering(peering: Peering) -> Derived:
     """The index by which the other router finds the request."""
     yield keys.asked(peering.peer, peering.router), peering.router
-
-
-def peering_needs(peering: Peering) -> Iterator[str]:
-    yield from (keys.router(peering.router), keys.router(peering.peer))
 
 
 # -- policy
@@ -145,10 +136,6 @@ def rule_needs(rule: Rule) -> Iterator[str]:
         yield keys.address_group(rule.address_group)
 
 
-def entry_needs(entry: AddressEntry) -> Iterator[str]:
-    yield keys.address_group(entry.group)
-
-
 # -- services
 
 
@@ -166,14 +153,6 @@ def service_needs(service: Service) -> Iterator[str]:
 def of_backend(backend: Backend) -> Derived:
     """The service's use of the port."""
     yield keys.used(backend.port, Service.kind, backend.service), backend.service
-
-
-def backend_needs(backend: Backend) -> Iterator[str]:
-    yield from (keys.service(backend.service), keys.port(backend.network, backend.port))
-
-
-def backend_health_needs(health: BackendHealth) -> Iterator[str]:
-    yield keys.backend(health.service, health.port)
 
 
 # -- external networks
@@ -232,10 +211,6 @@ def exit_needs(exit: Exit) -> Iterator[str]:
 def of_mesh_host(host: MeshHost) -> Derived:
     """Its address in the mesh."""
     yield keys.mesh_address(host.address), host.name
-
-
-def agentless_host_needs(host: AgentlessHost) -> Iterator[str]:
-    yield keys.inventory(host.name)
 
 
 def of_docker(docker: DockerNetwork) -> Derived:

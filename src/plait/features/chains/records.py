@@ -116,6 +116,7 @@ FUNCTION = RecordKind(
     names="function",
     derived=_of_function,
     needs=_function_needs,
+    used_as=Function.kind,
     release=_release,
 )
 CHAIN = RecordKind(

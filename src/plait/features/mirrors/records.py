@@ -37,6 +37,7 @@ MIRROR = RecordKind(
     names="mirror",
     derived=_derived,
     needs=_needs,
+    used_as=Mirror.kind,
     release=_release,
 )
 MIRRORING = RecordKind(

@@ -17,12 +17,11 @@ from plait.intent.errors import InUse, counted, some
 from plait.model.codec import decode, encode
 from plait.model.entities import Entity, Port
 from plait.model.external import FloatingAddress, Publication
-from plait.model.services import Backend, Service
+from plait.model.services import Backend
 from plait.store import keys
 from plait.store.api import (
     Compare,
     Delete,
-    Item,
     KeyAt,
     PrefixUnchanged,
     Put,
@@ -33,7 +32,7 @@ from plait.store.api import (
 )
 from plait.store.kinds import all_kinds, kind_of, records_of
 from plait.store.reads import read_all
-from plait.store.relations import FLOATING, PUBLICATION, SUBPORT
+from plait.store.relations import SUBPORT
 
 E = TypeVar("E", bound=Entity)
 
@@ -77,15 +76,15 @@ class Uses:
 
     @property
     def floating(self) -> tuple[FloatingAddress, ...]:
-        return tuple(each.thing for each in self.found if isinstance(each.thing, FloatingAddress))
+        return self.by(FloatingAddress)
 
     @property
     def publications(self) -> tuple[Publication, ...]:
-        return tuple(each.thing for each in self.found if isinstance(each.thing, Publication))
+        return self.by(Publication)
 
     @property
     def backends(self) -> tuple[Backend, ...]:
-        return tuple(each.thing for each in self.found if isinstance(each.thing, Backend))
+        return self.by(Backend)
 
     def by(self, kind: type[E]) -> tuple[E, ...]:
         """Return the users of one type."""
@@ -114,7 +113,11 @@ async def uses_of_all(store: Store, ids: Sequence[str]) -> Mapping[str, Uses]:
     items = await read_all(store, [key for of_one in wanted.values() for key, _ in of_one])
     return {
         id: Uses(
-            tuple(_use(kind, key, items[key], id) for key, kind in wanted[id] if key in items),
+            tuple(
+                Use(decode(kind, item.value), key, item.revision, id)
+                for key, kind in wanted[id]
+                if (item := items.get(key))
+            ),
             PrefixUnchanged(keys.used_prefix(id), found.revision),
             _subports(id, found),
         )
@@ -166,28 +169,12 @@ def _records_of(id: str, found: Snapshot) -> Iterable[tuple[str, type[Entity]]]:
     """Yield the keys of the objects that use a port or service, each with its kind."""
     for key in found.items:
         word, _, used_by = key.removeprefix(keys.used_prefix(id)).partition("/")
-        if (user := _user(word)) is not None:
-            yield kind_of(user).key(used_by, id), user
+        user = next((kind for kind in all_kinds() if kind.used_as == word), None)
+        if user is not None and user.type is not None:
+            yield user.key(used_by, id), user.type
 
 
 def _subports(id: str, found: Snapshot) -> dict[int, str]:
     prefix = keys.used(id, SUBPORT, "")
     tagged = ((key.removeprefix(prefix), item) for key, item in found.items.items() if key.startswith(prefix))
     return {int(vlan): item.value.decode() for vlan, item in tagged}
-
-
-_USERS: Mapping[str, type[Entity]] = {
-    FLOATING: FloatingAddress,
-    PUBLICATION: Publication,
-    Service.kind: Backend,
-}
-
-
-def _user(word: str) -> type[Entity] | None:
-    """Return the type of the objects whose uses have this word in their keys."""
-    of_features = (kind.type for kind in all_kinds() if kind.release and kind.names == word)
-    return _USERS.get(word) or next(of_features, None)
-
-
-def _use(kind: type[Entity], key: str, item: Item, of: str) -> Use:
-    return Use(decode(kind, item.value), key, item.revision, of)

@@ -1,6 +1,6 @@
 """The declaration of a kind of record in a view, and the interface by which a feature extends views."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from plait.model.collectors import Collector
@@ -20,7 +20,7 @@ class ViewKind(NamedTuple):
     """The kind of the key that a change marks as dirty; None if apps read only the resolved endpoint."""
     cached_as: str = ""
     """The name in the state cache, which must never change; "" if the record is not saved."""
-    sets: Callable[..., Iterator[Key]] | None = None
+    sets: Callable[..., Iterable[Key]] | None = None
     """Yields the sets that a record is in (`indexes.py`)."""
     owns_flows: bool = False
     is_of_endpoint: bool = False

@@ -4,7 +4,7 @@ A set has a key, like everything that can be read; a change of a member marks it
 dirty. A set exists while it has members: `move` returns those that appeared or became empty.
 """
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from plait.model.policy import Rule
 from plait.model.slots import other_side
@@ -61,7 +61,7 @@ class Indexes:
         id: str,
         before: ViewRecord | None,
         after: ViewRecord | None,
-        sets_of: Callable[..., Iterator[Key]],
+        sets_of: Callable[..., Iterable[Key]],
         dirty: set[Key],
     ) -> list[Key]:
         """Replace a member by another one (None: there was, or is, none).

@@ -1,6 +1,6 @@
 """One declaration for each kind of record in a view: its key, its sets, and its name in the state cache."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 
 from plait import features
@@ -21,6 +21,7 @@ from plait.model.view.records import (
     DirectHere,
     HostServices,
     Key,
+    KeyKind,
     LearnedAddresses,
     Neighbour,
     Number,
@@ -35,6 +36,11 @@ from plait.model.view.records import (
     ViewRecord,
     Withheld,
 )
+
+
+def _by(kind: KeyKind, field: str) -> Callable[[ViewRecord], Iterable[Key]]:
+    """Declare that a record is in one set, whose id is the value of a field."""
+    return lambda record: (Key(kind, str(getattr(record, field))),)
 
 
 def _of_port(port: Port) -> Iterator[Key]:
@@ -63,17 +69,9 @@ def _of_asking(asking: Asking) -> Iterator[Key]:
     yield Key("asked networks", "")
 
 
-def _of_endpoint(endpoint: Endpoint) -> Iterator[Key]:
-    yield Key("endpoints", endpoint.network)
-
-
 def _of_interface(interface: RouterInterface) -> Iterator[Key]:
     yield Key("interfaces", interface.router)
     yield Key("interfaces of network", interface.network)
-
-
-def _of_subnet(subnet: Subnet) -> Iterator[Key]:
-    yield Key("subnets", subnet.network)
 
 
 def _of_rule(rule: Rule) -> Iterator[Key]:
@@ -92,14 +90,6 @@ def _of_rule(rule: Rule) -> Iterator[Key]:
 def _of_entry(entry: AddressEntry) -> Iterator[Key]:
     yield Key("entries", entry.group)
     yield Key("prefix", entry.prefix)
-
-
-def _of_attachment(attachment: Attachment) -> Iterator[Key]:
-    yield Key("ofport", str(attachment.ofport))
-
-
-def _of_peering(peering: Peering) -> Iterator[Key]:
-    yield Key("peerings", peering.router)
 
 
 def _of_router(router: Router) -> Iterator[Key]:
@@ -134,17 +124,9 @@ def _of_service(service: Service) -> Iterator[Key]:
         yield Key("services of version", f"{service.network}/{version}")
 
 
-def _of_number(number: Number) -> Iterator[Key]:
-    yield Key("numbers", number.space)
-
-
 def _of_backend(backend: Backend) -> Iterator[Key]:
     yield Key("backends", backend.service)
     yield Key("backends of port", backend.port)
-
-
-def _of_health(health: BackendHealth) -> Iterator[Key]:
-    yield Key("healths", health.service)
 
 
 def _of_group(group: Group) -> Iterator[Key]:
@@ -170,20 +152,20 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     DirectConnection: ViewKind("direct connection", "direct-connection", owns_flows=True, is_own=True),
     # Parts of endpoints.
     Port: ViewKind("port", "port", _of_port, is_of_endpoint=True),
-    Attachment: ViewKind("attachment", sets=_of_attachment, is_of_endpoint=True),
-    Endpoint: ViewKind(None, "endpoint", _of_endpoint, is_of_endpoint=True),
+    Attachment: ViewKind("attachment", sets=_by("ofport", "ofport"), is_of_endpoint=True),
+    Endpoint: ViewKind(None, "endpoint", _by("endpoints", "network"), is_of_endpoint=True),
     Subscription: ViewKind(None, "subscription", is_of_endpoint=True, is_own=True),
     Claim: ViewKind(None, "claim", is_of_endpoint=True, is_own=True),
     LearnedAddresses: ViewKind(None, "learned", is_of_endpoint=True, is_own=True),
     # Other records from the store.
-    Subnet: ViewKind("subnet", "subnet", _of_subnet),
-    Peering: ViewKind("peering", "peering", _of_peering),
+    Subnet: ViewKind("subnet", "subnet", _by("subnets", "network")),
+    Peering: ViewKind("peering", "peering", _by("peerings", "router")),
     Group: ViewKind("group", "group", _of_group),
     AddressEntry: ViewKind("address entry", "address", _of_entry),
     Backend: ViewKind("backend", "backend", _of_backend),
-    BackendHealth: ViewKind("backend health", "backend-health", _of_health),
+    BackendHealth: ViewKind("backend health", "backend-health", _by("healths", "service")),
     # The agent's own state.
-    Number: ViewKind("number", "number", _of_number, is_own=True),
+    Number: ViewKind("number", "number", _by("numbers", "space"), is_own=True),
     DirectHere: ViewKind("direct here", "direct", is_own=True),
     Restraint: ViewKind("restraint", "restraint", is_own=True),
     Asking: ViewKind("asking", "asking", _of_asking),

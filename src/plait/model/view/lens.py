@@ -129,8 +129,7 @@ class Lens:
 
     def holder(self, network: str, address: str) -> ResolvedEndpoint | None:
         """The endpoint of this host that has an address in a network, its own or one that it shares."""
-        key = holders(network, address)
-        self.reads.add(key)
+        self.reads.add(holders(network, address))
         return self._view.holder(network, address)
 
     def port(self, id: str) -> Port | None:
@@ -154,16 +153,13 @@ class Lens:
         port = self.port(id)
         if port is None or port.namespace is None:
             return ()
-        self.reads.add(Key("ports of namespace", port.namespace))
-        beside = self._view.members("ports of namespace", port.namespace).values()
+        beside = self.members("ports of namespace", port.namespace).values()
         networks = {each.network for each in beside if isinstance(each, Port)}
         return tuple(sorted(networks - {port.network}))
 
     def subnets(self, network: str) -> tuple[Subnet, ...]:
         """The subnets of a network, sorted by id."""
-        self.reads.add(Key("subnets", network))
-        members = self._view.members("subnets", network)
-        return tuple(each for _, each in sorted(members.items()) if isinstance(each, Subnet))
+        return self._sorted(Subnet, Key("subnets", network))
 
     def tunnel(self, transport: Transport) -> int | None:
         """The switch's tunnel port for this transport, at this host's own UDP port."""
@@ -215,8 +211,7 @@ class Lens:
 
     def ofports_on(self, network: str) -> tuple[int, ...]:
         """The switch's ports of this host's endpoints on a network, sorted."""
-        self.reads.add(Key("plugged in", network))
-        members = self._view.members("plugged in", network).values()
+        members = self.members("plugged in", network).values()
         ofports = (each.ofport for each in members if isinstance(each, ResolvedEndpoint))
         return tuple(sorted(ofport for ofport in ofports if ofport is not None))
 
@@ -231,13 +226,11 @@ class Lens:
         """Whether the view has only those endpoints of a network that this host has looked up."""
         if not self.asks_at_all():
             return False
-        self.reads.add(Key("asking", network))
-        return self._view.get(Asking, network) is not None
+        return self.get(Asking, network) is not None
 
     def question(self, id: str) -> Question | None:
         """An open lookup; see `Question`."""
-        self.reads.add(Key("question", id))
-        return self._view.get(Question, id)
+        return self.get(Question, id)
 
     def restraint(self, port: str) -> Restraint | None:
         """How a port that exceeds its per-port limits is throttled."""
@@ -260,8 +253,7 @@ class Lens:
 
     def interface(self, id: str) -> RouterInterface | None:
         """An interface of such a router."""
-        self.reads.add(Key("interface", id))
-        return self._view.get(RouterInterface, id)
+        return self.get(RouterInterface, id)
 
     def routes(self, router: str) -> tuple[Route, ...]:
         """See `Topology.routes`."""
@@ -307,8 +299,7 @@ class Lens:
 
     def rule(self, id: str) -> Rule | None:
         """A rule of such a security group."""
-        self.reads.add(Key("rule", id))
-        return self._view.get(Rule, id)
+        return self.get(Rule, id)
 
     def policy_number(self, policy: str) -> int | None:
         """The number of a policy (`ResolvedEndpoint.policy`); None until it has one."""
@@ -316,8 +307,7 @@ class Lens:
 
     def is_policy(self, policy: str) -> bool:
         """Whether some port of this host has the policy."""
-        self.reads.add(Key("policy", policy))
-        return bool(self._view.members("policy", policy))
+        return bool(self.members("policy", policy))
 
     def policies_of(self, group: str) -> tuple[Policy, ...]:
         """The local policies that include a security group, sorted; those without a number are left out."""
@@ -331,14 +321,11 @@ class Lens:
 
     def slot(self, id: str) -> tuple[Rule, ...]:
         """The rules that match a piece of traffic (`Slot.id`), sorted."""
-        self.reads.add(Key("slot", id))
-        return self._rules(Key("slot", id))
+        return self._sorted(Rule, Key("slot", id))
 
     def twins(self, slot: str, rule: Rule) -> tuple[Rule, ...]:
         """Return the rules with the same slot and remote side as `rule`, and `rule` itself; sorted."""
-        key = twins(slot, rule)
-        self.reads.add(key)
-        return self._rules(key)
+        return self._sorted(Rule, twins(slot, rule))
 
     def uses(self, remote: str) -> tuple[tuple[int, int], ...]:
         """(rank, conjunction id) for each rank whose rules refer to a security or address group, sorted."""
@@ -352,16 +339,14 @@ class Lens:
 
     def address_groups_with(self, prefix: str) -> tuple[str, ...]:
         """The ids of the address groups that have this prefix, sorted."""
-        self.reads.add(Key("prefix", prefix))
-        entries = self._view.members("prefix", prefix).values()
+        entries = self.members("prefix", prefix).values()
         return tuple(sorted(entry.group for entry in entries if isinstance(entry, AddressEntry)))
 
     # -- services
 
     def service(self, id: str) -> Service | None:
         """A service that local endpoints can reach, or that is published at this host."""
-        self.reads.add(Key("service", id))
-        return self._view.get(Service, id)
+        return self.get(Service, id)
 
     def served_versions(self, network: str) -> set[int]:
         """The IP versions (4, 6) of the addresses that services have on the network."""
@@ -371,20 +356,15 @@ class Lens:
 
     def backends(self, service: str) -> tuple[Backend, ...]:
         """The backends of a service, sorted by port."""
-        self.reads.add(Key("backends", service))
-        members = self._view.members("backends", service)
-        return tuple(each for _, each in sorted(members.items()) if isinstance(each, Backend))
+        return self._sorted(Backend, Key("backends", service))
 
     def backends_at(self, port: str) -> tuple[Backend, ...]:
         """The backends that a port serves as, sorted."""
-        self.reads.add(Key("backends of port", port))
-        members = self._view.members("backends of port", port)
-        return tuple(each for _, each in sorted(members.items()) if isinstance(each, Backend))
+        return self._sorted(Backend, Key("backends of port", port))
 
     def backend_health(self, service: str, port: str) -> BackendHealth | None:
         """The health of a backend, if its host has reported it."""
-        self.reads.add(Key("backend health", f"{service}/{port}"))
-        return self._view.get(BackendHealth, f"{service}/{port}")
+        return self.get(BackendHealth, f"{service}/{port}")
 
     def service_number(self, service: str, protocol: str, number: int) -> int | None:
         """The number of a service's port on this host; None until it has one."""
@@ -405,31 +385,24 @@ class Lens:
 
     def uplink(self, network: Network) -> int | None:
         """The switch's uplink port to a physical network; None if this host has no uplink to it."""
-        self.reads.add(Key("uplinks", ""))
-        uplinks = self._view.get(Uplinks, "")
+        uplinks = self.get(Uplinks, "")
         return None if uplinks is None else uplinks.to(network)
 
     def gateways_to(self, network: str) -> tuple[Router, ...]:
         """The routers whose gateway is on that external network, sorted by id."""
-        self.reads.add(Key("gateways to", network))
-        members = self._view.members("gateways to", network)
-        return tuple(each for _, each in sorted(members.items()) if isinstance(each, Router))
+        return self._sorted(Router, Key("gateways to", network))
 
     def exit(self, network: str) -> Exit | None:
         """This host's SNAT addresses on an external network."""
-        id = f"{network}/{self._view.host}"
-        self.reads.add(Key("exit", id))
-        return self._view.get(Exit, id)
+        return self.get(Exit, f"{network}/{self._view.host}")
 
     def floating(self, id: str) -> FloatingAddress | None:
         """A floating IP of a port whose network this host knows."""
-        self.reads.add(Key("floating", id))
-        return self._view.get(FloatingAddress, id)
+        return self.get(FloatingAddress, id)
 
     def publication(self, id: str) -> Publication | None:
         """A published port of an external network that this host has an uplink to."""
-        self.reads.add(Key("publication", id))
-        return self._view.get(Publication, id)
+        return self.get(Publication, id)
 
     def receiver(self, publication: Publication, address: str) -> str | None:
         """See `View.receiver`."""
@@ -446,25 +419,21 @@ class Lens:
         """The first and last source port for SNAT to this host's address on the external network."""
         published: set[int] = set()
         for holder in ("*", self._view.host):
-            self.reads.add(key := Key("published high", f"{network}/{holder}"))
-            members = self._view.members(*key).values()
+            members = self.members("published high", f"{network}/{holder}").values()
             published.update(each.number for each in members if isinstance(each, Publication))
         return snat_ports(published)
 
     def remote_prefix(self, id: str) -> RemotePrefix | None:
         """A prefix that a router learned by BGP."""
-        self.reads.add(Key("remote prefix", id))
-        return self._view.get(RemotePrefix, id)
+        return self.get(RemotePrefix, id)
 
     def neighbour(self, id: str) -> Neighbour | None:
         """An external address whose MAC is known: "network/address"."""
-        self.reads.add(Key("neighbour", id))
-        return self._view.get(Neighbour, id)
+        return self.get(Neighbour, id)
 
     def withheld(self, id: str) -> Withheld | None:
         """An external address that this host must not answer for: "network/address"."""
-        self.reads.add(Key("withheld", id))
-        return self._view.get(Withheld, id)
+        return self.get(Withheld, id)
 
     def here_is(self) -> str:
         """This host's name."""
@@ -476,13 +445,11 @@ class Lens:
 
     def peer_ports(self) -> tuple[tuple[str, int, int], ...]:
         """All ports that monitor other hosts; see `PeerPorts`."""
-        self.reads.add(Key("peer ports", ""))
-        return (self._view.get(PeerPorts, "") or PeerPorts()).ofports
+        return (self.get(PeerPorts, "") or PeerPorts()).ofports
 
     def peer_states(self) -> PeerStates:
         """State of the ports that watch other hosts."""
-        self.reads.add(Key("peer states", ""))
-        return self._view.get(PeerStates, "") or PeerStates()
+        return self.get(PeerStates, "") or PeerStates()
 
     def shared_zone(self, owner: str) -> int | None:
         """The zone of an owner (see `Number`); None until it has one."""
@@ -509,8 +476,7 @@ class Lens:
 
     def direct_here(self) -> DirectHere | None:
         """This host's link, as its options have it."""
-        self.reads.add(Key("direct here", ""))
-        return self._view.get(DirectHere, "")
+        return self.get(DirectHere, "")
 
     def direct_link(self, host: str) -> DirectLink | None:
         """The link of a host that takes part; see `direct.py`."""
@@ -519,18 +485,15 @@ class Lens:
 
     def direct_connection(self, id: str) -> DirectConnection | None:
         """A connection with a number."""
-        self.reads.add(Key("direct connection", id))
-        return self._view.get(DirectConnection, id)
+        return self.get(DirectConnection, id)
 
     def uplink_to(self, physical: str) -> int | None:
         """The switch's port to the untagged frames of a physical network."""
-        self.reads.add(Key("uplinks", ""))
-        return dict((self._view.get(Uplinks, "") or Uplinks()).ofports).get(physical)
+        return dict((self.get(Uplinks, "") or Uplinks()).ofports).get(physical)
 
     def collector_ports(self) -> dict[Collector, int]:
         """The switch's tunnel ports to collectors."""
-        self.reads.add(Key("collector ports", ""))
-        return dict((self._view.get(CollectorPorts, "") or CollectorPorts()).ofports)
+        return dict((self.get(CollectorPorts, "") or CollectorPorts()).ofports)
 
     # -- building blocks of the methods above
 
@@ -538,9 +501,10 @@ class Lens:
         self.reads.add(Key("tunnels", ""))
         return self._view.get(Tunnels, "") or Tunnels()
 
-    def _rules(self, key: Key) -> tuple[Rule, ...]:
-        members = self._view.members(*key)
-        return tuple(rule for _, rule in sorted(members.items()) if isinstance(rule, Rule))
+    def _sorted(self, record: type[R], key: Key) -> tuple[R, ...]:
+        """Return the members of a set, sorted by id."""
+        self.reads.add(key)
+        return tuple(each for _, each in sorted(self._view.members(*key).items()) if isinstance(each, record))
 
     def _vni(self, network: str) -> int | None:
         found = self.network(network)

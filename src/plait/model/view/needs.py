@@ -141,8 +141,7 @@ class _Search:
             for static in known.routes if known is not None else ():
                 mine = span(static.destination)
                 if mine.overlaps(within):
-                    narrow = mine if mine.bits >= within.bits else within
-                    waiting += ((other, narrow) for other in self._next(at, static, peers))
+                    waiting += ((other, mine.narrower(within)) for other in self._next(at, static, peers))
 
     def _peers(self, router: str) -> set[str]:
         """Return the routers that it asked to be joined to, whether they agree or not."""

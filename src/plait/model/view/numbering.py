@@ -56,20 +56,23 @@ def renumber(view: View, dirty: Iterable[Key], *, is_complete: bool = True) -> l
         if key.kind == "subscribers":
             networks.add(key.id)
     changes: list[Change] = []
+
+    def reassign(space: str, numbers: Space, owners: Iterable[str]) -> None:
+        current = _of_space(view, space)
+        wanted = {*owners, *(() if is_complete else current)}
+        if current.keys() != wanted:
+            changes.extend(_changes(space, current, assign(numbers, current, wanted)))
+
     if networks:
-        numbers = _of_space(view, MULTICAST)
-        elsewhere = {owner for owner in numbers if owner.split("/", 1)[0] not in networks}
-        wanted = {*elsewhere, *groups_wanted(view, networks), *(() if is_complete else numbers)}
-        changes += _reassign(MULTICAST, MULTICAST_GROUPS, numbers, wanted)
-    for touching, space, room, all_wanted in _numberings():
+        elsewhere = {
+            each.owner for each in view.numbers(MULTICAST) if each.owner.split("/", 1)[0] not in networks
+        }
+        reassign(MULTICAST, MULTICAST_GROUPS, (*elsewhere, *groups_wanted(view, networks)))
+    for touching, space, numbers, owners in _numberings():
         if kinds & touching:
-            numbers = _of_space(view, space)
-            wanted = {*all_wanted(view), *(() if is_complete else numbers)}
-            changes += _reassign(space, room, numbers, wanted)
+            reassign(space, numbers, owners(view))
     if may_differ(view, dirty):
-        numbers = _of_space(view, METER)
-        wanted = {*meters_wanted(view), *(() if is_complete else numbers)}
-        changes += _reassign(METER, METERS, numbers, wanted)
+        reassign(METER, METERS, meters_wanted(view))
     if kinds & _TOUCHING_DIRECT:
         changes += _renumber_direct(view, is_complete=is_complete)
     return changes
@@ -156,11 +159,6 @@ def _renumber_direct(view: View, *, is_complete: bool) -> Iterator[Change]:
 
 def _of_space(view: View, space: str) -> dict[str, int]:
     return {each.owner: each.number for each in view.numbers(space)}
-
-
-def _reassign(space: str, numbers: Space, current: dict[str, int], wanted: set[str]) -> Iterator[Change]:
-    if current.keys() != wanted:
-        yield from _changes(space, current, assign(numbers, current, wanted))
 
 
 def _changes(space: str, current: dict[str, int], assigned: dict[str, int]) -> Iterator[Change]:

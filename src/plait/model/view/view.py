@@ -281,12 +281,7 @@ class View:
     def _rescope(self, filtered: Iterable[str], dirty: set[Key]) -> None:
         """Derive scopes again after these networks got their first filtered port here, or lost their last."""
         for key, scopes in self._scopes(filtered):
-            if self._derived.get(key, ()) != scopes:
-                dirty.add(key)
-            if scopes:
-                self._derived[key] = scopes
-            else:
-                self._derived.pop(key, None)
+            self._set_derived(key, scopes or None, dirty)
 
     def _scopes(self, filtered: Iterable[str]) -> Iterator[tuple[Key, tuple[str, ...]]]:
         """Yield, for each network joined to these, the domains of all filtered networks joined to it."""

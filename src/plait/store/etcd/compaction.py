@@ -15,7 +15,6 @@ Rule 6: a host that may not read the record takes no turns. In a `plait cluster`
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import Protocol
 
 import msgspec
 import structlog
@@ -23,10 +22,10 @@ import structlog
 from plait.store.api import (
     ABSENT,
     Committed,
+    Driver,
     KeyAt,
     Put,
     Revision,
-    Store,
     StoreDenied,
     StoreError,
     StoreUnavailable,
@@ -81,18 +80,12 @@ def take_turn(turns: Turns, now: int, *, is_gone: bool, is_crowded: bool) -> tup
     return Turns(revisions, kept_from=up_to), up_to
 
 
-class Compactable(Store, Protocol):
-    """A store whose clients compact its history."""
-
-    async def compact(self, revision: Revision) -> None: ...
-
-
 class Compaction:
     """One agent's part: `is_gone`: whether a revision was compacted; `is_crowded`: see `take_turn`."""
 
     def __init__(
         self,
-        store: Compactable,
+        store: Driver,
         *,
         is_gone: Callable[[Revision], Awaitable[bool]],
         is_crowded: Callable[[], Awaitable[bool]],

@@ -13,6 +13,7 @@ from plait.store.api import (
     Committed,
     Compare,
     Conflict,
+    Driver,
     KeyAt,
     LeaseId,
     LeaseLost,
@@ -59,7 +60,7 @@ _OPTIONS = ("ca", "cert", "key", "password-file")
 _PORT = 2379
 
 
-class EtcdStore:
+class EtcdStore(Driver):
     """The store contract on the etcd cluster at `endpoints` ("host:port"); connects at first use.
 
     `timeout_s` bounds a request, `patience_s` how long a watch waits for an unreachable server,
@@ -92,16 +93,10 @@ class EtcdStore:
         self._compacting: asyncio.Task[None] | None = None
         self._closed = False
 
-    async def snapshot(self, prefix: str) -> Snapshot:
-        return (await self.snapshots([prefix]))[0]
-
-    async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
-        return await self._read(prefixes)
-
     async def first(self, prefix: str, count: int) -> Snapshot:
-        return (await self._read([prefix], most=count))[0]
+        return (await self.snapshots([prefix], most=count))[0]
 
-    async def _read(self, prefixes: Sequence[str], *, most: float = math.inf) -> list[Snapshot]:
+    async def snapshots(self, prefixes: Sequence[str], *, most: float = math.inf) -> list[Snapshot]:
         while True:
             self._check_open()
             # The revision was compacted between two requests: start again at a newer one.

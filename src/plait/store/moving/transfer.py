@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from plait.model.codec import decode, encode
 from plait.store import keys
 from plait.store.api import (
-    ABSENT,
     Committed,
     Delete,
     KeyAt,
@@ -30,6 +29,7 @@ from plait.store.api import (
 from plait.store.identity import HeldHost, StoreIdentity, identity_in
 from plait.store.moving.dump_file import Dump
 from plait.store.moving.records import MERGED, Records, commits, delta, has_intent, is_unused, portable
+from plait.store.reads import as_read
 
 FILLING = "this store is not filled yet: let 'plait store copy' or 'plait store load' finish, or run it again"
 
@@ -172,12 +172,8 @@ def _sealing(identity: StoreIdentity, seal: str | None) -> list[Write]:
 
 async def _seal(store: Store, found: Snapshot, seal: str | None) -> tuple[StoreIdentity, Revision]:
     """Freeze or unfreeze the store, if its identity is still as in `found`."""
-    identity, item = (
-        identity_in(found) or StoreIdentity(id=str(uuid4())),
-        found.items.get(keys.STORE_IDENTITY),
-    )
-    unchanged = KeyAt(keys.STORE_IDENTITY, item.revision if item else ABSENT)
-    outcome = await store.commit([unchanged], _sealing(identity, seal))
+    identity = identity_in(found) or StoreIdentity(id=str(uuid4()))
+    outcome = await store.commit([as_read(found.items, keys.STORE_IDENTITY)], _sealing(identity, seal))
     if not isinstance(outcome, Committed):
         raise StoreError("another command has frozen or replaced the store meanwhile: see 'plait status'")
     return identity, outcome.revision

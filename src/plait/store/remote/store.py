@@ -26,6 +26,7 @@ from plait.store.api import (
     Compacted,
     Compare,
     Conflict,
+    Driver,
     LeaseId,
     LeaseLost,
     Revision,
@@ -52,7 +53,7 @@ _WATCH_READS = 8
 """Requests of watches in flight: a thousand watches that resume must not delay the renewal of a lease."""
 
 
-class RemoteStore:
+class RemoteStore(Driver):
     """A driver that calls `dial` at first use, and whenever its connection has ended.
 
     `dial` raises StoreError. `problems` names those of `servers` that are down. A connection that takes
@@ -79,9 +80,6 @@ class RemoteStore:
         self._granted = asyncio.Event()
         self._watch_reads = asyncio.Semaphore(_WATCH_READS)
         self._closing: asyncio.Task[None] | None = None
-
-    async def snapshot(self, prefix: str) -> Snapshot:
-        return (await self.snapshots([prefix]))[0]
 
     async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
         return await self._ask(lambda connection: connection.read(prefixes, None))

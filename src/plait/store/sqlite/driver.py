@@ -23,6 +23,7 @@ from plait.store.api import (
     Committed,
     Compare,
     Conflict,
+    Driver,
     LeaseId,
     Revision,
     Snapshot,
@@ -41,7 +42,7 @@ LEAST_FREE_BYTES = 2 * HISTORY_BYTES
 """Free disk space for a history that fills up, and for the write-ahead log."""
 
 
-class SqliteStore:
+class SqliteStore(Driver):
     """The store contract over the file `path`; its directory must exist.
 
     The first commit, lease or watch creates the file; until then reads find an empty store.
@@ -72,9 +73,6 @@ class SqliteStore:
         self._following: asyncio.Future[bool] | None = None
         self._followed_to = ABSENT
         self._closed = False
-
-    async def snapshot(self, prefix: str) -> Snapshot:
-        return (await self.snapshots([prefix]))[0]
 
     async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
         return await self._run(self._file.snapshots, prefixes)

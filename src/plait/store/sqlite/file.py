@@ -36,6 +36,7 @@ from plait.store.api import (
     LeaseLost,
     PrefixUnchanged,
     Put,
+    Reader,
     Revision,
     Snapshot,
     StoreError,
@@ -438,7 +439,7 @@ def _written_at(db: sqlite3.Connection, key: str) -> Revision:
     return ABSENT if row is None else Revision(row[0])
 
 
-class SqliteReader:
+class SqliteReader(Reader):
     """The reading part of the store contract over the file `path`, for a command that prints a list and ends.
 
     It reads in the thread that asks. Its coroutines never wait, so no event loop has to run them.
@@ -446,9 +447,6 @@ class SqliteReader:
 
     def __init__(self, path: str | Path, *, synchronous: Synchronous = "full") -> None:
         self._file = SqliteFile(Path(path).absolute(), synchronous=synchronous)
-
-    async def snapshot(self, prefix: str) -> Snapshot:
-        return self._file.snapshots([prefix])[0]
 
     async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
         return self._file.snapshots(prefixes)
