@@ -53,8 +53,8 @@ class Onlooker:
         async def start(intent: Intent) -> None:
             network = (await intent.networks.get(plan.TESTED)).id
             for name, prefix in (
-                ("received by h1", keys.bound_prefix("h1")),
-                ("announced", keys.reach_prefix(network)),
+                ("received by h1", keys.bound.prefix("h1")),
+                ("announced", keys.reach.prefix(network)),
             ):
                 revision = (await intent.store.snapshot(prefix)).revision
                 self._watching.append(asyncio.create_task(self._watch(intent, name, prefix, revision)))

@@ -84,7 +84,7 @@ async def test_a_record_that_cannot_be_understood_is_refused_and_nothing_else_is
 ) -> None:
     await watched.begin("a")
     await watched.store.commit([], [Put(keys.reach("n", "bad", "a"), record)])
-    await watched.store.commit([], [Put(keys.reach_prefix("n") + "not/a/record", b"{}")])
+    await watched.store.commit([], [Put(keys.reach.prefix("n") + "not/a/record", b"{}")])
     await watched.store.commit([], [Put(keys.host("broken"), b"{")])
     owner = watched.plane("a")
     await owner.announce(endpoint("good", "a"))

@@ -214,7 +214,7 @@ async def play(history: list[tuple[str, int]]) -> None:
     await asyncio.sleep(SETTLED_S)
     await host.restart()
     await asyncio.sleep(SETTLED_S)
-    wanted = {key.rpartition("/")[2] for key in (await server.data.snapshot(keys.bound_prefix("h1"))).items}
+    wanted = {key.rpartition("/")[2] for key in (await server.data.snapshot(keys.bound.prefix("h1"))).items}
     assert host.ports() == wanted
     for task in host.tasks:
         task.cancel()

@@ -87,7 +87,7 @@ class Leaver:
     async def _ports(self, store: Store) -> int | None:
         """Return how many ports the host has; None if the cluster has deleted it already."""
         try:
-            return len((await store.snapshot(keys.bound_prefix(self.host))).items)
+            return len((await store.snapshot(keys.bound.prefix(self.host))).items)
         except StoreDenied:
             return None
 

@@ -254,7 +254,7 @@ class _IngressCheck:
     async def _routed(self, network: str) -> str | None:
         """An endpoint's own IPv6 address; None unless a router connects it to the network without NAT."""
         records, stored, entering = self._records, self._stored, self._entering
-        prefix = keys.gateway_prefix(network)
+        prefix = keys.gateway.prefix(network)
         routers = [key.removeprefix(prefix) for key in (await records.store.snapshot(prefix)).items]
         await records.reading.objects(RouterSource, routers)
         for interface in stored.interfaces:

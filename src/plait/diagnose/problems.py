@@ -255,7 +255,7 @@ async def _in_force(store: Store, report: ProblemReport) -> Sequence[Problem]:
     return [
         each
         for each in report.problems
-        if (await store.snapshot(keys.names(Network.kind, each.project or DEFAULT_PROJECT))).items
+        if (await store.snapshot(keys.name.prefix(Network.kind, each.project or DEFAULT_PROJECT))).items
     ]
 
 

@@ -143,7 +143,7 @@ class QuestionRecords:
 
     async def is_ours_outside(self, address: str) -> bool:
         """Whether an address of any physical network is a port's, a floating, a host's or a router's."""
-        prefixes = [keys.subnet_prefix(id) for id in await external_networks(self.store)]
+        prefixes = [keys.subnet.prefix(id) for id in await external_networks(self.store)]
         found = await self.store.snapshots(prefixes) if prefixes else []
         subnets = (subnet for each in found for subnet in readable(Subnet, each.items))
         claims = [
@@ -190,7 +190,7 @@ class QuestionRecords:
         asked = {each for each in addresses if is_autonomous(subnets, each)}
         if not asked:
             return set()
-        endpoints = readable(Endpoint, (await self.store.snapshot(keys.reach_prefix(network))).items)
+        endpoints = readable(Endpoint, (await self.store.snapshot(keys.reach.prefix(network))).items)
         return {each.port for each in endpoints if not asked.isdisjoint(each.learned)}
 
     def _foreign_endpoints_at(
@@ -210,7 +210,7 @@ class QuestionRecords:
 
     async def _with_pairs(self, network: str, addresses: Iterable[str]) -> set[str]:
         """The ids of ports that may have one of these besides their own: wide prefixes attract no traffic."""
-        prefix, asked = keys.address_pairs_prefix(network), set(addresses)
+        prefix, asked = keys.address_pairs.prefix(network), set(addresses)
         found = (await self.store.snapshot(prefix)).items
         return {
             key.removeprefix(prefix)

@@ -61,7 +61,7 @@ async def resolve(reading: Reading, store: Store, project: str, sender: Port, ta
             f"there is no port {target!r} in project {project!r}, no service, and no such name for port "
             f"{sender.name!r}",
             "'plait port list' and 'plait service list' show those that exist",
-            Sought(target, [keys.names(kind.kind, project) for kind in (Port, Service)], project),
+            Sought(target, [keys.name.prefix(kind.kind, project) for kind in (Port, Service)], project),
         )
     return found
 
@@ -133,7 +133,7 @@ def _candidates(
 
 async def _ports(store: Store, networks: Sequence[Network], name: str) -> list[Port]:
     """Those of the first network in which ports go by this name."""
-    prefixes = [keys.called_prefix(network.id, name) for network in networks]
+    prefixes = [keys.called.prefix(network.id, name) for network in networks]
     called = await store.snapshots(prefixes)
     own = {network.id: keys.name(Port.kind, network.project, name) for network in networks}
     claims = await read_all(store, sorted(set(own.values())))

@@ -94,7 +94,7 @@ async def disable_host_uplink(store: Store) -> None:
     if uplink is None:
         return
     _refuse_published(
-        await read_below(store, Publication, keys.publications_prefix(uplink.id)), "the host uplink"
+        await read_below(store, Publication, keys.publication_on_network.prefix(uplink.id)), "the host uplink"
     )
     for router in await routers_to(store, uplink):
         intent = Intent(store, project=router.project)
@@ -127,7 +127,7 @@ async def refuse_unconnectable(store: Store, network: Network, uplink: Network |
 async def leave_host_uplink(intent: Intent, network: Network, uplink: Network) -> None:
     """Isolate a network from the host uplink. Raises InUse while it has published ports, IntentError."""
     services = {each.id for each in await intent.services.list(network=network.id)}
-    published = await read_below(intent.store, Publication, keys.publications_prefix(uplink.id))
+    published = await read_below(intent.store, Publication, keys.publication_on_network.prefix(uplink.id))
     own = [each for each in published if each.port_network == network.id or each.service in services]
     _refuse_published(own, f"network {network.name!r}")
     for router in await routers_on(intent.store, network.id):
@@ -143,14 +143,14 @@ async def leave_host_uplink(intent: Intent, network: Network, uplink: Network) -
 
 async def routers_to(store: Store, external: Network) -> list[Router]:
     """Return the routers of all projects that have a gateway to an external network."""
-    prefix = keys.gateway_prefix(external.id)
+    prefix = keys.gateway.prefix(external.id)
     ids = [key.removeprefix(prefix) for key in (await store.snapshot(prefix)).items]
     return await read_objects(store, Router, map(keys.router, ids))
 
 
 async def networks_of(store: Store, router: Router) -> list[Network]:
     """Return the networks on which a router has an interface."""
-    interfaces = await read_below(store, RouterInterface, keys.router_interface_prefix(router.id))
+    interfaces = await read_below(store, RouterInterface, keys.router_interface.prefix(router.id))
     return await read_objects(store, Network, sorted(keys.network(each.network) for each in interfaces))
 
 

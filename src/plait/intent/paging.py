@@ -66,9 +66,9 @@ class Walk:
         among = await listing.ids(self.store, Group, self.project, group)
         if host is not None:
             await listing.refuse_unknown_host(self.store, host)
-            prefixes = [keys.bound_prefix(host)]
+            prefixes = [keys.bound.prefix(host)]
         else:
-            prefixes = list(map(keys.member_prefix, among) if among else map(keys.port_prefix, within))
+            prefixes = list(map(keys.member.prefix, among) if among else map(keys.port.prefix, within))
         async for batch in self._by_id(Port, prefixes):
             yield [
                 each
@@ -79,7 +79,7 @@ class Walk:
 
     async def of_network(self, kind: type[Subnet | Service], network: str | None) -> Batches:
         """Yield the subnets or services of a network, or of all networks. Raises NotFound."""
-        prefix = keys.subnet_prefix if kind is Subnet else keys.services_on_network_prefix
+        prefix = keys.subnet.prefix if kind is Subnet else keys.service_on_network.prefix
         within = await listing.ids(self.store, Network, self.project, network)
         async for batch in self._by_id(kind, list(map(prefix, within))):
             yield batch
@@ -175,7 +175,7 @@ class Walk:
             yield await self._entries(kind, {id: id for id in found})
 
     async def _rules(self, group: Entry, after: str) -> Batches:
-        async for claims in replace(self, after=after)._index(keys.names(Rule.kind, group.thing.id)):
+        async for claims in replace(self, after=after)._index(keys.name.prefix(Rule.kind, group.thing.id)):
             wanted = [keys.rule(group.thing.id, id) for id in claims.values()]
             rules = await read_objects(self.store, Rule, wanted)
             yield [Entry(f"{group.position}/{each.name}", group.project, each) for each in rules]

@@ -114,7 +114,7 @@ class WatchReach:
 
     async def own_records(self) -> dict[Place, Endpoint]:
         """Read this host's records by its own index, without reading those of other hosts."""
-        prefix = keys.announced_prefix(self.host)
+        prefix = keys.announced.prefix(self.host)
         with _store_errors():
             index = await self._store.snapshot(prefix)
             own = {_place(key.removeprefix(prefix)): item for key, item in index.items.items()}

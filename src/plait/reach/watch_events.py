@@ -99,7 +99,7 @@ class WatchEvents:
             task.add_done_callback(self._stopping.discard)
             task.cancel()
             self._joined.forget(network)
-        begin = {network: keys.reach_prefix(network) for network in sorted(networks - self._sources.keys())}
+        begin = {network: keys.reach.prefix(network) for network in sorted(networks - self._sources.keys())}
         first = read_together(self._store.snapshots, begin.values())
         for network, prefix in begin.items():
             self._start(network, follow(self._store, prefix, retry=self._retry(), first=first[prefix]))
@@ -156,7 +156,7 @@ class Joined:
         """
         match update:
             case Full(_, items):
-                self.refusals.forget_all(keys.reach_prefix(network))
+                self.refusals.forget_all(keys.reach.prefix(network))
                 for key, value in items.items():
                     yield from self._change(network, key, value)
                 self._complete.add(network)
@@ -168,11 +168,11 @@ class Joined:
 
     def forget(self, network: str) -> None:
         self._records.forget(network)
-        self.refusals.forget_all(keys.reach_prefix(network))
+        self.refusals.forget_all(keys.reach.prefix(network))
         self._complete.discard(network)
 
     def _change(self, network: str, key: str, value: bytes | None) -> list[ReachEvent]:
-        port, _, host = key.removeprefix(keys.reach_prefix(network)).partition("/")
+        port, _, host = key.removeprefix(keys.reach.prefix(network)).partition("/")
         endpoint = endpoint_at(key, value, self.refusals)
         # An unreadable record replaces the previous one: treat it as withdrawn.
         if endpoint is None:

@@ -193,7 +193,7 @@ class NetworkSource(Source):
     """A network with its subnets, and an index of the routers and services there."""
 
     kind = "network"
-    prefix_of = keys.network_prefix
+    prefix_of = keys.network.folder
 
     def __init__(self, id: str, loader: "ViewLoader") -> None:
         super().__init__(id, loader)
@@ -226,7 +226,7 @@ class RouterSource(Source):
     """A router with its interfaces, and its peerings with other routers."""
 
     kind = "router"
-    prefix_of = keys.router_prefix
+    prefix_of = keys.router.folder
 
     @staticmethod
     def wanted(loader: "ViewLoader", needed: Needs) -> Iterable[str]:
@@ -237,7 +237,7 @@ class ServiceSource(Source):
     """A load-balanced service with its backends and their health."""
 
     kind = "service"
-    prefix_of = keys.service_prefix
+    prefix_of = keys.service.folder
 
     @staticmethod
     def wanted(loader: "ViewLoader", needed: Needs) -> Iterable[str]:
@@ -249,7 +249,7 @@ class GroupSource(Source):
 
     rank = 1
     kind = "group"
-    prefix_of = keys.group_prefix
+    prefix_of = keys.group.folder
 
     @staticmethod
     def wanted(loader: "ViewLoader", needed: Needs) -> Iterable[str]:
@@ -264,7 +264,7 @@ class AddressesSource(Source):
     """The entries of an address group."""
 
     kind = "address group"
-    prefix_of = keys.address_entry_prefix
+    prefix_of = keys.entry.prefix
 
     @staticmethod
     def wanted(loader: "ViewLoader", needed: Needs) -> Iterable[str]:
@@ -289,14 +289,14 @@ class ExitsSource(UplinkSource):
     """A host's SNAT addresses on external networks."""
 
     kind = "exits of host"
-    prefix_of = keys.exit_prefix
+    prefix_of = keys.exit.prefix
 
 
 class GatewaysSource(UplinkSource):
     """An index of the routers that use this host for egress, or may do so."""
 
     kind = "gateways of host"
-    prefix_of = keys.gateway_host_prefix
+    prefix_of = keys.gateway_host.prefix
 
     def routers(self) -> list[str]:
         """Return the routers' ids; until the source is read, those that the view knows."""

@@ -92,14 +92,14 @@ def held(lab: Lab) -> dict[str, str]:
 @pytest.mark.slow
 def test_bindings_that_another_tool_removed_are_written_again(cluster: Lab, pings: Pinger) -> None:
     host = cluster.host("h1")
-    before = etcdctl(cluster, "get", "--prefix", keys.bound_prefix("h1"))
+    before = etcdctl(cluster, "get", "--prefix", keys.bound.prefix("h1"))
     assert "one" in before
-    etcdctl(cluster, "del", "--prefix", keys.bound_prefix("h1"))
-    wait_until(lambda: etcdctl(cluster, "get", "--prefix", keys.bound_prefix("h1")) == before, "put back")
+    etcdctl(cluster, "del", "--prefix", keys.bound.prefix("h1"))
+    wait_until(lambda: etcdctl(cluster, "get", "--prefix", keys.bound.prefix("h1")) == before, "put back")
     host.kill_agent()
-    etcdctl(cluster, "del", "--prefix", keys.bound_prefix("h1"))
+    etcdctl(cluster, "del", "--prefix", keys.bound.prefix("h1"))
     host.start_agent()
-    wait_until(lambda: etcdctl(cluster, "get", "--prefix", keys.bound_prefix("h1")) == before, "put back")
+    wait_until(lambda: etcdctl(cluster, "get", "--prefix", keys.bound.prefix("h1")) == before, "put back")
     cluster.wait_ready("h1", "h2")
     assert plait(cluster, "audit") == "nothing is leaked, missing or duplicated\n"
 

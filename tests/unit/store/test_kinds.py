@@ -20,12 +20,14 @@ from plait.store.kinds import (
     type_at,
 )
 
-NO_KEYS = ("is_subnet", "swarm_pool", "annex")
+NO_KEYS = ("is_subnet", "swarm_pool")
 
 
 def test_every_key_of_the_layout_has_a_kind() -> None:
+    patterns = (each for each in vars(keys).values() if isinstance(each, keys.KeyPattern))
     functions = (each for name, each in inspect.getmembers(keys, inspect.isfunction) if name not in NO_KEYS)
     made = [each(*["1"] * len(inspect.signature(each).parameters)) for each in functions]
+    made += (each.pattern for each in patterns if each is not keys.annex)
     made += (each for name, each in vars(keys).items() if name.isupper() and isinstance(each, str))
     made.append(keys.annex("metadata", "1"))
     records = [key for key in made if not key.endswith("/")]

@@ -32,7 +32,7 @@ class AddressGroupKind(Kind[AddressGroupSpec]):
 
     async def found(self, plait: Intent, ids: Collection[str] | None) -> dict[str, AddressGroupSpec]:
         groups = await plait.address_groups.list() if ids is None else await named(plait, AddressGroup, ids)
-        entries = await plait.store.snapshots([keys.address_entry_prefix(group.id) for group in groups])
+        entries = await plait.store.snapshots([keys.entry.prefix(group.id) for group in groups])
         return {
             group.name: AddressGroupSpec(
                 frozenset(decode(AddressEntry, item.value).prefix for item in snapshot.items.values())

@@ -80,7 +80,7 @@ class SecurityGroupKind(Kind[SecurityGroupSpec]):
 
     async def found(self, plait: Intent, ids: Collection[str] | None) -> dict[str, SecurityGroupSpec]:
         groups = await plait.groups.list() if ids is None else await named(plait, Group, ids)
-        stored = await plait.store.snapshots([keys.rule_prefix(group.id) for group in groups])
+        stored = await plait.store.snapshots([keys.rule.prefix(group.id) for group in groups])
         rules = {
             group.id: [decode(Rule, item.value) for item in snapshot.items.values()]
             for group, snapshot in zip(groups, stored, strict=True)
@@ -128,7 +128,7 @@ class SecurityGroupKind(Kind[SecurityGroupSpec]):
 
     async def remove(self, plait: Intent, id: str) -> None:
         """Remove also the rules that have it as their remote group: Neutron deletes them without an event."""
-        prefix = keys.reference_prefix((await plait.groups.get(id)).id)
+        prefix = keys.reference.prefix((await plait.groups.get(id)).id)
         for key in (await plait.store.snapshot(prefix)).items:
             with suppress(NotFound):
                 await plait.rules.remove(*key.removeprefix(prefix).split("/"))

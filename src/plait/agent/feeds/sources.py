@@ -61,7 +61,7 @@ class PortsSource(Source):
 
     rank = 2
     kind = "ports of host"
-    prefix_of = keys.bound_prefix
+    prefix_of = keys.bound.prefix
     is_of_host = True
 
     @staticmethod

@@ -105,7 +105,7 @@ class StoreAcceptance(Part):
             renamed = StoreIdentity(id=str(uuid4()), restored=identity.id)
             unchanged = KeyAt(keys.STORE_IDENTITY, found.items[keys.STORE_IDENTITY].revision)
             await store.commit([unchanged], [Put(keys.STORE_IDENTITY, encode(renamed))])
-        prefix = keys.bound_prefix(self._host)
+        prefix = keys.bound.prefix(self._host)
         there = (await store.snapshot(prefix)).items
         lost = [port for port in self._ports() if prefix + port.id not in there]
         held = HeldHost(

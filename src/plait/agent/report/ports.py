@@ -292,7 +292,7 @@ class Statuses(OwnRecords[PortStatus]):
 
     async def _read_back(self) -> None:
         self._is_doubted = False
-        prefix = keys.status_prefix(self._engine.view.host)
+        prefix = keys.status.prefix(self._engine.view.host)
         try:
             items = (await self._store.snapshot(prefix)).items
         except StoreError:

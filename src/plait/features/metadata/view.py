@@ -29,7 +29,7 @@ def addresses(lens: Lens) -> tuple[str, ...]:
 
 
 def _prefix(port: str) -> str:
-    return keys.annex_prefix(Metadata.kind, port)
+    return keys.annex.folder(Metadata.kind, port)
 
 
 class MetadataSource(Source):

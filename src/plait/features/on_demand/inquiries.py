@@ -106,7 +106,7 @@ class Locations:
         """Stop following these ports; their endpoints stay in the view."""
         for place in places:
             del self.used_at[place]
-            self._refusals.forget_all(keys.reach_of_port(*place))
+            self._refusals.forget_all(keys.reach.prefix(*place))
             followed = self._followed.pop(place)
             followed.settled.set()
             if followed.task is not None:
@@ -126,15 +126,15 @@ class Locations:
                 new, self._new = self._new & self._followed.keys(), set()
                 is_any_known = any(self._engine.view.get(Endpoint, port) for _, port in new)
                 read = self._store.snapshots if is_any_known else self._store.additions
-                first = read_together(read, (keys.reach_of_port(*place) for place in new))
+                first = read_together(read, (keys.reach.prefix(*place) for place in new))
                 for place in new:
-                    following = self._follow(place, first[keys.reach_of_port(*place)])
+                    following = self._follow(place, first[keys.reach.prefix(*place)])
                     self._followed[place].task = tasks.create_task(following, name=f"port {place[1]}")
                 changed, self._changed = self._changed & self._followed.keys(), set()
                 self._take_in({place: self._followed[place] for place in changed})
 
     async def _follow(self, place: Place, first: Together) -> None:
-        async with aclosing(follow(self._store, keys.reach_of_port(*place), first=first)) as news:
+        async with aclosing(follow(self._store, keys.reach.prefix(*place), first=first)) as news:
             async for item in news:
                 match item:
                     case Full(_, items):

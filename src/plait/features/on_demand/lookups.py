@@ -107,7 +107,7 @@ def lookup_of(view: View, question: Question) -> Lookup:
         case About.NAME:
             owner = view.get(Network, network)
             claims = [] if owner is None else [names.name_key(Port, owner.project, subject)]
-            return Lookup(network, tuple(claims), (keys.called_prefix(network, subject),), is_shared=True)
+            return Lookup(network, tuple(claims), (keys.called.prefix(network, subject),), is_shared=True)
         case About.SERVICE:
             backends = (
                 each for each in view.members("backends", subject).values() if isinstance(each, Backend)
@@ -121,7 +121,7 @@ def lookup_of(view: View, question: Question) -> Lookup:
 
 def listed_prefix(question: Question) -> str:
     """Return the prefix below which hosts list the ports that answer a question."""
-    return keys.listed_prefix(question.network, question.subject or question.about)
+    return keys.listed.prefix(question.network, question.subject or question.about)
 
 
 def subnets_with(view: View, network: str, address: str) -> list[Subnet]:

@@ -221,7 +221,7 @@ async def subnet_for(
 
 async def give_up(intent: Intent, id: str) -> None:
     """Remove a network with its services and its own router, unless it is still in use."""
-    in_use = [keys.docked_prefix(id), keys.port_prefix(id)]
+    in_use = [keys.docked.prefix(id), keys.port.prefix(id)]
     if any(found.items for found in await intent.store.snapshots(in_use)):
         return
     with suppress(InUse, NotFound):
@@ -229,8 +229,8 @@ async def give_up(intent: Intent, id: str) -> None:
         for service in await intent.services.list(network=network.id):
             await intent.services.delete(service.id, cascade=True)
         subnets = [each.id for each in await intent.subnets.list(network.id)]
-        for key in (await intent.store.snapshot(keys.routers_on_network_prefix(network.id))).items:
-            router, subnet = key.removeprefix(keys.routers_on_network_prefix(network.id)).split("/")
+        for key in (await intent.store.snapshot(keys.router_on_network.prefix(network.id))).items:
+            router, subnet = key.removeprefix(keys.router_on_network.prefix(network.id)).split("/")
             await intent.interfaces.remove(router, subnet)
         await remove_own_router(intent, network)
         for subnet in subnets:

@@ -21,12 +21,12 @@ from plait.store.reads import read_all, read_below, read_objects
 
 async def docker_networks(store: Store, host: str) -> list[DockerNetwork]:
     """Return the Docker networks of a host."""
-    return await read_below(store, DockerNetwork, keys.docker_prefix(host))
+    return await read_below(store, DockerNetwork, keys.docker.prefix(host))
 
 
 async def docked_networks(store: Store, network: str) -> list[DockerNetwork]:
     """Return the Docker networks of all hosts that map to a network (an id)."""
-    docked = (await store.snapshot(keys.docked_prefix(network))).items
+    docked = (await store.snapshot(keys.docked.prefix(network))).items
     return await read_objects(store, DockerNetwork, map(_record, docked))
 
 
@@ -44,7 +44,7 @@ async def write_docker(store: Store, docker: DockerNetwork) -> None:
             raise Stale(f"network {docker.network} is gone by now", "try again") from None
         if not {pool.subnet for pool in docker.pools} <= {subnet.id for subnet in view.subnets}:
             raise Stale(f"network {view.network.name!r} has other subnets by now", "try again")
-        docked = (await store.snapshot(keys.docked_prefix(docker.network))).items
+        docked = (await store.snapshot(keys.docked.prefix(docker.network))).items
         beside = [_record(key) for key in docked]
         if not docker.is_made and docker.groups:
             beside = beside[:1]  # They agree, so one is enough to ask.
@@ -69,7 +69,7 @@ async def remove_docker(store: Store, host: str, id: str) -> DockerNetwork | Non
 
 
 async def forget_docker(store: Store, docked: Iterable[str]) -> None:
-    """Remove the records of all Docker networks that keys below `keys.docked_prefix` name."""
+    """Remove the records of all Docker networks that keys below `keys.docked.prefix` name."""
     await remove_all(store, [each for key in docked for each in (_record(key), key)])
 
 

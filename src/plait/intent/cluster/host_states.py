@@ -94,7 +94,7 @@ async def _read(store: Reader, name: str) -> tuple[HostState, Revision] | None:
     inventory, live, health = (found[key].value if key in found else None for key in wanted)
     if inventory is None and live is None:
         return None
-    exits = (await store.snapshot(keys.exit_prefix(name))).items.values()
+    exits = (await store.snapshot(keys.exit.prefix(name))).items.values()
     state = _state(name, inventory, live, health, [item.value for item in exits], pool_in(read))
     return state, ABSENT if inventory is None else found[keys.inventory(name)].revision
 

@@ -90,28 +90,28 @@ class Hosts:
                 return Plan(Host(name=name))  # An earlier attempt was interrupted.
             if state.health is not None and state.agentless is None:
                 raise InUse(f"host {name!r} is alive", "stop its agent first")
-            bound = await self.store.snapshot(keys.bound_prefix(name))
+            bound = await self.store.snapshot(keys.bound.prefix(name))
             if bound.items:
                 raise InUse(
                     f"host {name!r} has {counted(len(bound.items), 'port')}",
                     f"delete or move them first ('plait port list --host {name}')",
                 )
-            gateway_of = await self.store.snapshot(keys.gateway_host_prefix(name))
+            gateway_of = await self.store.snapshot(keys.gateway_host.prefix(name))
             if gateway_of.items:
                 router = min(item.value for item in gateway_of.items.values()).decode()
                 raise InUse(
                     f"host {name!r} is a gateway host of router {router!r}",
                     f"give the router another gateway first ('plait router unset-gateway {router}')",
                 )
-            exits = await self.store.snapshot(keys.exit_prefix(name))
+            exits = await self.store.snapshot(keys.exit.prefix(name))
             part, part_unchanged = await read_object(self.store, MeshHost, keys.mesh_host(name))
             compares = (
                 part_unchanged,
                 KeyAt(keys.inventory(name), revision),
                 *(() if state.agentless else (KeyAt(keys.health(name), ABSENT),)),
-                PrefixUnchanged(keys.bound_prefix(name), bound.revision),
-                PrefixUnchanged(keys.exit_prefix(name), exits.revision),
-                PrefixUnchanged(keys.gateway_host_prefix(name), gateway_of.revision),
+                PrefixUnchanged(keys.bound.prefix(name), bound.revision),
+                PrefixUnchanged(keys.exit.prefix(name), exits.revision),
+                PrefixUnchanged(keys.gateway_host.prefix(name), gateway_of.revision),
             )
             removed = [*records_of(state.host), keys.host(name), keys.accepted(name), keys.rekey(name)]
             if state.agentless is not None:
@@ -161,8 +161,8 @@ class Hosts:
 
     async def _remove_reports(self, name: str) -> None:
         """Remove the host's reports of endpoints that were removed while it was dead."""
-        own = keys.announced_prefix(name)
-        announced, statuses = await self.store.snapshots([own, keys.status_prefix(name)])
+        own = keys.announced.prefix(name)
+        announced, statuses = await self.store.snapshots([own, keys.status.prefix(name)])
         places = (key.removeprefix(own).split("/", 1) for key in announced.items)
         reach = [keys.reach(network, port, name) for network, port in places]
         # If the host is back, its agent does this.

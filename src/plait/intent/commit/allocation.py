@@ -128,7 +128,7 @@ def address_search(store: Store, subnet: Subnet) -> Search:
         store,
         addresses.space(subnet),
         name=subnet.id,
-        claims=keys.address_prefix(subnet.id),
+        claims=keys.address.prefix(subnet.id),
         key=lambda number: keys.address(subnet.id, addresses.text(subnet, number)),
         number=addresses.number,
     )

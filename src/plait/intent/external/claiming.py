@@ -36,7 +36,7 @@ class Claimed:
 
 async def exits_of_host(store: Store, host: str) -> list[Exit]:
     """Return the host's SNAT addresses on all external networks."""
-    return await read_below(store, Exit, keys.exit_prefix(host))
+    return await read_below(store, Exit, keys.exit.prefix(host))
 
 
 async def claim_exit(

@@ -171,7 +171,7 @@ class FloatingAddresses(NamedObjects[FloatingAddress]):
         self, port: Port, inside: str, floating: FloatingAddress
     ) -> tuple[FixedAddress, Sequence[Compare]]:
         """Return an address that ports share, and compares that hold while it has no other floating IP."""
-        of_network = keys.floating_of_network(port.network, "")
+        of_network = keys.floating_of_network.prefix(port.network)
         floats = await self.store.snapshot(of_network)
         _refuse_second(floating, inside, port, decode_all(FloatingAddress, floats.items))
         return await shared_address(self.store, port, inside), [PrefixUnchanged(of_network, floats.revision)]
@@ -197,7 +197,7 @@ class FloatingAddresses(NamedObjects[FloatingAddress]):
 
     async def _at(self, address: str) -> Sequence[tuple[FloatingAddress, Revision]]:
         """Return those with this address, found by its claims in the subnets of external networks."""
-        prefixes = [keys.subnet_prefix(network) for network in await external_networks(self.store)]
+        prefixes = [keys.subnet.prefix(network) for network in await external_networks(self.store)]
         subnets = [
             key.rpartition("/")[2] for each in await self.store.snapshots(prefixes) for key in each.items
         ]

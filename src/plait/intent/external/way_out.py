@@ -89,7 +89,7 @@ class WayOut:
 
 async def read_way_out(store: Store, thing: Port | Service, external: Network) -> WayOut:
     """Read the current state, in two requests."""
-    interfaces = await read_below(store, RouterInterface, keys.routers_on_network_prefix(thing.network))
+    interfaces = await read_below(store, RouterInterface, keys.router_on_network.prefix(thing.network))
     own = keys.network(thing.network)
     items = await read_all(store, [own, *{keys.router(each.router) for each in interfaces}])
     routers = {each.id: each for each in decode_all(Router, below(items, keys.ROUTERS))}
@@ -99,7 +99,7 @@ async def read_way_out(store: Store, thing: Port | Service, external: Network) -
 
 async def shared_address(store: Store, port: Port, inside: str) -> FixedAddress:
     """Return an address pair of a port with its subnet. Raises IntentError if it is in none."""
-    for subnet in await read_below(store, Subnet, keys.subnet_prefix(port.network)):
+    for subnet in await read_below(store, Subnet, keys.subnet.prefix(port.network)):
         if span(subnet.prefix).covers(span(inside)):
             return FixedAddress(subnet.id, inside)
     raise IntentError(

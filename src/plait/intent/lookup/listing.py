@@ -42,7 +42,7 @@ async def external_networks(store: Reader) -> list[Network]:
 
 async def prefixes_of(store: Reader, networks: Sequence[Network]) -> dict[str, list[str]]:
     """Return the prefixes of each network's subnets, by the network's id."""
-    below = await store.snapshots([keys.subnet_prefix(each.id) for each in networks]) if networks else []
+    below = await store.snapshots([keys.subnet.prefix(each.id) for each in networks]) if networks else []
     found = [decode(Subnet, item.value) for snapshot in below for item in snapshot.items.values()]
     result: dict[str, list[str]] = {each.id: [] for each in networks}
     for subnet in sorted(found, key=lambda each: (each.version, each.prefix)):
@@ -53,7 +53,7 @@ async def prefixes_of(store: Reader, networks: Sequence[Network]) -> dict[str, l
 async def subnets(store: Reader, project: str | None, *, network: str | None = None) -> list[Subnet]:
     """Return the subnets of a project or of one network, by network and prefix. Raises NotFound."""
     within = await ids(store, Network, project, network)
-    found = await _below(store, map(keys.subnet_prefix, within) if within else [keys.NETWORKS])
+    found = await _below(store, map(keys.subnet.prefix, within) if within else [keys.NETWORKS])
     of_all = [decode(Subnet, item.value) for key, item in found.items() if keys.is_subnet(key)]
     return sorted(
         (each for each in of_all if project in (None, each.project)),
@@ -73,9 +73,9 @@ async def ports(
     within = await ids(store, Network, project, network)
     among = await ids(store, Group, project, group)
     if host is not None:
-        prefixes = [keys.bound_prefix(checks.name(host, "host"))]
+        prefixes = [keys.bound.prefix(checks.name(host, "host"))]
     else:
-        prefixes = [keys.port_prefix(each) for each in within] or [keys.PORTS]
+        prefixes = [keys.port.prefix(each) for each in within] or [keys.PORTS]
     found = [decode(Port, item.value) for item in (await _below(store, prefixes)).values()]
     if host is not None and not found:
         await refuse_unknown_host(store, host)
@@ -108,7 +108,7 @@ async def things(store: Reader, kind: "type[Named]", prefix: str, project: str |
 
 
 def counted_kinds() -> list[str]:
-    """Return the kinds by whose names (`keys.names`) a project exists; subnets count with their networks."""
+    """Return the kinds by whose names (`keys.name`) a project exists; subnets count with their networks."""
     # The table imports every kind of object, which most listings don't need.
     from plait.store.kinds import all_kinds
 
@@ -128,7 +128,7 @@ async def projects(store: Reader) -> dict[str, Counter[str]]:
 
 async def refuse_unknown_project(store: Reader, project: str) -> None:
     """Raise NotFound if the project is empty: a project exists only while it has objects."""
-    found = await store.snapshots([keys.names(kind, project) for kind in counted_kinds()])
+    found = await store.snapshots([keys.name.prefix(kind, project) for kind in counted_kinds()])
     if not any(snapshot.items for snapshot in found):
         raise NotFound(f"there is nothing in project {project!r}", "check its name ('plait project list')")
 
@@ -168,5 +168,5 @@ async def routers_on(store: Reader, network: str) -> "list[Router]":
     """Return the routers with an interface on a network (an id)."""
     from plait.model.routers import Router, RouterInterface
 
-    interfaces = await read_below(store, RouterInterface, keys.routers_on_network_prefix(network))
+    interfaces = await read_below(store, RouterInterface, keys.router_on_network.prefix(network))
     return await read_objects(store, Router, sorted(keys.router(each.router) for each in interfaces))

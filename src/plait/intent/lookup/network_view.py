@@ -75,10 +75,10 @@ async def load_subnet(store: Store, project: str, ref: str) -> tuple[Subnet, Net
 def _prefixes(network: str) -> list[str]:
     return [
         keys.network(network),
-        keys.subnet_prefix(network),
-        keys.routers_on_network_prefix(network),
-        keys.services_on_network_prefix(network),
-        keys.address_pairs_prefix(network),
+        keys.subnet.prefix(network),
+        keys.router_on_network.prefix(network),
+        keys.service_on_network.prefix(network),
+        keys.address_pairs.prefix(network),
     ]
 
 
@@ -101,7 +101,7 @@ def _view(network: str, found: Sequence[Snapshot]) -> NetworkView | None:
             for pair in msgspec.json.decode(item.value, type=tuple[AddressPair, ...])
         ),
         services={
-            name: key.removeprefix(keys.services_on_network_prefix(network))
+            name: key.removeprefix(keys.service_on_network.prefix(network))
             for key, item in services.items()
             for name in item.value.decode().split()
         },

@@ -43,7 +43,7 @@ async def load_external(store: Store, project: str, ref: str) -> NetworkView:
 
 async def find_host_uplink(store: Store) -> Network | None:
     """Return the host uplink; None if the cluster has none."""
-    found = (await store.snapshot(keys.external_prefix(host_uplink.PHYSICAL))).items
+    found = (await store.snapshot(keys.external.prefix(host_uplink.PHYSICAL))).items
     records = [keys.network(key.rpartition("/")[2]) for key in found]
     return next(iter(await read_objects(store, Network, records)), None)
 

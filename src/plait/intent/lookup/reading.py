@@ -82,7 +82,7 @@ class Reading:
 
     async def endpoint(self, port: Port) -> None:
         """Read one port, and its announcements by hosts."""
-        await self._announced([port], keys.reach_of_port(port.network, port.id))
+        await self._announced([port], keys.reach.prefix(port.network, port.id))
 
     def stranger(self, endpoint: Endpoint, host: LiveHost) -> None:
         """An endpoint that has no port: it gets one, with its network's subnets, on a host as ours are."""
@@ -144,9 +144,9 @@ class Reading:
             )
 
     async def _endpoints(self, network: str) -> None:
-        if self._is_new(keys.port_prefix(network)):
-            ports = list(readable(Port, await self._snapshot(keys.port_prefix(network))))
-            await self._announced(ports, keys.reach_prefix(network))
+        if self._is_new(keys.port.prefix(network)):
+            ports = list(readable(Port, await self._snapshot(keys.port.prefix(network))))
+            await self._announced(ports, keys.reach.prefix(network))
 
     async def _announced(self, ports: Sequence[Port], prefix: str) -> None:
         """Add ports, and their announcements below a prefix.
@@ -185,7 +185,7 @@ class Reading:
 async def read_of_host(store: Store, host: str) -> Stored:
     """Read everything that the agent of `host` follows: its ports, and all that affects them."""
     reading = Reading(store, host)
-    own = readable(Port, (await store.snapshot(keys.bound_prefix(host))).items)
+    own = readable(Port, (await store.snapshot(keys.bound.prefix(host))).items)
     await reading.hosts()
     await reading.endpoints(await reading.surroundings(own, flow_sources()))
     return reading.stored

@@ -26,8 +26,8 @@ async def refuse_taken_segments(store: Store, network: Network) -> tuple[Compare
     compares: list[Compare] = []
     for segment in network.segments:
         physical, vlan = place_of(segment)
-        taken = await store.snapshot(keys.vlan_prefix(physical))
-        there = await store.snapshot(keys.external_prefix(physical))
+        taken = await store.snapshot(keys.vlan.prefix(physical))
+        there = await store.snapshot(keys.external.prefix(physical))
         called = {key.rpartition("/")[2]: item.value.decode() for key, item in there.items.items()}
         tagged = {item.value.decode(): key.rpartition("/")[2] for key, item in taken.items.items()}
         for id, name in called.items():
@@ -39,7 +39,7 @@ async def refuse_taken_segments(store: Store, network: Network) -> tuple[Compare
                     "another subnet",
                 )
         if vlan is None:
-            compares.append(PrefixUnchanged(keys.external_prefix(physical), there.revision))
+            compares.append(PrefixUnchanged(keys.external.prefix(physical), there.revision))
     return tuple(compares)
 
 
@@ -67,12 +67,12 @@ async def check_place(store: Store, subnet: Subnet, view: NetworkView) -> tuple[
 
 async def refuse_gateways_on(store: Store, network: Network, where: str, way_out: str) -> Compare:
     """Return a compare that holds while no router has its gateway on a network. Raises InUse."""
-    found = await store.snapshot(keys.gateway_prefix(network.id))
+    found = await store.snapshot(keys.gateway.prefix(network.id))
     if called := [item.value.decode() for item in found.items.values()]:
         raise InUse(
             f"network {network.name!r} is the gateway network of {some('router', called)}{where}", way_out
         )
-    return PrefixUnchanged(keys.gateway_prefix(network.id), found.revision)
+    return PrefixUnchanged(keys.gateway.prefix(network.id), found.revision)
 
 
 def refuse_lost_place(network: Network, subnets: Iterable[Subnet]) -> None:

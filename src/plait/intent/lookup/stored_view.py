@@ -119,7 +119,7 @@ class Stored:
 
     def service_named(self, network: str, name: str) -> str | None:
         """Return the id of the service that a name resolves to in a network."""
-        services = self.below(keys.services_on_network_prefix(network)).items()
+        services = self.below(keys.service_on_network.prefix(network)).items()
         return next((id for id, names in services if name in names.decode(errors="replace").split()), None)
 
     def name_of(self, kind: str, id: str) -> str:

@@ -25,7 +25,7 @@ async def with_suggestion(store: Reader, project: str, error: NotFound) -> NotFo
                 known.update(key.removeprefix(prefix) for key in found)
                 if len(found) < _MOST:
                     break
-        if keys.names("network", project) in sought.prefixes:
+        if keys.name.prefix("network", project) in sought.prefixes:
             for network in await external_networks(store):
                 if network.name == sought.name:
                     return NotFound(

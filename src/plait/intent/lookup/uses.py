@@ -108,7 +108,7 @@ async def uses_of(store: Store, id: str) -> Uses:
 
 async def uses_of_all(store: Store, ids: Sequence[str]) -> Mapping[str, Uses]:
     """As `uses_of`, for some (`MAX_COMMIT_OPS` at most), in one read if they have no uses."""
-    snapshots = await store.snapshots([keys.used_prefix(id) for id in ids])
+    snapshots = await store.snapshots([keys.used.prefix(id) for id in ids])
     wanted = {id: list(_records_of(id, found)) for id, found in zip(ids, snapshots, strict=True)}
     items = await read_all(store, [key for of_one in wanted.values() for key, _ in of_one])
     return {
@@ -118,7 +118,7 @@ async def uses_of_all(store: Store, ids: Sequence[str]) -> Mapping[str, Uses]:
                 for key, kind in wanted[id]
                 if (item := items.get(key))
             ),
-            PrefixUnchanged(keys.used_prefix(id), found.revision),
+            PrefixUnchanged(keys.used.prefix(id), found.revision),
             _subports(id, found),
         )
         for id, found in zip(ids, snapshots, strict=True)
@@ -168,13 +168,13 @@ def _refuse_lost(uses: Uses, port: Port, after: Port) -> None:
 def _records_of(id: str, found: Snapshot) -> Iterable[tuple[str, type[Entity]]]:
     """Yield the keys of the objects that use a port or service, each with its kind."""
     for key in found.items:
-        word, _, used_by = key.removeprefix(keys.used_prefix(id)).partition("/")
+        word, _, used_by = key.removeprefix(keys.used.prefix(id)).partition("/")
         user = next((kind for kind in all_kinds() if kind.used_as == word), None)
         if user is not None and user.type is not None:
             yield user.key(used_by, id), user.type
 
 
 def _subports(id: str, found: Snapshot) -> dict[int, str]:
-    prefix = keys.used(id, SUBPORT, "")
+    prefix = keys.used.prefix(id, SUBPORT)
     tagged = ((key.removeprefix(prefix), item) for key, item in found.items.items() if key.startswith(prefix))
     return {int(vlan): item.value.decode() for vlan, item in tagged}

@@ -46,7 +46,7 @@ async def plan_growth(
 
 async def refuse_docked(store: Store, subnet: Subnet) -> Compare:
     """Return a compare that holds while no Docker network has the subnet. Raises InUse."""
-    found = await store.snapshot(keys.docked_prefix(subnet.network))
+    found = await store.snapshot(keys.docked.prefix(subnet.network))
     for item in found.items.values():
         host, *subnets = item.value.decode().split()
         if subnet.id in subnets:
@@ -54,4 +54,4 @@ async def refuse_docked(store: Store, subnet: Subnet) -> Compare:
                 f"subnet {subnet.prefix} is in a Docker network of host {host!r}",
                 "run 'docker network rm' there first",
             )
-    return PrefixUnchanged(keys.docked_prefix(subnet.network), found.revision)
+    return PrefixUnchanged(keys.docked.prefix(subnet.network), found.revision)

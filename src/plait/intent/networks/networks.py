@@ -167,9 +167,9 @@ class Networks(NamedObjects[Network]):
             uses = await uses_of(self.store, network.id)
             compares: tuple[Compare, ...] = (
                 KeyAt(keys.network(network.id), revision),
-                PrefixUnchanged(keys.subnet_prefix(network.id), at),
-                PrefixUnchanged(keys.port_prefix(network.id), at),
-                PrefixUnchanged(keys.docked_prefix(network.id), at),
+                PrefixUnchanged(keys.subnet.prefix(network.id), at),
+                PrefixUnchanged(keys.port.prefix(network.id), at),
+                PrefixUnchanged(keys.docked.prefix(network.id), at),
                 *unused,
                 *uses.compares,
             )
@@ -210,7 +210,7 @@ class Networks(NamedObjects[Network]):
 
     async def _check_segments(self, network: Network) -> tuple[Compare, ...]:
         """Raises InUse if a subnet would lose its place, Taken if another network is on a segment."""
-        refuse_lost_place(network, await read_below(self.store, Subnet, keys.subnet_prefix(network.id)))
+        refuse_lost_place(network, await read_below(self.store, Subnet, keys.subnet.prefix(network.id)))
         return await refuse_taken_segments(self.store, network)
 
     async def _check_internal(self, network: Network) -> None:
@@ -231,7 +231,7 @@ class Networks(NamedObjects[Network]):
         unrouted = await refuse_gateways_on(
             self.store, network, "", "run 'plait router unset-gateway ROUTER' first"
         )
-        prefix = keys.publications_prefix(network.id)
+        prefix = keys.publication_on_network.prefix(network.id)
         published = await self.store.snapshot(prefix)
         if published.items:
             numbers = decode_all(Publication, published.items)
@@ -241,7 +241,7 @@ class Networks(NamedObjects[Network]):
                 f"run 'plait unpublish {numbers[0].name}' first",
             )
         for subnet in await self.subnets.list(network.id):
-            claims = (await self.store.snapshot(keys.address_prefix(subnet.id))).items
+            claims = (await self.store.snapshot(keys.address.prefix(subnet.id))).items
             owners = {keys.floating(item.value.decode()): key for key, item in claims.items()}
             held = [owners[key].rpartition("/")[2] for key in await read_all(self.store, list(owners))]
             if held:
@@ -254,7 +254,7 @@ class Networks(NamedObjects[Network]):
     async def _emptied(self, network: Network, *, cascade: bool) -> Revision:
         """A revision at which the network had neither ports nor subnets."""
         await self._refuse_joined(network)
-        services = await self.store.snapshot(keys.services_on_network_prefix(network.id))
+        services = await self.store.snapshot(keys.service_on_network.prefix(network.id))
         if services.items and not cascade:
             raise _not_empty(
                 network, "service", [item.value.decode().split()[0] for item in services.items.values()]
@@ -263,7 +263,7 @@ class Networks(NamedObjects[Network]):
             await delete_service(
                 self.store, self.project, key.rpartition("/")[2], cascade=True, missing_is_fine=True
             )
-        docked = await self.store.snapshot(keys.docked_prefix(network.id))
+        docked = await self.store.snapshot(keys.docked.prefix(network.id))
         if docked.items and not cascade:
             called = [item.value.decode().split()[0] for item in docked.items.values()]
             raise InUse(
@@ -271,13 +271,13 @@ class Networks(NamedObjects[Network]):
                 "run 'docker network rm' there first, or delete it all the same with --force",
             )
         await forget_docker(self.store, docked.items)
-        ports = await self.store.snapshot(keys.port_prefix(network.id))
+        ports = await self.store.snapshot(keys.port.prefix(network.id))
         if holders := decode_all(Port, ports.items):
             if not cascade:
                 raise _not_empty(network, "port", [each.name for each in holders])
             await self.ports.delete_all(holders)
             return await self._emptied(network, cascade=cascade)
-        subnets = await self.store.snapshot(keys.subnet_prefix(network.id))
+        subnets = await self.store.snapshot(keys.subnet.prefix(network.id))
         if remaining := decode_all(Subnet, subnets.items):
             if not cascade:
                 raise _not_empty(network, "subnet", [each.prefix for each in remaining])

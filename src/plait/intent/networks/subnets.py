@@ -154,7 +154,7 @@ class Subnets(NamedObjects[Subnet]):
                     f"run 'plait router interface remove ROUTER {subnet.prefix}' first",
                 )
             await refuse_docked(self.store, subnet)
-            claims = await self.store.snapshot(keys.address_prefix(subnet.id))
+            claims = await self.store.snapshot(keys.address.prefix(subnet.id))
             held = {key: item.value for key, item in claims.items.items() if not is_exit(item.value)}
             if held:
                 address, holder = next((key.rpartition("/")[2], owner) for key, owner in held.items())
@@ -167,7 +167,7 @@ class Subnets(NamedObjects[Subnet]):
             compares = (
                 view.unchanged,
                 KeyAt(keys.subnet(subnet.network, subnet.id), view.revisions[subnet.id]),
-                PrefixUnchanged(keys.address_prefix(subnet.id), claims.revision),
+                PrefixUnchanged(keys.address.prefix(subnet.id), claims.revision),
                 *(() if exits is None else exits.compares),
             )
             removed = gone((*records_of(subnet), keys.cursor(subnet.id)))
@@ -215,9 +215,9 @@ class Subnets(NamedObjects[Subnet]):
 
     async def _check_autonomous(self, subnet: Subnet) -> Compare:
         """Return a compare that holds while all ports have the address of their MAC. Raises InUse."""
-        space = keys.address_prefix(subnet.id)
+        space = keys.address.prefix(subnet.id)
         claims = await self.store.snapshot(space)
-        for port in await read_below(self.store, Port, keys.port_prefix(subnet.network)):
+        for port in await read_below(self.store, Port, keys.port.prefix(subnet.network)):
             for fixed in port.addresses:
                 if fixed.subnet == subnet.id and fixed.address != addresses.autonomous(subnet, port.mac):
                     raise InUse(

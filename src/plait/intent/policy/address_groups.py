@@ -54,7 +54,7 @@ class AddressGroups(NamedObjects[AddressGroup]):
     async def entries(self, ref: str) -> list[str]:
         """The prefixes of an address group, in order of family and address. Raises NotFound."""
         group = await self.get(ref)
-        entries = await read_below(self.store, AddressEntry, keys.address_entry_prefix(group.id))
+        entries = await read_below(self.store, AddressEntry, keys.entry.prefix(group.id))
         prefixes = [checks.prefix(each.prefix) for each in entries]
         ordered = sorted(prefixes, key=lambda each: (each.version, int(each.network_address), each.prefixlen))
         return [str(each) for each in ordered]
@@ -103,7 +103,7 @@ class AddressGroups(NamedObjects[AddressGroup]):
 
         async def make(failed: Failed) -> Plan[AddressGroup]:
             group, revision = await self._resolve(AddressGroup, ref)
-            prefix = keys.reference_prefix(group.id)
+            prefix = keys.reference.prefix(group.id)
             references = await self.store.snapshot(prefix)
             if references.items:
                 key, item = min(references.items.items())
@@ -117,7 +117,7 @@ class AddressGroups(NamedObjects[AddressGroup]):
             return plan_deletion(group, revision, PrefixUnchanged(prefix, references.revision))
 
         group = await carry_out(self.store, make, f"address group {ref!r}")
-        entries = (await self.store.snapshot(keys.address_entry_prefix(group.id))).items
+        entries = (await self.store.snapshot(keys.entry.prefix(group.id))).items
         await remove_all(self.store, list(entries))
         return group
 

@@ -106,7 +106,7 @@ async def _raise_barrier(store: Store, project: str, ref: str, awaited: Membersh
 
 
 async def _hosts_of(store: Store, group: Group) -> set[str]:
-    prefix = keys.member_prefix(group.id)
+    prefix = keys.member.prefix(group.id)
     members = (await store.snapshot(prefix)).items
     records = [key for each in members if (key := names.record_key(Port, each.removeprefix(prefix)))]
     ports = await read_objects(store, Port, records)

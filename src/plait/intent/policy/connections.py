@@ -180,7 +180,7 @@ class Connections(InProject):
         raise NotFound(
             f"there is no group and no port {ref!r} in project {self.project!r}",
             "'plait group list' and 'plait port list' show those that exist",
-            Sought(ref, [keys.names(kind.kind, self.project) for kind in (Group, Port)], self.project),
+            Sought(ref, [keys.name.prefix(kind.kind, self.project) for kind in (Group, Port)], self.project),
         )
 
     async def _group(self, ref: str) -> _End | None:

@@ -70,7 +70,7 @@ class Groups(NamedObjects[Group]):
 
     async def members(self, ref: str) -> dict[str, str]:
         """The names of the ports in a group, by id, in one read besides the group. Raises NotFound."""
-        prefix = keys.member_prefix((await self.get(ref)).id)
+        prefix = keys.member.prefix((await self.get(ref)).id)
         found = (await self.store.snapshot(prefix)).items
         return {key.removeprefix(prefix): item.value.decode() for key, item in found.items()}
 
@@ -121,11 +121,11 @@ class Groups(NamedObjects[Group]):
         async def make(failed: Failed) -> Plan[tuple[Group, Sequence[str]]]:
             group, revision = await self._resolve(Group, ref)
             unused = (*await self._without_members(group), await self._unreferenced(group))
-            rules = await self.store.snapshot(keys.rule_prefix(group.id))
+            rules = await self.store.snapshot(keys.rule.prefix(group.id))
             compares = (
                 KeyAt(keys.group(group.id), revision),
                 *unused,
-                PrefixUnchanged(keys.rule_prefix(group.id), rules.revision),
+                PrefixUnchanged(keys.rule.prefix(group.id), rules.revision),
             )
             removed = [*records_of_all((group, *decode_all(Rule, rules.items)))]
             return Plan((group, removed[MAX_COMMIT_OPS:]), compares, gone(removed[:MAX_COMMIT_OPS]))
@@ -136,7 +136,7 @@ class Groups(NamedObjects[Group]):
 
     async def _without_members(self, group: Group) -> Sequence[Compare]:
         """Return compares that hold while a group has no ports. Raises InUse."""
-        prefix = keys.member_prefix(group.id)
+        prefix = keys.member.prefix(group.id)
         members = await self.store.snapshot(prefix)
         if members.items:
             called = [item.value.decode() for item in members.items.values()]
@@ -148,7 +148,7 @@ class Groups(NamedObjects[Group]):
 
     async def _unreferenced(self, group: Group) -> Compare:
         """Return a compare that holds while no other group's rule refers to a group. Raises InUse."""
-        prefix = keys.reference_prefix(group.id)
+        prefix = keys.reference.prefix(group.id)
         references = await self.store.snapshot(prefix)
         for kind in all_kinds():
             if kind.refuse_delete is not None:

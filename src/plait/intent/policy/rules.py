@@ -170,14 +170,14 @@ class Rules(InProject):
             raise NotFound(
                 f"group {group.name!r} has no rule {ref!r}",
                 f"'plait rule list {group.name}' shows those that it has",
-                Sought(ref, [keys.names(Rule.kind, group.id)], group.project),
+                Sought(ref, [keys.name.prefix(Rule.kind, group.id)], group.project),
             )
         return decode(Rule, item.value), item.revision
 
 
 async def rules_of(store: Store, group: str) -> list[Rule]:
     """Return all rules of the group with this id, in the order in which they decide."""
-    rules = await read_below(store, Rule, keys.rule_prefix(group))
+    rules = await read_below(store, Rule, keys.rule.prefix(group))
     return sorted(rules, key=lambda each: (each.direction, -each.priority, each.action, each.name))
 
 

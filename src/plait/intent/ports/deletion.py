@@ -134,9 +134,9 @@ def _keys_of(port: Port, announcers: Announcers) -> list[str]:
 
 async def _announcers(store: Store, ports: Sequence[Port]) -> Announcers:
     """Read which hosts have announced which port: port by port if they are few, else network by network."""
-    prefixes = {keys.reach_of_port(port.network, port.id) for port in ports}
+    prefixes = {keys.reach.prefix(port.network, port.id) for port in ports}
     if len(prefixes) > _FEW:
-        prefixes = {keys.reach_prefix(port.network) for port in ports}
+        prefixes = {keys.reach.prefix(port.network) for port in ports}
     announcers: Announcers = {}
     for prefix in prefixes:
         for key in (await store.snapshot(prefix)).items:

@@ -82,7 +82,7 @@ class Spelling:
         return compares
 
     async def _no_capitals(self, port: Port, name: str) -> Compare:
-        prefix = keys.called_prefix(port.network, name)
+        prefix = keys.called.prefix(port.network, name)
         if prefix not in self._doubted:
             return PrefixUnchanged(prefix, ABSENT)
         found = await self._store.snapshot(prefix)
@@ -117,7 +117,7 @@ async def _no_port(store: Store, service: Service, name: str) -> list[Compare]:
     """Return compares that hold while no port of the service's network has this name. Raises Taken."""
     own = keys.name(Port.kind, service.project, name)
     claim = await read_item(store, own)
-    others = await store.snapshot(keys.called_prefix(service.network, name))
+    others = await store.snapshot(keys.called.prefix(service.network, name))
     found = [key.rpartition("/")[2] for key in others.items]
     if claim is not None and claim.value.decode().startswith(service.network):
         found.append(claim.value.decode())
@@ -125,4 +125,4 @@ async def _no_port(store: Store, service: Service, name: str) -> list[Compare]:
         holder = await names.describe_port(store, found[0].encode())
         raise Taken(f"name {name!r} is taken by {holder}", _CHOOSE)
     unchanged = KeyAt(own, ABSENT if claim is None else claim.revision)
-    return [unchanged, PrefixUnchanged(keys.called_prefix(service.network, name), others.revision)]
+    return [unchanged, PrefixUnchanged(keys.called.prefix(service.network, name), others.revision)]

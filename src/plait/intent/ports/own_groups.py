@@ -76,7 +76,7 @@ async def unused_but_for(
     """Return whether a group has no rules or references besides `removed`, and compares that guard this."""
     compares: list[Compare] = []
     is_empty = True
-    for prefix in (keys.rule_prefix(group), keys.reference_prefix(group)):
+    for prefix in (keys.rule.prefix(group), keys.reference.prefix(group)):
         found = await store.snapshot(prefix)
         is_empty = is_empty and found.items.keys() <= removed
         compares.append(PrefixUnchanged(prefix, found.revision))
@@ -94,14 +94,14 @@ class Remains(msgspec.Struct, frozen=True):
 async def remains(store: Store, port: Port) -> Remains:
     """Return all records that depend on the port's own group: its rules, and other groups' rules about it."""
     group = group_of(port)
-    rules = await store.snapshot(keys.rule_prefix(group.id))
-    prefix = keys.reference_prefix(group.id)
+    rules = await store.snapshot(keys.rule.prefix(group.id))
+    prefix = keys.reference.prefix(group.id)
     references = await store.snapshot(prefix)
     there = [tuple(key.removeprefix(prefix).split("/", 1)) for key in references.items]
     others = await read_all(store, [keys.rule(of_group, rule) for of_group, rule in there])
     removed = records_of_all((group, *decode_all(Rule, {**rules.items, **others})))
     compares = (
-        PrefixUnchanged(keys.rule_prefix(group.id), rules.revision),
+        PrefixUnchanged(keys.rule.prefix(group.id), rules.revision),
         PrefixUnchanged(prefix, references.revision),
     )
     partners = {of_group for of_group, _ in there}

@@ -59,7 +59,7 @@ async def _follow(store: Store, host: str, ports: Sequence[Port], note: Callable
     """Note every `up` of one host's ports; returns once all are up."""
     await _until_agent_runs(store, host)
     waiting = {keys.status(host, port.id): port for port in ports}
-    prefix = next(iter(waiting)) if len(waiting) == 1 else keys.status_prefix(host)
+    prefix = next(iter(waiting)) if len(waiting) == 1 else keys.status.prefix(host)
     while waiting:
         snapshot = await store.snapshot(prefix)
         for key, item in snapshot.items.items():

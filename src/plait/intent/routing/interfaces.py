@@ -169,7 +169,7 @@ class Interfaces(InProject):
         prefixes: dict[str, list[str]] = {router: [] for router in routers}
         for key, item in found.items():
             router = key.removeprefix(keys.ROUTERS).split("/", 1)[0]
-            if router in prefixes and key.startswith(keys.router_interface_prefix(router)):
+            if router in prefixes and key.startswith(keys.router_interface.prefix(router)):
                 prefixes[router].append(decode(RouterInterface, item.value).prefix)
         return {router: sorted(each, key=span) for router, each in prefixes.items()}
 

@@ -107,7 +107,7 @@ class Peerings(InProject):
         of, _ = await self._resolve(Router, router)
         state = await read_router(self.store, of.id)
         asked = state.asked if state is not None else frozenset[str]()
-        prefix = keys.asked_prefix(of.id)
+        prefix = keys.asked.prefix(of.id)
         asking = {key.removeprefix(prefix) for key in (await self.store.snapshot(prefix)).items}
         routers = await read_objects(self.store, Router, map(keys.router, asked | asking))
         peers = [Peer(each, _state(each.id in asked, each.id in asking)) for each in routers]

@@ -211,7 +211,7 @@ class PlannedRouters:
         network = keys.network(state.router.gateway.network)
         self._followed[network] = as_read((await self._store.get([network])).items, network)
         # Read behind the network's record: if they have changed since, so has the record.
-        outside = await read_below(self._store, Subnet, keys.subnet_prefix(state.router.gateway.network))
+        outside = await read_below(self._store, Subnet, keys.subnet.prefix(state.router.gateway.network))
         inside = [*topology.interfaces(id)]
         for peer in topology.peers(id):
             inside.extend(topology.interfaces(peer))
@@ -243,12 +243,12 @@ async def read_planned(store: Store, project: str, ref: str) -> tuple[PlannedRou
 async def read_router(store: Store, id: str) -> RouterState | None:
     """A router with its interfaces and peerings at one revision; None if there is none."""
     checks.name(id, "router id")
-    found = (await store.snapshot(keys.router_prefix(id))).items
+    found = (await store.snapshot(keys.router.folder(id))).items
     info = found.get(keys.router(id))
     if info is None:
         return None
-    interfaces = decode_all(RouterInterface, below(found, keys.router_interface_prefix(id)))
-    prefix = keys.peering_prefix(id)
+    interfaces = decode_all(RouterInterface, below(found, keys.router_interface.prefix(id)))
+    prefix = keys.peering.prefix(id)
     return RouterState(
         router=decode(Router, info.value),
         revision=info.revision,
@@ -263,11 +263,11 @@ async def refuse_reached(store: Store, network: Network, subnet: Subnet) -> list
     to such a subnet concurrently, that subnet wins over the external one.)"""
     if network.physical is None:
         return []
-    prefix = keys.gateway_prefix(network.id)
+    prefix = keys.gateway.prefix(network.id)
     leading = await store.snapshot(prefix)
     ids = [key.removeprefix(prefix) for key in leading.items]
     for some in portions(await read_objects(store, Router, map(keys.router, ids))):
-        snapshots = await store.snapshots([keys.router_interface_prefix(each.id) for each in some])
+        snapshots = await store.snapshots([keys.router_interface.prefix(each.id) for each in some])
         for router, found in zip(some, snapshots, strict=True):
             refuse_overlap(router, decode_all(RouterInterface, found.items), [subnet])
     return [PrefixUnchanged(prefix, leading.revision)]

@@ -133,7 +133,7 @@ class Routers(NamedObjects[Router]):
 
         Raises InUse if one of them has a route through it.
         """
-        prefix = keys.asked_prefix(router.id)
+        prefix = keys.asked.prefix(router.id)
         asked = await self.store.snapshot(prefix)
         others = await self._states([key.removeprefix(prefix) for key in asked.items])
         for other in others:

@@ -121,7 +121,7 @@ class Routes(InProject):
         """Whether the next hop is on the router's external network. Raises Clash for its own prefix."""
         if router.gateway is None:
             return False
-        subnets = await read_below(self.store, Subnet, keys.subnet_prefix(router.gateway.network))
+        subnets = await read_below(self.store, Subnet, keys.subnet.prefix(router.gateway.network))
         prefixes = [each.prefix for each in subnets]
         if route.destination in prefixes:
             raise Clash(

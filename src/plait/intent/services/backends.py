@@ -52,7 +52,7 @@ class _Found(NamedTuple):
 
     @property
     def backends(self) -> _BackendsByPort:
-        backends = decode_all(Backend, below(self.items, keys.backend_prefix(self.of.id)))
+        backends = decode_all(Backend, below(self.items, keys.backend.prefix(self.of.id)))
         return {each.port: each for each in backends}
 
     def backend(self) -> tuple[Backend, KeyAt]:
@@ -188,7 +188,7 @@ class Backends(InProject):
         """Read the service and the port at these keys, and the port's uses; None if either is gone."""
         id, port_id = (key.removesuffix("/info").rpartition("/")[2] for key in (of_key, at_key))
         of_service, ports, uses = await self.store.snapshots(
-            [keys.service_prefix(id), at_key, keys.used_prefix(port_id)]
+            [keys.service.folder(id), at_key, keys.used.prefix(port_id)]
         )
         of, at = of_service.items.get(of_key), ports.items.get(at_key)
         if of is None or at is None:
@@ -199,7 +199,7 @@ class Backends(InProject):
             len(uses.items),
             of_service.items,
             (KeyAt(of_key, of.revision), KeyAt(at_key, at.revision)),
-            PrefixUnchanged(keys.backend_prefix(id), of_service.revision),
+            PrefixUnchanged(keys.backend.prefix(id), of_service.revision),
         )
 
     async def _check_reach(self, of: Service, at: Port) -> None:

@@ -140,7 +140,7 @@ class Declarations(InProject):
 
     async def _read(self, id: str) -> tuple[_State, dict[str, Revision], list[Compare]]:
         """Return the state, the revisions of its records, and the compares that hold while nothing is new."""
-        key, prefix = keys.service(id), keys.backend_prefix(id)
+        key, prefix = keys.service(id), keys.backend.prefix(id)
         own, backends = await self.store.snapshots([key, prefix])
         if key not in own.items:
             raise NotFound(f"service {id} is gone", "start its container again")

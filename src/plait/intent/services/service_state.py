@@ -57,9 +57,9 @@ class ServiceState(msgspec.Struct, frozen=True):
 
 async def read_state(store: Store, service: Service) -> ServiceState:
     """Read the state of a service's backends."""
-    found = (await store.snapshot(keys.service_prefix(service.id))).items
-    backends = list(readable(Backend, below(found, keys.backend_prefix(service.id))))
-    healths = readable(BackendHealth, below(found, keys.backend_health(service.id, "")))
+    found = (await store.snapshot(keys.service.folder(service.id))).items
+    backends = list(readable(Backend, below(found, keys.backend.prefix(service.id))))
+    healths = readable(BackendHealth, below(found, keys.backend_health.prefix(service.id)))
     health_by_port = {each.port: each for each in healths}
     records = await read_all(store, [keys.port(each.network, each.port) for each in backends])
     ports = {port.id: port for port in readable(Port, records)}

@@ -219,10 +219,10 @@ async def delete_service(
                 f"run 'plait unpublish {uses.publications[0].name}' first, or all at once with --force",
             )
         view = await load(store, now.project, now.network)
-        own = await store.snapshot(keys.service_prefix(now.id))
+        own = await store.snapshot(keys.service.folder(now.id))
         removed = [*records_of(now), *(write.key for use in uses.found for write in use.release())]
         removed += [key for key in own.items if key not in removed]
-        prefix = keys.backend_prefix(now.id)
+        prefix = keys.backend.prefix(now.id)
         for key, item in own.items.items():
             if key.startswith(prefix):
                 removed += [each for each in records_of(decode(Backend, item.value)) if each != key]

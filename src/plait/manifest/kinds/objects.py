@@ -41,7 +41,7 @@ class Entities:
         self._of_kind: defaultdict[type[Entity], dict[str, Any]] = defaultdict(dict)
         records = [Put(key, item.value) for key, item in items.items() if key.startswith(_PREFIXES)]
         self._write(each for each in records if not each.key.startswith(keys.PORTS))
-        own_ports = tuple(keys.port_prefix(network.id) for network in self.own(Network))
+        own_ports = tuple(keys.port.prefix(network.id) for network in self.own(Network))
         self._write(each for each in records if each.key.startswith(own_ports))
 
     @classmethod

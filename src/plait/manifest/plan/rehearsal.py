@@ -29,7 +29,7 @@ from plait.store import keys
 from plait.store.api import ABSENT, Committed, Compare, Conflict, Delete, KeyAt, Put, Snapshot, Write
 from plait.store.memory import MemoryStore
 
-_ADDRESSES = keys.address_prefix("").removesuffix("/")
+_ADDRESSES = keys.address.prefix("").removesuffix("/")
 
 _BOUND_TO_ADDRESSES = (InterfaceObject, RouteObject, FloatingObject, PublishedObject)
 _LIFTABLE = (*_BOUND_TO_ADDRESSES, BackendObject, ConnectionObject)

@@ -34,13 +34,13 @@ def has_intent(snapshot: Snapshot) -> bool:
 
 def is_unused(snapshot: Snapshot) -> bool:
     """Return whether this store has no intent except the host uplink, which `plait cluster init` creates."""
-    marker = keys.external_prefix(host_uplink.PHYSICAL)
+    marker = keys.external.prefix(host_uplink.PHYSICAL)
     uplinks = [key.removeprefix(marker) for key in snapshot.items if key.startswith(marker)]
     names = (
         keys.name("network", host_uplink.PROJECT, host_uplink.NAME),
-        keys.names("subnet", host_uplink.PROJECT),
+        keys.name.prefix("subnet", host_uplink.PROJECT),
     )
-    of_uplink = (*names, *map(keys.network, uplinks), *map(keys.subnet_prefix, uplinks))
+    of_uplink = (*names, *map(keys.network, uplinks), *map(keys.subnet.prefix, uplinks))
     intent = (key for key in snapshot.items if key.startswith((keys.NAMES, keys.NETWORKS)))
     return all(key.startswith(of_uplink) for key in intent)
 

@@ -51,7 +51,7 @@ async def test_feed_reads_related_records_after_the_switch_has_the_change() -> N
         await until(lambda: host.view.get(Network, "n1") == network("n1", vni=6000))
         for _ in range(20):
             await asyncio.sleep(0)
-        assert keys.router_prefix("r") not in host.watched()
+        assert keys.router.folder("r") not in host.watched()
         host.engine.switch_rests.set()
         await until(lambda: host.ids(Router) == {"r"})
 
@@ -225,8 +225,8 @@ async def test_feed_does_not_watch_records_that_concern_only_other_hosts() -> No
     async with running(host.feed.run()):
         await host.settled()
         assert host.watched() == {
-            keys.bound_prefix("h1"), keys.HOSTS, keys.network_prefix("n1"), keys.router_prefix("r"),
-            keys.group_prefix("g"), keys.address_entry_prefix("a"),
+            keys.bound.prefix("h1"), keys.HOSTS, keys.network.folder("n1"), keys.router.folder("r"),
+            keys.group.folder("g"), keys.entry.prefix("a"),
         }  # fmt: skip
         asked, changes = host.store.asked.copy(), host.engine.changes
         theirs = msgspec.structs.replace(port("q", "n2", groups=("h",)), host="h2")

@@ -39,7 +39,7 @@ async def test_a_host_follows_a_chain_only_while_it_concerns_its_ports(own: str)
         assert not unchained, "a group enters the view with its chains"
         is_concerned = own != "elsewhere"
         assert (chain_prefix(chain.id) in host.watched()) == is_concerned
-        assert (keys.network_prefix(networks["side"].id) in host.watched()) == is_concerned
+        assert (keys.network.folder(networks["side"].id) in host.watched()) == is_concerned
         assert Host(disk=host.disk).ids(Step) == host.ids(Step)
         await intent.chains.delete("c")
         await until(lambda: not host.ids(Chain) | host.ids(Step))

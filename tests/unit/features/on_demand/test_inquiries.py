@@ -140,7 +140,7 @@ async def world() -> World:
 async def test_a_host_reads_its_own_ports_and_never_the_whole_network(world: World) -> None:
     async with agent(world) as h1:
         assert h1.known() == {"own"}
-        assert not h1.store.asked["snapshot", keys.reach_prefix(world.network.id)]
+        assert not h1.store.asked["snapshot", keys.reach.prefix(world.network.id)]
 
 
 @pytest.mark.parametrize("subject", ["v4", "v6", "mac", "link-local", "name"])

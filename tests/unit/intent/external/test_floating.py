@@ -28,7 +28,7 @@ async def test_a_floating_address_is_a_ports_in_three_places(intent: Intent, sto
     assert decode(FloatingAddress, record) == made
     below = keys.floating_of_network(port.network, made.id)
     assert (await store.get([below])).items[below].value == record
-    assert list((await store.snapshot(keys.used_prefix(port.id))).items) == [
+    assert list((await store.snapshot(keys.used.prefix(port.id))).items) == [
         keys.used(port.id, "floating", made.id)
     ]
     released = await intent.floating.release("203.0.113.2")
@@ -247,7 +247,7 @@ async def test_a_port_that_goes_lets_go_of_everything_at_once(
     assert (free.port, free.inside) == (None, None)
     assert (await intent.floating.get("other")).port is not None
     assert await intent.published.list() == []
-    assert (await store.snapshot(keys.used_prefix(port.id))).items == {}
+    assert (await store.snapshot(keys.used.prefix(port.id))).items == {}
     assert (await store.snapshot(keys.SERVICES)).items.keys() == {
         keys.service((await intent.services.get("s")).id)
     }

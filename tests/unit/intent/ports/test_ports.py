@@ -234,8 +234,8 @@ async def test_a_move_raises_the_sequence_and_takes_everything_along(
     await store.commit((), (Put(keys.status("h1", port.id), encode(status)),))
     moved = await intent.ports.set("a", host="h2", device="veth9")
     assert (moved.sequence, moved.host, moved.id, moved.ips) == (1, "h2", port.id, port.ips)
-    assert (await store.snapshot(keys.bound_prefix("h1"))).items == {}
-    assert list((await store.snapshot(keys.bound_prefix("h2"))).items) == [keys.bound("h2", port.id)]
+    assert (await store.snapshot(keys.bound.prefix("h1"))).items == {}
+    assert list((await store.snapshot(keys.bound.prefix("h2"))).items) == [keys.bound("h2", port.id)]
     assert (await store.snapshot(keys.STATUSES)).items == {}
     await intent.ports.create(PortSpec(network="web", host="h1", device="veth0"))
     assert (await intent.ports.set("a", host=None)).sequence == 2

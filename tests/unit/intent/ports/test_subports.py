@@ -39,7 +39,7 @@ async def test_a_subport_is_where_its_parent_is_and_moves_with_it(
     await intent.ports.set("vm1", host="h2")
     moved = await intent.ports.list(network="db")
     assert {(each.host, each.sequence) for each in moved} == {("h2", 1)}
-    found = (await store.snapshot(keys.bound_prefix("h2"))).items
+    found = (await store.snapshot(keys.bound.prefix("h2"))).items
     assert len(found) == MAX_SUBPORTS + 1
     assert len({item.revision for item in found.values()}) == 1, "all in one commit"
     assert found[keys.bound("h2", machine.id)].revision > revision

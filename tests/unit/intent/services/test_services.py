@@ -46,7 +46,7 @@ async def test_a_service_gets_an_address_of_each_family_and_a_mac(world, store) 
         ServicePort(Protocol.TCP, 80, 8080, "http"),
         ServicePort(Protocol.UDP, 53, 53),
     )
-    below = (await store.snapshot(keys.services_on_network_prefix(service.network))).items
+    below = (await store.snapshot(keys.service_on_network.prefix(service.network))).items
     assert {key: item.value for key, item in below.items()} == {
         keys.service_on_network(service.network, service.id): b"web www"
     }
