@@ -4,13 +4,17 @@ import inspect
 
 import pytest
 
+from plait.cluster.roles import OF_HOSTS, OF_MANAGERS
 from plait.model.entities import Entity, Port, Subnet
 from plait.model.policy import AddressEntry
 from plait.store import keys
 from plait.store.kinds import (
     BUNDLED,
+    CLAIM,
+    COPY,
     OBJECT,
     RecordKind,
+    Trait,
     all_kinds,
     key_of,
     kind_at,
@@ -20,6 +24,11 @@ from plait.store.kinds import (
     type_at,
 )
 
+OF_MEMBERS = {
+    *("cursor", "elected", "exit", "gossip", "inventory", "leftover", "listed", "problems", "store"),
+    *("swarm", "swarm-labels"),
+}
+"""The folders besides intent in which every member of a cluster may write (`cluster/roles.py`)."""
 NO_KEYS = ("is_subnet", "swarm_pool")
 
 
@@ -47,6 +56,20 @@ def test_the_placeholders_of_an_object_are_its_fields() -> None:
 def test_the_kinds_of_one_folder_are_all_in_bundles_or_all_not() -> None:
     bundled = {kind.folder for kind in kinds_with(BUNDLED)}
     assert [kind for kind in all_kinds() if kind.folder in bundled and BUNDLED not in kind.traits] == []
+
+
+def test_a_kind_that_is_released_from_ports_has_a_word_for_its_uses() -> None:
+    words = [kind.used_as for kind in all_kinds() if kind.used_as or kind.release]
+    assert all(words)
+    assert len(set(words)) == len(words)
+
+
+def test_every_kind_has_a_writer_in_the_roles_of_etcd() -> None:
+    """Members may write all that the roles don't name, so a kind outside of intent needs a decision."""
+    reserved = {kind.pattern for kind in all_kinds() if kind.prefix.startswith((*OF_MANAGERS, *OF_HOSTS))}
+    of_intent = {kind.pattern for kind in kinds_with(Trait.OF_PROJECT | CLAIM | COPY)}
+    assert not reserved & of_intent
+    assert {kind.folder for kind in all_kinds() if kind.pattern not in reserved | of_intent} == OF_MEMBERS
 
 
 def test_an_object_without_a_declaration_has_no_records() -> None:
