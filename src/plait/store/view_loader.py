@@ -81,7 +81,7 @@ class Source:
 
     rank = 0
     kind = ""
-    prefix_of: ClassVar[Callable[[str], str]]
+    prefix_of: ClassVar[Callable[..., str]]
     """Returns the prefix for an id."""
     has_flows = True
     """Flows follow from its records. Otherwise only agents read a feature's source, and no command does."""

@@ -15,10 +15,12 @@ from plait.store.api import Put
 
 STEPS = {
     "features/__init__.py": {
-        "FEATURES = (": 'Feature("blackholes", (RECORDS, VIEW, API), (Command("blackhole", "Block packets.", _SECURITY),)),',
+        "FEATURES = (": 'Feature("blackholes", (RECORDS, VIEW, API), '
+        '(Command("blackhole", "Block packets.", _SECURITY),)),',
     },
     "apps/catalogue.py": {
-        "APPS: tuple[App, ...] = (": 'App(200, "blackholes", "station", load("blackholes.flows:endpoint"), is_local=True),',
+        "APPS: tuple[App, ...] = (": 'App(200, "blackholes", "station", '
+        'load("blackholes.flows:endpoint"), is_local=True),',
     },
 }
 """File -> a declaration, and the line that it gains."""
