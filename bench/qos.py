@@ -24,7 +24,7 @@ from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.plait import Plait, plait
 from frame.record import Record
-from plait.intent.networks.qos import Kind, QosChange
+from plait.intent.networks.qos import QosChange, QosTarget
 from plait.lab.waiting import wait_until
 
 TCP_MBIT_S = (20, 100, 400)
@@ -46,7 +46,7 @@ class Pair:
 
     def limit(self, kbit_s: int) -> None:
         change = QosChange(ingress=(kbit_s, None), egress=(kbit_s, None))
-        self.lab.frontend.run(lambda intent: intent.limits.set(Kind.PORT, "near", change))
+        self.lab.frontend.run(lambda intent: intent.limits.set(QosTarget.PORT, "near", change))
         host = self.lab.host("h1")
         wait_until(
             lambda: f"rate={kbit_s} " in host.switch.ofctl("dump-meters", "br-int"), "meters are there"

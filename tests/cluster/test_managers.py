@@ -9,7 +9,7 @@ import pytest
 from plait.cluster import certificates, join_protocol, joining, managing, options, renewal, services, starting
 from plait.cluster.files import Files
 from plait.cluster.join_protocol import Admitted, AskForAuthority, AskToRenew, Authority, NotAdmitted
-from plait.intent.cluster.encryption import switch_on
+from plait.intent.cluster.mesh_keys import switch_on
 from plait.model.mesh import Encryption
 from plait.store import keys
 from plait.store.api import Delete, StoreUnavailable

@@ -15,7 +15,7 @@ from plait.agent.report.presence import Presence
 from plait.model.entities import LiveHost
 from plait.store import keys
 from plait.store.api import Committed, Delete, Put, Revision, Store, StoreUnavailable
-from plait.store.etcd.compaction import RECORD, Turns
+from plait.store.etcd.compaction import RECORD, CompactionTurns
 from plait.store.etcd.driver import EtcdStore
 
 QUOTA_BYTES = 8 << 20
@@ -74,9 +74,9 @@ async def test_agents_compact_nothing_where_etcd_does_it_itself(start, opened):
     # Etcd itself would look after five minutes.
     by_etcd = opened(EtcdStore([server.endpoint]))
 
-    async def turns() -> Turns:
+    async def turns() -> CompactionTurns:
         item = (await agent.get([RECORD])).items.get(RECORD)
-        return Turns() if item is None else msgspec.json.decode(item.value, type=Turns)
+        return CompactionTurns() if item is None else msgspec.json.decode(item.value, type=CompactionTurns)
 
     async with asyncio.timeout(30):
         while not (await turns()).left_to_others:

@@ -20,7 +20,7 @@ from plait.model.entities import (
     Transport,
 )
 from plait.model.policy import AddressEntry, Group, Rule
-from plait.model.qos import Qos, Way
+from plait.model.qos import Qos, TrafficDirection
 from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.view.metering import of_port
@@ -327,7 +327,7 @@ def _number(draw: st.DrawFn) -> tuple[str, Number | None]:
 @st.composite
 def _meter_number(draw: st.DrawFn) -> tuple[str, Number | None]:
     """Two with the same number among them, as never happens."""
-    owner = of_port(draw(_ports), draw(st.sampled_from(Way)))
+    owner = of_port(draw(_ports), draw(st.sampled_from(TrafficDirection)))
     number = Number(METER, owner, draw(st.integers(1000, 1003)))
     return number.id, draw(_maybe(st.just(number)))
 
@@ -432,7 +432,9 @@ def full_world() -> list[Change]:
     for number, network in enumerate(NETWORKS, 1):
         group = Number(MULTICAST, f"{network}/239.1.1.1", number)
         changes.append(Change(Number, group.id, group))
-    for number, owner in enumerate((of_port("p1", Way.INGRESS), of_port("p2", Way.EGRESS)), 1000):
+    for number, owner in enumerate(
+        (of_port("p1", TrafficDirection.INGRESS), of_port("p2", TrafficDirection.EGRESS)), 1000
+    ):
         meter = Number(METER, owner, number)
         changes.append(Change(Number, meter.id, meter))
     return changes + policies.everything() + balanced.everything()

@@ -37,7 +37,7 @@ from plait.lab.pinger import Pinger
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.checks import Invalid
 from plait.model.entities import AddressPair, Network
-from plait.model.external import V6Way
+from plait.model.external import V6Egress
 from plait.model.host_uplink import is_host_uplink
 from plait.model.policy import Action, Direction, Protocol
 
@@ -266,7 +266,7 @@ class World:
         chance, external = self.chance, self.stage.external
         options = {
             "snat": chance.random() < 0.8,
-            "v6": chance.choice((None, V6Way.ROUTED, V6Way.NAT66)),
+            "v6": chance.choice((None, V6Egress.ROUTED, V6Egress.NAT66)),
             "hosts": chance.choice(((), (), ("h1",), ("h2", "h1"))),
         }
         made = await self._request(f"{router} {options}", intent.gateways.set(router, external.id, **options))

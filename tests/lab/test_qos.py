@@ -17,7 +17,7 @@ from tests.support.tiers import flaky
 from tests.support.traffic.load import Load
 from tests.support.traffic.wire import Wire
 
-from plait.intent.networks.qos import Kind, QosChange
+from plait.intent.networks.qos import QosChange, QosTarget
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
@@ -35,8 +35,8 @@ class Pair:
     def __init__(self, lab: Lab, network: Network, near: Endpoint, far: Endpoint) -> None:
         self.lab, self.network, self.near, self.far = lab, network, near, far
 
-    def limit(self, change: QosChange, kind: Kind = Kind.PORT) -> None:
-        ref = self.near.record.port if kind is Kind.PORT else self.network.id
+    def limit(self, change: QosChange, kind: QosTarget = QosTarget.PORT) -> None:
+        ref = self.near.record.port if kind is QosTarget.PORT else self.network.id
         assert ref is not None
         before = self.meters(), self.near.host.switch.flows()
         self.lab.frontend.run(lambda intent: intent.limits.set(kind, ref, change))
@@ -81,7 +81,7 @@ def test_an_endpoint_sends_and_receives_as_fast_as_it_may(pair: Pair) -> None:
 def test_limits_change_under_a_running_stream_and_go(pair: Pair) -> None:
     stream = TcpStream(pair.far.namespace, pair.near.namespace, pair.near.v6).start()
     with Load(pair.near.namespace, pair.far.namespace, pair.far.v4, udp_kbit_s=OFFERED_KBIT_S) as load:
-        pair.limit(QosChange(egress=(SENT_KBIT_S, None)), Kind.NETWORK)
+        pair.limit(QosChange(egress=(SENT_KBIT_S, None)), QosTarget.NETWORK)
         assert_bounded(load, SENT_KBIT_S)
         # Its own limits are before its network's.
         pair.limit(QosChange(egress=(RECEIVED_KBIT_S, None)))
@@ -90,7 +90,7 @@ def test_limits_change_under_a_running_stream_and_go(pair: Pair) -> None:
         assert_bounded(load, SENT_KBIT_S // 2)
         pair.limit(QosChange(egress=None))
         assert_bounded(load, SENT_KBIT_S)
-        pair.limit(QosChange(egress=None), Kind.NETWORK)
+        pair.limit(QosChange(egress=None), QosTarget.NETWORK)
         assert max(load.over(1).received for _ in range(TRIES)) > 1.2 * RECEIVED_KBIT_S
     assert stream.wait_received(1)
     assert stream.stop().whole
@@ -98,7 +98,7 @@ def test_limits_change_under_a_running_stream_and_go(pair: Pair) -> None:
 
 def test_packets_of_an_endpoint_carry_its_dscp_to_another_host(pair: Pair) -> None:
     assert [mark(pair, each) for each in (pair.far.v4, pair.far.v6)] == [0, 0]
-    pair.limit(QosChange(dscp=10), Kind.NETWORK)
+    pair.limit(QosChange(dscp=10), QosTarget.NETWORK)
     assert [mark(pair, each) for each in (pair.far.v4, pair.far.v6)] == [10, 10]
     pair.limit(QosChange(dscp=EXPEDITED))
     assert [mark(pair, each) for each in (pair.far.v4, pair.far.v6)] == [EXPEDITED, EXPEDITED]

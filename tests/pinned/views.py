@@ -12,9 +12,9 @@ from tests.trace.scenes import direct_scene, outside_scene
 from plait.apps.taps import DROPS
 from plait.features.metadata.model import Metadata
 from plait.intent.lookup.reading import read_of_host
-from plait.model.asking import About, Asking, Question
 from plait.model.direct import ConnectionEnds, DirectConnection
 from plait.model.entities import OtherNames, Port
+from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.observation import Observation
 from plait.model.segments import DirectLink, DirectRange
 from plait.model.view.numbering import renumber
@@ -26,8 +26,8 @@ from plait.model.view.records import (
     OwnMeter,
     RemotePrefix,
     RemoteRouter,
-    Restraint,
-    Withheld,
+    Throttle,
+    WithheldAddress,
 )
 from plait.model.view.view import View
 
@@ -60,17 +60,17 @@ def _learned(view: View) -> list[Change]:
     router = min(view.members("interfaces of network", web.network)).partition("/")[0]
     with_ids = (
         Neighbour(outside, "203.0.113.1", "02:00:00:00:00:fe"),
-        Withheld(outside, "203.0.113.191", "02:00:00:00:00:99"),
+        WithheldAddress(outside, "203.0.113.191", "02:00:00:00:00:99"),
         RemotePrefix(router, "10.77.0.0/16", (RemoteRouter("192.0.2.77", "02:50:00:00:00:77"),)),
-        Question(web.network, About.ADDRESS, "10.1.0.200"),
+        Question(web.network, LookupKind.ADDRESS, "10.1.0.200"),
     )
     return [
         *(Change(type(each), each.id, each) for each in with_ids),
         Change(Port, web.id, replace(web, other_names=OtherNames.REFUSE)),
         Change(Metadata, web.id, Metadata(port=web.id, user_data=b"#cloud-config")),
-        Change(Asking, web.network, Asking(web.network)),
+        Change(OnDemandNetwork, web.network, OnDemandNetwork(web.network)),
         Change(LearnedAddresses, web.id, LearnedAddresses(web.id, (("fd00:1::77", web.mac),))),
-        Change(Restraint, web.id, Restraint(web.id, True, (OwnMeter(1, 5000, 10, 20),))),
+        Change(Throttle, web.id, Throttle(web.id, True, (OwnMeter(1, 5000, 10, 20),))),
         Change(Observed, "o", Observed(Observation(id="o", number=1, project="default"), DROPS)),
     ]
 

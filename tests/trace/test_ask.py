@@ -17,14 +17,14 @@ from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.trace import Delivered, Dropped, Sent, Trace
 from plait.flows.tracker import Tracker
-from plait.model.asking import About, Asking, Question
 from plait.model.entities import Endpoint, Port, Transport
+from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.policy import Action, Direction, Group, Rule
 from plait.model.view.records import Change
 
-ASKING = [Change(Asking, each, Asking(each)) for each in ("web", "db")]
+ASKING = [Change(OnDemandNetwork, each, OnDemandNetwork(each)) for each in ("web", "db")]
 UNKNOWN = [Change(Endpoint, each.name, None) for each in (A2, B2)]
-SERVICE = Question("web", About.SERVICE, "shop")
+SERVICE = Question("web", LookupKind.SERVICE, "shop")
 versions = pytest.mark.parametrize("version", [4, 6])
 
 
@@ -100,8 +100,8 @@ def test_answered_questions_end_as_in_a_network_that_is_followed_whole(version: 
     nobody = Routed("nobody", "web", 77)
     questions = (
         SERVICE,
-        Question("web", About.MAC, nobody.mac),
-        Question("web", About.ADDRESS, ip(nobody, version)),
+        Question("web", LookupKind.MAC, nobody.mac),
+        Question("web", LookupKind.ADDRESS, ip(nobody, version)),
     )
     whole, asked = Kept(*denying_foes()), Kept(*denying_foes(), *ASKING, *map(opened, questions))
     macs = (A2.mac, nobody.mac, gateway_mac("web", version))
@@ -121,7 +121,7 @@ def test_unknown_backends_count_as_dead_only_once_the_service_is_asked_for() -> 
 
 
 def test_flows_are_declared_and_equal_a_fresh_compile_after_any_change() -> None:
-    questions = (SERVICE, Question("web", About.MAC, A2.mac), Question("db", About.ADDRESS, B2.ip6))
+    questions = (SERVICE, Question("web", LookupKind.MAC, A2.mac), Question("db", LookupKind.ADDRESS, B2.ip6))
     changes = [*ASKING, *map(opened, questions), *known(A2), in_group(B2, "foes"), *denying_foes()]
     kept, chance = Kept(), random.Random(1)
     for _ in range(60):

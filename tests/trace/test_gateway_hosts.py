@@ -25,7 +25,7 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.pipeline import Table
 from plait.flows.trace import Answered, Delivered, Dropped, Punted
 from plait.model.entities import FixedAddress, LiveHost
-from plait.model.external import RouterGateway, V6Way
+from plait.model.external import RouterGateway, V6Egress
 from plait.model.routers import Router
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, Key, PeerPorts, PeerStates
@@ -38,7 +38,9 @@ OTHER = {"h1": "h2", "h2": "h1"}
 WATCHED = 60001
 
 
-def router(*hosts: str, v6: V6Way = V6Way.NAT66, snat: bool = True, targets: tuple[str, ...] = ()) -> Change:
+def router(
+    *hosts: str, v6: V6Egress = V6Egress.NAT66, snat: bool = True, targets: tuple[str, ...] = ()
+) -> Change:
     addresses = tuple(FixedAddress(f"wan{version}", of(version, OWN)) for version in (4, 6))
     gateway = RouterGateway(network="wan", v6=v6, snat=snat, hosts=hosts, addresses=addresses, mac=OWN_MAC)
     known = Router(
@@ -186,7 +188,7 @@ def test_a_published_port_of_the_gateway_host_leads_back_to_who_came_from_there(
 
 def test_untranslated_packet_does_not_pass_a_gateway_host() -> None:
     routed = from_inside(A, tcp(A.ip6, 4000, CLIENT[1], 80))
-    by, end = world(router("h2", v6=V6Way.ROUTED)).sent("h1", 1, routed)
+    by, end = world(router("h2", v6=V6Egress.ROUTED)).sent("h1", 1, routed)
     assert (by, ends_of(out(end))) == ("h1", ends_of(routed))
     _, end = world(router("h2", snat=False)).sent("h1", 1, from_inside(A, tcp(A.ip, 4000, CLIENT[0], 80)))
     assert isinstance(end, Punted)

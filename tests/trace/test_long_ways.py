@@ -37,7 +37,7 @@ from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered, Dropped, Punted
 from plait.flows.tracker import Tracker
 from plait.model.entities import Port
-from plait.model.external import V6Way
+from plait.model.external import V6Egress
 from plait.model.policy import Action, Group
 from plait.model.view.records import Change
 
@@ -53,7 +53,9 @@ BACKENDS = ((A,), (B,), (C,), (A, B, C))
 
 
 @cache
-def hosts(gateways: tuple[str, ...], backends: tuple[Inside, ...], v6: V6Way, *, is_filtered: bool) -> Hosts:
+def hosts(
+    gateways: tuple[str, ...], backends: tuple[Inside, ...], v6: V6Egress, *, is_filtered: bool
+) -> Hosts:
     things = (SHOP, PUBLISHED, *(backend(each, slot) for slot, each in enumerate(backends)))
     common = [Change(type(each), each.id, each) for each in things]
     common.append(router(*gateways, v6=v6))
@@ -77,7 +79,7 @@ def _filtered(host: str) -> Iterator[Change]:
 @pytest.mark.parametrize("seed", range(sized(12)))
 def test_filters_do_not_change_delivery_of_whole_packets_and_fragments(seed: int) -> None:
     chance = random.Random(f"long ways {seed}")
-    world = chance.choice(GATEWAYS), chance.choice(BACKENDS), chance.choice((V6Way.NAT66, V6Way.ROUTED))
+    world = chance.choice(GATEWAYS), chance.choice(BACKENDS), chance.choice((V6Egress.NAT66, V6Egress.ROUTED))
     free, filtered = hosts(*world, is_filtered=False), hosts(*world, is_filtered=True)
     arrived = 0
     for _ in range(TRIES):

@@ -38,7 +38,7 @@ from plait.model.external import (
     FloatingAddress,
     Publication,
     RouterGateway,
-    V6Way,
+    V6Egress,
 )
 from plait.model.policy import Action, Direction, Group, Rule
 from plait.model.routers import Router, RouterInterface, StaticRoute
@@ -289,7 +289,7 @@ def test_an_endpoint_reaches_its_own_floating_address(version: int) -> None:
 
 def test_endpoint_with_routed_ipv6_gets_replies_from_outside_addresses_that_lead_inside() -> None:
     """By the routers inside the answer would come as one of somebody whom it did not ask."""
-    router = Router(id="r1", name="r1", vni=1001, gateway=RouterGateway(network="wan", v6=V6Way.ROUTED))
+    router = Router(id="r1", name="r1", vni=1001, gateway=RouterGateway(network="wan", v6=V6Egress.ROUTED))
     routed = (Change(Router, "r1", router),)
     for asked, number, target, port in (
         (FLOATING[1], 22, C, 22),
@@ -306,15 +306,15 @@ def test_endpoint_with_routed_ipv6_gets_replies_from_outside_addresses_that_lead
 
 
 def test_unique_local_addresses_leave_as_their_host_unless_all_are_routed() -> None:
-    for local, seen_as in ((V6Way.NAT66, EXITS["h1"][1]), (None, A.ip6)):
-        gateway = RouterGateway(network="wan", v6=V6Way.ROUTED, v6_local=local)
+    for local, seen_as in ((V6Egress.NAT66, EXITS["h1"][1]), (None, A.ip6)):
+        gateway = RouterGateway(network="wan", v6=V6Egress.ROUTED, v6_local=local)
         hosts = Hosts({"h1": (Change(Router, "r1", Router(id="r1", name="r1", vni=1001, gateway=gateway)),)})
         _, end = hosts.sent("h1", 1, from_inside(A, tcp(A.ip6, 40000, CLIENT[1], 80)))
         assert ends_of(out(end)) == ends_of(tcp(seen_as, 40000, CLIENT[1], 80))
 
 
 def test_endpoint_with_a_floating_address_replies_from_its_routed_one() -> None:
-    router = Router(id="r1", name="r1", vni=1001, gateway=RouterGateway(network="wan", v6=V6Way.ROUTED))
+    router = Router(id="r1", name="r1", vni=1001, gateway=RouterGateway(network="wan", v6=V6Egress.ROUTED))
     hosts, question = Hosts({"h1": (Change(Router, "r1", router),)}), tcp(CLIENT[1], 5000, C.ip6, 80)
     arrived(hosts.sent("h1", UPLINK, from_outside(EXIT_MAC["h1"], question))[1], C)
     answer = tcp(C.ip6, 80, CLIENT[1], 5000)
@@ -330,7 +330,7 @@ def test_the_router_that_a_packet_takes_decides_when_only_one_of_two_translates_
         address="fd00:1::99",
         mac="02:99:00:00:00:03",
     )
-    router = Router(id="r3", name="r3", vni=1003, gateway=RouterGateway(network="wan", v6=V6Way.ROUTED))
+    router = Router(id="r3", name="r3", vni=1003, gateway=RouterGateway(network="wan", v6=V6Egress.ROUTED))
     hosts = Hosts({"h1": (Change(Router, "r3", router), Change(RouterInterface, second.id, second))})
     left = out(hosts.sent("h1", 1, from_inside(A, tcp(A.ip6, 40000, CLIENT[1], 80)))[1])
     assert ends_of(left) == ends_of(tcp(EXITS["h1"][1], 40000, CLIENT[1], 80))
@@ -495,7 +495,7 @@ def test_outside_client_with_a_members_address_is_not_that_member(version: int) 
 @both
 def test_a_routers_own_default_route_comes_before_its_gateway(version: int) -> None:
     everything = "0.0.0.0/0" if version == 4 else "::/0"
-    gateway = RouterGateway(network="wan", v6=V6Way.NAT66)
+    gateway = RouterGateway(network="wan", v6=V6Egress.NAT66)
     route = StaticRoute(everything, (address(C, version),))
     router = Router(id="r1", name="r1", vni=1001, routes=(route,), gateway=gateway)
     hosts = Hosts({"h1": (Change(Router, "r1", router),)})

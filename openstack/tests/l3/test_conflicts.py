@@ -12,7 +12,7 @@ from neutron_lib.plugins import directory
 
 from plait.diagnose.problems import reported_problems
 from plait.intent import PortSpec
-from plait.intent.external.claiming import claim_exit
+from plait.intent.external.snat_addresses import claim_exit
 from plait.model.entities import HostRoute
 from plait_neutron.sync import queue
 from plait_neutron.sync.kind import Ref

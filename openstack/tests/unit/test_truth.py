@@ -8,7 +8,7 @@ from neutron.tests.unit.plugins.ml2 import test_plugin as ml2
 from neutron_lib.db import api as db_api
 from oslo_config import cfg
 
-from plait.intent.networks.qos import Kind, QosChange
+from plait.intent.networks.qos import QosChange, QosTarget
 from plait.model.qos import Qos
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.report import differences
@@ -81,7 +81,7 @@ class TestTruth(WithPlait, ml2.Ml2PluginV2TestCase):
             assert {ref.id for ref in await audit.differing()} == {limited, self.network}
             await settler.settle(await audit.differing())
             assert (await plait.ports.get(limited)).qos == Qos(egress_kbit_s=1000, dscp=10)
-            await plait.limits.set(Kind.PORT, limited, QosChange(dscp=None))
+            await plait.limits.set(QosTarget.PORT, limited, QosChange(dscp=None))
             await settler.settle(await audit.differing())
             assert (await plait.ports.get(limited)).qos == Qos(egress_kbit_s=1000, dscp=10)
 

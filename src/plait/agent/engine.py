@@ -16,9 +16,9 @@ from plait.apps.catalogue import APPS_BY_KIND
 from plait.compile import Compiler, Touched
 from plait.flows.pipeline import DECIDING
 from plait.model.entities import Port
+from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
 from plait.model.view.numbering import give_back, renumber
-from plait.model.view.readers import Readers
 from plait.model.view.records import Attachment, Change, Claim, Key, KeyKind, LearnedAddresses, Subscription
 from plait.model.view.view import View
 from plait.reconcile.switch import SwitchState

@@ -29,7 +29,7 @@ from plait.reach.opening import Plane
 from plait.retry import LAST_RETRY_S, Retry
 from plait.store import keys
 from plait.store.api import KeyAt, Store
-from plait.store.identity import Known
+from plait.store.identity import FollowedStore
 
 log = structlog.get_logger("plait.lastview")
 
@@ -64,17 +64,17 @@ def is_own(key: str) -> bool:
     return key == _KNOWN_STORE or (type is not None and view_kinds()[type].is_own)
 
 
-def known_to_disk(known: Known | None) -> Iterator[tuple[str, bytes | None]]:
+def known_to_disk(known: FollowedStore | None) -> Iterator[tuple[str, bytes | None]]:
     """The record of the store that the view comes from."""
     if known is not None:
         yield _KNOWN_STORE, msgspec.json.encode(known)
 
 
-def known_from_disk(records: Mapping[str, bytes]) -> Known | None:
+def known_from_disk(records: Mapping[str, bytes]) -> FollowedStore | None:
     """The store that the view came from; None if an older version saved it, or nothing was saved."""
     value = records.get(_KNOWN_STORE)
     try:
-        return None if value is None else msgspec.json.decode(value, type=Known)
+        return None if value is None else msgspec.json.decode(value, type=FollowedStore)
     except msgspec.DecodeError as error:
         log.warning("the store of the last view is unreadable", reason=str(error))
         return None

@@ -31,8 +31,8 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, Publication, V6Way
-from plait.model.qos import Way
+from plait.model.external import FloatingAddress, Publication, V6Egress
+from plait.model.qos import TrafficDirection
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, ct, goto, nat
 from plait.wire.openflow.oxm import match
@@ -64,7 +64,7 @@ def _is_routed(lens: Lens, to: IngressTarget, address: str) -> bool:
     """Whether the outside reaches an endpoint at its own address, too (`snat.py`)."""
     routers = filter(None, (lens.router(each.router) for each in lens.interfaces_on(to.network.id)))
     return ":" in address and any(
-        each.gateway and each.gateway.v6_way(address) is V6Way.ROUTED for each in routers
+        each.gateway and each.gateway.v6_way(address) is V6Egress.ROUTED for each in routers
     )
 
 
@@ -84,7 +84,7 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
     yield from nat_exceptions.mtu_entering({**of_network, **receiver}, zone, going_into(lens, to.network))
     there = nat("dst", first=packed(own))
     of_inside = NETWORK.is_(to.network.vni)
-    way_in = through(lens, id, Way.INGRESS) + delivered(to, there)
+    way_in = through(lens, id, TrafficDirection.INGRESS) + delivered(to, there)
     yield flow(Table.ENTER_FIT, 200, match(**of_inside, **receiver), way_in)
     if _is_routed(lens, to, own):
         # Track connections to its own address, or their answers would be translated as new connections.
@@ -96,7 +96,7 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
     yield flow(Table.EXIT_NEW, 120, new, apply(as_floating))
     sender = {**port, **prefix_match(floating.address, "src")}
     yield flow(Table.EXIT_NEW, 200, match(**sender), goto(Table.LEAVE))
-    yield leaving(sender, mac, bounded=through(lens, id, Way.EGRESS))
+    yield leaving(sender, mac, bounded=through(lens, id, TrafficDirection.EGRESS))
 
 
 class PublicAddress(NamedTuple):

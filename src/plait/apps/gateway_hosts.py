@@ -31,7 +31,7 @@ from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
 from plait.model.entities import Network
-from plait.model.external import RouterGateway, V6Way
+from plait.model.external import RouterGateway, V6Egress
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.lens import Lens
 from plait.model.view.router_peers import first_living, in_order
@@ -212,6 +212,6 @@ def _smallest_mtu_bytes(lens: Lens, router: Router, external: Network) -> int:
 
 def _address(gateway: RouterGateway, version: int) -> str | None:
     """Return the router's own external address, of a family that it translates."""
-    is_translated = gateway.snat if version == 4 else V6Way.NAT66 in (gateway.v6, gateway.v6_local)
+    is_translated = gateway.snat if version == 4 else V6Egress.NAT66 in (gateway.v6, gateway.v6_local)
     addresses = [each.address for each in gateway.addresses if (":" in each.address) == (version == 6)]
     return addresses[0] if addresses and is_translated else None

@@ -50,7 +50,7 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, NETWORK, OUT_PORT, OVERSIZE, ROUTER
 from plait.model.addresses import is_routable_group
 from plait.model.entities import Network
-from plait.model.qos import Way
+from plait.model.qos import TrafficDirection
 from plait.model.routers import RouterInterface
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
@@ -153,7 +153,7 @@ def _delivered(lens: Lens, endpoint: ResolvedEndpoint, port: int, filter: PortFi
     following = Table.UNTRACKED if filter.policy else Table.DELIVER
     actions = filter.marks + OUT_PORT.set(port)
     is_copied = any(tap.has_copies(lens, endpoint.id) for tap in features.PORT_TAPS)
-    if rate_limit(lens, endpoint, Way.INGRESS) or is_copied:
+    if rate_limit(lens, endpoint, TrafficDirection.INGRESS) or is_copied:
         return PacketCopy(
             actions + ct(zone=ZONE_OF_RECEIVER, table=following), changes_packet=False, is_last=True
         )

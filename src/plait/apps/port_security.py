@@ -47,7 +47,7 @@ from plait.flows.punt import Punt, meter_of_asker, punt
 from plait.flows.registers import NAT_ZONE, NETWORK
 from plait.flows.trunk import TAGGED, trunk_end
 from plait.flows.zones import nat_zone
-from plait.model.qos import Way
+from plait.model.qos import TrafficDirection
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETH_ARP, ETH_IPV4, ETH_IPV6, ETHERNET_HEADER_BYTES, MLD_V2_REPORT
@@ -72,7 +72,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     port = endpoint.ofport
     # A tenant's VLAN tag would not survive the tunnel's tables: untagged frames only.
     untagged = {"in_port": port, "vlan_vid": 0}
-    bounded = qos.rate_limit(lens, endpoint, Way.EGRESS)
+    bounded = qos.rate_limit(lens, endpoint, TrafficDirection.EGRESS)
     copied = b"".join(tap.on_send(lens, id) for tap in features.PORT_TAPS)
     sent = copied + NETWORK.set(network.vni) + NAT_ZONE.set(nat_zone(port)) + filter.marks
     yield flow(Table.CLASSIFY, 100, match(**untagged), instructions(bounded, apply(sent), _TO_SECURITY))

@@ -13,7 +13,7 @@ from plait.flows.flow import Flow, Meter, flow
 from plait.flows.pipeline import Table
 from plait.flows.registers import OUT_PORT
 from plait.model.external import uplink_mtu_bytes
-from plait.model.qos import MAX_KBIT_S, Limit, Qos, Way
+from plait.model.qos import MAX_KBIT_S, Limit, Qos, TrafficDirection
 from plait.model.view.lens import Lens
 from plait.model.view.metering import of_floating, of_port
 from plait.model.view.records import ResolvedEndpoint
@@ -37,28 +37,28 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
         return
-    for way in Way:
+    for way in TrafficDirection:
         if (meter := _of_port(lens, endpoint, way)) is not None:
             yield meter
-            if way is Way.INGRESS:
+            if way is TrafficDirection.INGRESS:
                 bounded = actions.meter(meter.id), apply(output_reg(OUT_PORT.field, 0, 16))
                 yield flow(Table.DELIVER, 100, match(**OUT_PORT.is_(endpoint.ofport)), instructions(*bounded))
 
 
 def floating(lens: Lens, id: str) -> Iterator[Meter]:
     """The meters of a floating IP whose endpoint is here."""
-    for way in Way:
+    for way in TrafficDirection:
         if (meter := _of_floating(lens, id, way)) is not None:
             yield meter
 
 
-def rate_limit(lens: Lens, endpoint: ResolvedEndpoint, way: Way) -> bytes:
+def rate_limit(lens: Lens, endpoint: ResolvedEndpoint, way: TrafficDirection) -> bytes:
     """Return the instruction that limits the packets of a port of this host; empty without a limit."""
     meter = _of_port(lens, endpoint, way)
     return b"" if meter is None else actions.meter(meter.id)
 
 
-def through(lens: Lens, floating: str, way: Way) -> bytes:
+def through(lens: Lens, floating: str, way: TrafficDirection) -> bytes:
     """The instruction by which packets pass a floating IP; nothing where they are not bounded."""
     meter = _of_floating(lens, floating, way)
     return b"" if meter is None else actions.meter(meter.id)
@@ -78,14 +78,14 @@ def _qos(lens: Lens, endpoint: ResolvedEndpoint) -> Qos | None:
     return None if network is None else network.qos
 
 
-def _of_port(lens: Lens, endpoint: ResolvedEndpoint, way: Way) -> Meter | None:
+def _of_port(lens: Lens, endpoint: ResolvedEndpoint, way: TrafficDirection) -> Meter | None:
     qos, network = _qos(lens, endpoint), lens.network(endpoint.network)
     if qos is None or network is None or (limit := qos.limit(way)) is None:
         return None
     return _meter(lens, of_port(endpoint.id, way), limit, lens.mtu_bytes(network))
 
 
-def _of_floating(lens: Lens, id: str, way: Way) -> Meter | None:
+def _of_floating(lens: Lens, id: str, way: TrafficDirection) -> Meter | None:
     floating = lens.floating(id)
     if floating is None or floating.port_network is None or floating.inside is None or floating.qos is None:
         return None

@@ -39,7 +39,7 @@ from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK, ROUTER, TO_OURS
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
-from plait.model.external import V6Way, ours
+from plait.model.external import V6Egress, ours
 from plait.model.routers import Router
 from plait.model.topology import span
 from plait.model.view.lens import Lens
@@ -120,7 +120,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         to = inside(lens, endpoint, own[0], here.network) if own else None
         if to is None:
             continue
-        if interface.version == 6 and router.gateway.v6_way(interface.prefix) is V6Way.ROUTED:
+        if interface.version == 6 and router.gateway.v6_way(interface.prefix) is V6Egress.ROUTED:
             beside = (
                 each for each in lens.interfaces_on(endpoint.network) if each.subnet == interface.subnet
             )

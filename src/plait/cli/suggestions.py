@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import click
 
-from plait.model.slips import keyword_question, misspelt
+from plait.model.typos import keyword_question, misspelt
 
 _VERBS = {
     "add": ("create",),

@@ -20,8 +20,8 @@ from plait.cluster import certificates, roles
 from plait.cluster.reconciling import keep_reconciled
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
+from plait.model.entities import Problem, ProblemReport
 from plait.model.membership import Admission
-from plait.model.problems import Problem, ProblemReport
 from plait.net.threads import to_its_end
 from plait.store import keys
 from plait.store.api import Item, Put, Store, StoreError

@@ -13,7 +13,7 @@ from plait.controller.authority import PoolCA
 from plait.controller.driven_host import DrivenHost
 from plait.controller.membership import ClaimedHosts, Membership
 from plait.controller.options import ControllerOptions
-from plait.intent.cluster.pool import read_pool
+from plait.intent.cluster.host_states import read_pool
 from plait.model.checks import Invalid
 from plait.model.pool import Controller
 from plait.net.notify import Notifier

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from plait.cluster import certificates, files
 from plait.controller.authority import PoolCA
 from plait.controller.driven_host import config_of
-from plait.intent.cluster.agentless import add_host
-from plait.intent.cluster.pool import read_pool
+from plait.intent.cluster.host_states import read_pool
+from plait.intent.cluster.hosts import add_host
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.model.pool import AgentlessHost, Controller

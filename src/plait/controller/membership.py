@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from plait.agent.report.presence import Tenure
 from plait.controller.assignment import assign_hosts
 from plait.controller.listener import HostListener
-from plait.intent.cluster.pool import Pool, read_pool
+from plait.intent.cluster.host_states import Pool, read_pool
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.codec import encode
 from plait.model.pool import AgentlessHost, Controller

@@ -20,8 +20,8 @@ from plait.model.entities import Network, Port
 from plait.model.policy import Direction, Protocol
 from plait.model.routers import Router
 from plait.model.topology import Topology
-from plait.model.verdict import ECHO_REQUEST, Attempt, Judgement, Sets, judge
-from plait.model.view.way import FirstHop, Way, first_hop, way
+from plait.model.verdict import ECHO_REQUEST, Attempt, Judgement, RemoteSets, judge
+from plait.model.view.packet_path import FirstHop, PacketPath, first_hop, way
 
 
 def first_packet(source: str, target: str, protocol: Protocol, number: int) -> Attempt:
@@ -48,7 +48,7 @@ class Passage(msgspec.Struct, frozen=True, kw_only=True):
     is_sender_up: bool = True
     outward: Judgement
     hop: FirstHop = FirstHop()
-    way: Way = Way()
+    way: PacketPath = PacketPath()
     arrivals: tuple[Arrival, ...] = ()
     leaving: Leaving | None = None
     reason: str = ""
@@ -94,7 +94,7 @@ class ConnectionCheck:
         }
 
     def request(
-        self, sender: Port, attempt: Attempt, *, places: tuple[FirstHop, Way] | None = None
+        self, sender: Port, attempt: Attempt, *, places: tuple[FirstHop, PacketPath] | None = None
     ) -> Passage:
         """Follow the first packet; `places`: its path, if it does not go to the target itself."""
         chosen = self.places(sender, attempt.source, attempt.target) if places is None else places
@@ -118,20 +118,20 @@ class ConnectionCheck:
         reason = self._unready.get(port.id) or self.denied(judgement)
         return Arrival(port, judgement, reason or self._unanswered(port, Direction.INGRESS, attempt))
 
-    def onward(self, sender: Port, hop: FirstHop, network: str, target: str) -> Way:
+    def onward(self, sender: Port, hop: FirstHop, network: str, target: str) -> PacketPath:
         """Return the path from a service to its backend in `network`, after the first hop to the service."""
         if hop.gateway is not None or network == sender.network:
             return way(self._topology, self._stored.networks, sender, hop.gateway, target)
         gateways = self._topology.interfaces_on(sender.network)
         ways = [way(self._topology, self._stored.networks, sender, each, target) for each in gateways]
-        nowhere = Way(reason=f"no router has a route to {target}")
+        nowhere = PacketPath(reason=f"no router has a route to {target}")
         return next((each for each in ways if each.hops), next(iter(ways), nowhere))
 
     def joined(self, network: str) -> frozenset[str]:
         """The network itself, and those that its packets reach by routers."""
         return self._topology.joined(network)
 
-    def places(self, sender: Port, source: str, target: str) -> tuple[FirstHop, Way]:
+    def places(self, sender: Port, source: str, target: str) -> tuple[FirstHop, PacketPath]:
         """Return the path of a packet by routing alone, without policy."""
         is_neighbour = (sender.network, target) in self._holders
         hop = first_hop(
@@ -144,14 +144,14 @@ class ConnectionCheck:
             is_neighbour=is_neighbour,
         )
         if hop.reason:
-            return hop, Way(reason=self._disabled_router(sender) or hop.reason)
+            return hop, PacketPath(reason=self._disabled_router(sender) or hop.reason)
         if hop.machine and is_neighbour:
-            return hop, Way(hops=((sender.network, target),))
+            return hop, PacketPath(hops=((sender.network, target),))
         if hop.machine:
             beyond = (
                 f"{target} is behind {hop.machine}, a router on the physical network that Plait does not know"
             )
-            return hop, Way(reason=beyond)
+            return hop, PacketPath(reason=beyond)
         stored = self._stored
         subnets = stored.subnets.values()
         return hop, way(
@@ -186,7 +186,7 @@ class ConnectionCheck:
         self,
         sender: Port,
         attempt: Attempt,
-        places: tuple[FirstHop, Way],
+        places: tuple[FirstHop, PacketPath],
         source: str,
         outward: Direction,
     ) -> Passage:
@@ -218,7 +218,7 @@ class ConnectionCheck:
         arrivals = (self._arrive(sender, port, inward, attempt) for port in ready)
         return msgspec.structs.replace(passage, arrivals=tuple(arrivals))
 
-    def _of_request(self, sender: Port, attempt: Attempt, hop: FirstHop, taken: Way) -> Way:
+    def _of_request(self, sender: Port, attempt: Attempt, hop: FirstHop, taken: PacketPath) -> PacketPath:
         """Return the path of a first packet where routes alone don't decide it.
 
         On a physical network, a packet for no endpoint goes onto the wire. A host answers its endpoints'
@@ -227,10 +227,10 @@ class ConnectionCheck:
         network = self._stored.networks.get(sender.network)
         is_physical = network is not None and network.physical is not None
         if is_physical and not hop.reason and hop.gateway is None and not self.holders(taken.hops):
-            return Way(is_outside=True)
+            return PacketPath(is_outside=True)
         router = taken.router if taken.is_outside and attempt.protocol is Protocol.ICMP else None
         if router is not None and is_of_own_host(self._stored, router, sender, attempt.target):
-            return Way(router=router, is_answered=True)
+            return PacketPath(router=router, is_answered=True)
         return taken
 
     def _arrive(self, sender: Port, port: Port, inward: Direction, attempt: Attempt) -> Arrival:
@@ -240,7 +240,7 @@ class ConnectionCheck:
             reason = f"it would come back to its sender {port.name!r}"
         return Arrival(port, judgement, reason)
 
-    def _no_receiver(self, taken: Way, unready: list[Port]) -> str:
+    def _no_receiver(self, taken: PacketPath, unready: list[Port]) -> str:
         if unready:
             return self._unready[unready[0].id]
         places = [
@@ -291,7 +291,7 @@ class ConnectionCheck:
             attempt,
             groups=self._stored.groups.values(),
             rules=self._stored.rules.values(),
-            sets=Sets({other: frozenset(members)}, self._prefixes, self._names),
+            sets=RemoteSets({other: frozenset(members)}, self._prefixes, self._names),
         )
 
     def denied(self, judgement: Judgement) -> str:

@@ -27,12 +27,12 @@ from plait.diagnose.to_outside import (
     same_family,
 )
 from plait.intent.lookup import names
-from plait.intent.lookup.outside import external_networks
+from plait.intent.lookup.physical_networks import external_networks
 from plait.intent.lookup.stored_view import Stored
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
-from plait.model.external import AT_FLOATING, FloatingAddress, Publication, V6Way
+from plait.model.external import AT_FLOATING, FloatingAddress, Publication, V6Egress
 from plait.model.host_uplink import PROXY, Listener, is_host_uplink, version_of
 from plait.model.policy import Protocol
 from plait.model.routers import Router
@@ -261,7 +261,7 @@ class _IngressCheck:
             router = stored.routers.get(interface.router)
             if router is None or router.gateway is None or router.gateway.network != network:
                 continue
-            is_routed = router.gateway.v6_way(interface.prefix) is V6Way.ROUTED
+            is_routed = router.gateway.v6_way(interface.prefix) is V6Egress.ROUTED
             if not is_routed or not span(interface.prefix).covers(span(entering.address)):
                 continue
             external = stored.networks[network]
@@ -307,7 +307,7 @@ def _has_outside(router: Router, network: Network, address: str) -> bool:
     gateway = router.gateway
     if gateway is None or gateway.network != network.id:
         return False
-    translates = V6Way.NAT66 in (gateway.v6, gateway.v6_local) if ":" in address else gateway.snat
+    translates = V6Egress.NAT66 in (gateway.v6, gateway.v6_local) if ":" in address else gateway.snat
     return translates and any(each.address == address for each in gateway.addresses)
 
 

@@ -16,11 +16,19 @@ from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.intent.services.service_state import ServiceState, state_of
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.entities import DEFAULT_PROJECT, Contact, Network, Port, PortState, PortStatus, Problem
+from plait.model.entities import (
+    DEFAULT_PROJECT,
+    Contact,
+    Network,
+    Port,
+    PortState,
+    PortStatus,
+    Problem,
+    ProblemReport,
+)
 from plait.model.external import Publication
 from plait.model.membership import Admission
 from plait.model.mesh import IN_FRAGMENTS
-from plait.model.problems import ProblemReport
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.api import Item, Store

@@ -13,8 +13,8 @@ from plait import features
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.targets import Target, resolve
 from plait.intent.lookup import names
-from plait.intent.lookup.outside import external_networks
-from plait.intent.lookup.reading import Reading
+from plait.intent.lookup.physical_networks import external_networks
+from plait.intent.lookup.reading import ViewReader
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import AddressPair, Endpoint, Entity, Health, LiveHost, Port, Subnet
 from plait.model.topology import span
@@ -62,7 +62,7 @@ class QuestionRecords:
     def __init__(self, store: Store, knowledge: AgentKnowledge = NOTHING) -> None:
         self.store = store
         self._foreign_endpoints = knowledge.foreign_endpoints
-        self.reading = Reading(store)
+        self.reading = ViewReader(store)
         self.stored = self.reading.stored
         self.stored.peers = knowledge.peers
         self.stored.learned = knowledge.learned

@@ -9,7 +9,7 @@ from plait.model.external import silent_gateway
 from plait.model.policy import CLOSED, MAX_PRIORITY, Direction
 from plait.model.topology import span
 from plait.model.verdict import Attempt, Judgement
-from plait.model.view.way import Way, no_router_on
+from plait.model.view.packet_path import PacketPath, no_router_on
 
 
 def allow_first(stored: Stored, judgements: Iterable[Judgement], attempt: Attempt) -> str:
@@ -40,7 +40,7 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
     return f"'plait rule add {name} {' '.join(options)}' allows it"
 
 
-def route(way: Way, target: str) -> str:
+def route(way: PacketPath, target: str) -> str:
     """Return how a router gets a route to `target`, to which `way` found none."""
     assert way.router is not None
     _, _, known = way.reason.partition(": ")

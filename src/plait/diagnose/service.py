@@ -17,7 +17,7 @@ from plait.model.entities import Network, Port
 from plait.model.policy import Protocol
 from plait.model.services import Service, ServicePort
 from plait.model.verdict import Attempt
-from plait.model.view.way import FirstHop
+from plait.model.view.packet_path import FirstHop
 
 
 class BackendChoice(msgspec.Struct, frozen=True, kw_only=True):

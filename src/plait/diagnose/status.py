@@ -33,10 +33,10 @@ from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted
-from plait.intent.lookup.rereading import reread
 from plait.model.entities import Host, PortState, Problem
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.follow import reread
 from plait.store.identity import HeldHost
 
 SETTLE_S = 3.0

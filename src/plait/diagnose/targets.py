@@ -18,10 +18,10 @@ from typing import NamedTuple
 import msgspec
 
 from plait.intent.cluster.host_states import HostState, host_states
-from plait.intent.errors import IntentError, NotFound, Sought
+from plait.intent.errors import IntentError, NotFound, SoughtName
 from plait.intent.lookup import names
-from plait.intent.lookup.outside import find_host_uplink
-from plait.intent.lookup.reading import Reading
+from plait.intent.lookup.physical_networks import find_host_uplink
+from plait.intent.lookup.reading import ViewReader
 from plait.intent.services.service_spec import TASKS
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
@@ -50,7 +50,7 @@ class Target(msgspec.Struct, frozen=True):
     is_one_of_two: bool = False
 
 
-async def resolve(reading: Reading, store: Store, project: str, sender: Port, target: str) -> Target:
+async def resolve(reading: ViewReader, store: Store, project: str, sender: Port, target: str) -> Target:
     """Resolve `target` as the endpoint at `sender` would; its surroundings were read. Raises NotFound."""
     own = await of_project(store, project, target)
     if own is not None and not own.is_one_of_two:
@@ -61,7 +61,7 @@ async def resolve(reading: Reading, store: Store, project: str, sender: Port, ta
             f"there is no port {target!r} in project {project!r}, no service, and no such name for port "
             f"{sender.name!r}",
             "'plait port list' and 'plait service list' show those that exist",
-            Sought(target, [keys.name.prefix(kind.kind, project) for kind in (Port, Service)], project),
+            SoughtName(target, [keys.name.prefix(kind.kind, project) for kind in (Port, Service)], project),
         )
     return found
 
@@ -92,7 +92,7 @@ def no_common_version(sender: Port, target: Port | Service | None) -> str:
     return f"ports {sender.name!r} and {target.name!r} have no addresses of the same IP version"
 
 
-async def _by_name(reading: Reading, store: Store, sender: Port, target: str) -> Target | None:
+async def _by_name(reading: ViewReader, store: Store, sender: Port, target: str) -> Target | None:
     stored = reading.stored
     joined = await reading.surroundings([sender])
     networks = [stored.networks[id] for id in joined if id in stored.networks]
@@ -149,7 +149,7 @@ async def _ports(store: Store, networks: Sequence[Network], name: str) -> list[P
     return []
 
 
-async def _tasks(reading: Reading, store: Store, service: str, target: str) -> Target | None:
+async def _tasks(reading: ViewReader, store: Store, service: str, target: str) -> Target | None:
     """The first of the endpoints behind a service."""
     await reading.service(service)
     backends = [each for each in reading.stored.backends if each.service == service]

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port, Subnet
-from plait.model.external import FloatingAddress, RouterGateway, V6Way, is_unique_local, ours
+from plait.model.external import FloatingAddress, RouterGateway, V6Egress, is_unique_local, ours
 from plait.model.host_uplink import (
     ABILITY,
     GATEWAY,
@@ -30,9 +30,9 @@ from plait.model.routers import Router
 from plait.model.segments import physical_of
 from plait.model.topology import span
 from plait.model.verdict import Attempt
+from plait.model.view.packet_path import external_routes, no_router_on
 from plait.model.view.records import PeerStates
 from plait.model.view.router_peers import first_living
-from plait.model.view.way import external_routes, no_router_on
 
 
 class Leaving(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,9 +73,9 @@ def leave(
     floating = _floating(stored, sender, source, external)
     if floating is not None:
         way = (sender.host or "", floating.address, f"floating IP {floating.name!r}", "")
-    elif ":" in source and gateway.v6_way(source) is V6Way.ROUTED and _is_ours(stored, external, target):
+    elif ":" in source and gateway.v6_way(source) is V6Egress.ROUTED and _is_ours(stored, external, target):
         way = _by_own_host(stored, sender, external, source)
-    elif ":" in source and gateway.v6_way(source) is V6Way.ROUTED:
+    elif ":" in source and gateway.v6_way(source) is V6Egress.ROUTED:
         whose = "its own address, which is routed outside"
         way = (sender.host or "", source, whose, _unannounced(stored, sender, source))
         leaving = replace(leaving, condition=route_back(stored, router, sender, source))
@@ -150,7 +150,8 @@ def comes_back_in(stored: Stored, leaving: Leaving, source: str, target: str) ->
         leaving.source == source
         and ":" in target
         and any(
-            each.v6_way(target) is V6Way.ROUTED and stored.name_of("network", each.network) == leaving.network
+            each.v6_way(target) is V6Egress.ROUTED
+            and stored.name_of("network", each.network) == leaving.network
             for each in gateways
             if each is not None
         )

@@ -37,8 +37,8 @@ from plait.flows.connection import ANSWER
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
+from plait.model.view.packet_path import FirstHop, PacketPath
 from plait.model.view.records import Neighbour
-from plait.model.view.way import FirstHop, Way
 from plait.store.api import Store
 from plait.wire.internet import ETHERNET_HEADER_BYTES
 
@@ -149,7 +149,7 @@ class _FromInside(Tracing):
             return ""
         return self._send_to(mac, own) or self._send_back(own)
 
-    def _add_outside_neighbour(self, own: str, way: Way) -> None:
+    def _add_outside_neighbour(self, own: str, way: PacketPath) -> None:
         """Give hosts a MAC for the next hop outside, because no record has it."""
         assert way.router is not None
         self._is_tracked = True
@@ -177,7 +177,7 @@ class _FromInside(Tracing):
     def _network(self, id: str) -> str:
         return self._stored.name_of("network", id)
 
-    def _note_route(self, hop: FirstHop, way: Way) -> None:
+    def _note_route(self, hop: FirstHop, way: PacketPath) -> None:
         self.note(hop.note)
         if len(way.hops) > 1:
             hops = ", ".join(address for _, address in way.hops)

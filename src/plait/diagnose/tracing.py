@@ -33,7 +33,7 @@ from plait.model.entities import Port
 from plait.model.policy import Action, Direction, Protocol, Rule
 from plait.model.services import Service
 from plait.model.view.records import Key
-from plait.model.view.way import FirstHop, Way
+from plait.model.view.packet_path import FirstHop, PacketPath
 from plait.wire.internet import ETH_IPV6
 from plait.wire.openflow.decode import decode_instructions
 from plait.wire.openflow.match_text import match_text
@@ -283,7 +283,7 @@ class Tracing:
         """Add those notes that are new and not empty."""
         self._verdict.notes = tuple(dict.fromkeys((*self._verdict.notes, *filter(None, notes))))
 
-    def _note_route(self, hop: FirstHop, way: Way) -> None:
+    def _note_route(self, hop: FirstHop, way: PacketPath) -> None:
         """Add notes about the route of a packet, if they concern the sender."""
 
     @property

@@ -27,7 +27,7 @@ from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.policy import Protocol
 from plait.model.services import Service
 from plait.model.verdict import Attempt
-from plait.model.view.way import Way, no_router_on
+from plait.model.view.packet_path import PacketPath, no_router_on
 from plait.store.api import Store
 
 
@@ -368,7 +368,7 @@ def _answer(
         check = ConnectionCheck(stored, unready)
         there = check.request(sender, attempt)
         if (closed := _closed(stored, sender, receiver)) and not there.way.hops:
-            there = replace(there, way=Way(reason=closed), reason=closed)
+            there = replace(there, way=PacketPath(reason=closed), reason=closed)
         notes += [there.hop.note] if there.hop.note else []
         notes += [there.leaving.note] if there.leaving is not None and there.leaving.note else []
         if len(there.way.hops) > 1:

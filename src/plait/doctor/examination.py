@@ -9,7 +9,7 @@ from plait.agent.options.config import Config
 from plait.doctor.checks import agents, cluster, devices, paths, switch, underlay
 from plait.doctor.facts import FAILURES, Facts, Finding, Results, Severity, Skipped, error_of, gather
 from plait.intent.errors import IntentError
-from plait.model.slips import did_you_mean
+from plait.model.typos import did_you_mean
 from plait.net.namespaces import NamespaceUnusable, NoSuchNamespace
 
 CHECKS: dict[str, Callable[[Facts], Results]] = {

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from plait.features.mirrors.intent import Mirrors
     from plait.manifest.kinds.objects import AnnexFields, ManifestObject
     from plait.model.numbers import Space
-    from plait.model.view.extension import ViewExtension
+    from plait.model.view.kinds import ViewExtension
     from plait.operations.operation import Work
     from plait.store.api import Store
     from plait.store.kinds import RecordKind

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Self, TypedDict, TypeVar, cast, get_args, ge
 import msgspec
 
 from plait.model import checks, spelling
-from plait.model.qos import Qos, Way
+from plait.model.qos import Qos, TrafficDirection
 
 R = TypeVar("R", bound=Mapping[str, Any])
 
@@ -306,7 +306,9 @@ class Limits:
     def of(cls, qos: Qos | None) -> Self:
         if qos is None:
             return cls()
-        ingress, egress = (_rate_text(qos.limit(way)) for way in (Way.INGRESS, Way.EGRESS))
+        ingress, egress = (
+            _rate_text(qos.limit(way)) for way in (TrafficDirection.INGRESS, TrafficDirection.EGRESS)
+        )
         return cls(ingress=ingress, egress=egress, dscp=qos.dscp)
 
 

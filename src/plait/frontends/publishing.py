@@ -10,7 +10,7 @@ from plait.intent.external.publishing import PortNumber, merged
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.names import network_names
 from plait.intent.lookup.network_view import load
-from plait.intent.lookup.outside import load_external
+from plait.intent.lookup.physical_networks import load_external
 from plait.intent.lookup.uses import uses_of_all
 from plait.model.entities import Port
 from plait.model.external import Publication

@@ -13,10 +13,10 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from plait.intent.errors import IntentError, InUse, NotFound, Taken
-from plait.intent.external.exits import exits_of
 from plait.intent.external.publishing import PortNumber
+from plait.intent.external.snat_addresses import exits_of
 from plait.intent.intent import Intent
-from plait.intent.lookup.outside import load_external
+from plait.intent.lookup.physical_networks import load_external
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.connectivity import (
     ALLOWED_PORT,
@@ -33,7 +33,7 @@ from plait.model.connectivity import (
     project_of,
 )
 from plait.model.entities import Network, TransportChoice
-from plait.model.external import RouterGateway, V6Way
+from plait.model.external import RouterGateway, V6Egress
 from plait.model.policy import Direction, Protocol
 from plait.model.services import ServicePort
 from plait.retry import Retry
@@ -46,21 +46,21 @@ _PUBLISHED = range(61000, 65000)
 _ATTEMPTS = 20
 
 
-class Entrance(NamedTuple):
+class ExternalTarget(NamedTuple):
     """An external address and TCP port that are forwarded to a test's server."""
 
     address: str
     port: int
 
 
-class Ways(NamedTuple):
+class ExternalAccess(NamedTuple):
     """A test's egress and ingress: the router's `gateway` on the network `external`, the addresses of the
     `routers` there, and each host's `entrances`."""
 
     gateway: RouterGateway
     external: Network
     routers: Mapping[Version, str]
-    entrances: Mapping[str, Sequence[Entrance]]
+    entrances: Mapping[str, Sequence[ExternalTarget]]
 
 
 async def build(intent: Intent, transport: TransportChoice) -> None:
@@ -89,7 +89,7 @@ async def add_service(intent: Intent, number: int) -> None:
 
 async def lead_out(intent: Intent, network: str, like: RouterGateway) -> None:
     """Give the router a gateway on a network (PROJECT/NAME) like another router's. Raises IntentError."""
-    await intent.gateways.set(ROUTER, network, snat=like.snat, hosts=like.hosts, v6=V6Way.NAT66)
+    await intent.gateways.set(ROUTER, network, snat=like.snat, hosts=like.hosts, v6=V6Egress.NAT66)
     await _admit(intent, PUBLIC_PORT, None)
 
 
@@ -110,7 +110,7 @@ async def add_floating(intent: Intent, network: str, number: int) -> None:
         await intent.floating.create(network, port=SERVER.name(number), version=version)
 
 
-async def read_ways(intent: Intent, request: Request) -> Ways | None:
+async def read_ways(intent: Intent, request: Request) -> ExternalAccess | None:
     """Return the test's egress and ingress; None if its router has no gateway. Raises IntentError."""
     gateway = (await intent.routers.get(ROUTER)).gateway
     if gateway is None:
@@ -124,16 +124,16 @@ async def read_ways(intent: Intent, request: Request) -> Ways | None:
         if each.version == version and each.gateway and not ip_address(each.gateway).is_link_local
     }
     exits = {each.host: each for each, _ in await exits_of(intent.store, gateway.network)}
-    entrances: dict[str, list[Entrance]] = {}
+    entrances: dict[str, list[ExternalTarget]] = {}
     for published in await intent.published.list():
         if published.host in exits and published.host in request.ready:
             addresses = exits[published.host].addresses
-            entrances[published.host] = [Entrance(each.address, published.number) for each in addresses]
+            entrances[published.host] = [ExternalTarget(each.address, published.number) for each in addresses]
     for floating in await intent.floating.list():
         for host in request.ready:
             if floating.inside in SERVER.addresses(request.number(host)):
-                entrances.setdefault(host, []).append(Entrance(floating.address, PUBLIC_PORT))
-    return Ways(gateway, external.network, routers, entrances)
+                entrances.setdefault(host, []).append(ExternalTarget(floating.address, PUBLIC_PORT))
+    return ExternalAccess(gateway, external.network, routers, entrances)
 
 
 async def leftovers(store: Store) -> list[str]:

@@ -11,7 +11,7 @@ from plait.intent.errors import IntentError, InUse, NotFound, Taken, some
 from plait.intent.intent import Intent
 from plait.intent.lookup import names
 from plait.intent.lookup.listing import routers_on
-from plait.intent.lookup.outside import find_host_uplink
+from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model import host_uplink
 from plait.model.entities import Network
 from plait.model.external import Publication

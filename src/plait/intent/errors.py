@@ -26,7 +26,7 @@ class IntentError(Exception):
         self.way_out = way_out
 
 
-class Sought(NamedTuple):
+class SoughtName(NamedTuple):
     """A name that was not found, the prefixes of the keys of those that exist, and their project, if any."""
 
     name: str
@@ -37,7 +37,7 @@ class Sought(NamedTuple):
 class NotFound(IntentError):
     """The project has no such object."""
 
-    def __init__(self, problem: str, way_out: str, sought: Sought | None = None) -> None:
+    def __init__(self, problem: str, way_out: str, sought: SoughtName | None = None) -> None:
         super().__init__(problem, way_out)
         self.sought = sought
 

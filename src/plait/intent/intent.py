@@ -23,11 +23,9 @@ if TYPE_CHECKING:
     from plait.intent.networks.subnets import Subnets
     from plait.intent.policy.address_groups import AddressGroups
     from plait.intent.policy.connections import Connections
-    from plait.intent.policy.groups import Groups
-    from plait.intent.policy.members import Members
+    from plait.intent.policy.groups import Groups, Members
     from plait.intent.policy.rules import Rules
-    from plait.intent.ports.more_addresses import SecondaryAddresses
-    from plait.intent.ports.ports import Ports
+    from plait.intent.ports.ports import Ports, SecondaryAddresses
     from plait.intent.routing.gateways import Gateways
     from plait.intent.routing.interfaces import Interfaces
     from plait.intent.routing.peerings import Peerings
@@ -60,7 +58,7 @@ class Intent(FeatureIntents):
     networks: "Networks" = _part("networks.networks:Networks", "_vnis", "subnets", "ports")
     subnets: "Subnets" = _part("networks.subnets:Subnets")
     ports: "Ports" = _part("ports.ports:Ports")
-    secondary_addresses: "SecondaryAddresses" = _part("ports.more_addresses:SecondaryAddresses")
+    secondary_addresses: "SecondaryAddresses" = _part("ports.ports:SecondaryAddresses")
     routers: "Routers" = _part("routing.routers:Routers", "_vnis", "interfaces", "peerings")
     interfaces: "Interfaces" = _part("routing.interfaces:Interfaces")
     routes: "Routes" = _part("routing.routes:Routes")
@@ -70,7 +68,7 @@ class Intent(FeatureIntents):
     published: "PublishedPorts" = _part("external.publishing:PublishedPorts")
     limits: "Limits" = _part("networks.qos:Limits")
     groups: "Groups" = _part("policy.groups:Groups")
-    members: "Members" = _part("policy.members:Members")
+    members: "Members" = _part("policy.groups:Members")
     rules: "Rules" = _part("policy.rules:Rules")
     address_groups: "AddressGroups" = _part("policy.address_groups:AddressGroups")
     connections: "Connections" = _part("policy.connections:Connections")

@@ -31,7 +31,7 @@ _ID_CHARACTERS = "0123456789abcdef"
 _MAX_BATCH = 1024
 
 
-class Entry(NamedTuple):
+class PageEntry(NamedTuple):
     """An object at its position in an index. An object of the whole cluster has no `project`."""
 
     position: str
@@ -39,11 +39,11 @@ class Entry(NamedTuple):
     thing: Any
 
 
-Batches = AsyncIterator[list[Entry]]
+Batches = AsyncIterator[list[PageEntry]]
 
 
 @dataclass(frozen=True, slots=True)
-class Walk:
+class IndexWalk:
     """A walk through the objects of `project` (None: of all) that follow the position `after`.
 
     The first batch has up to `count` entries. Each later one has twice as many, because a filter has then
@@ -90,7 +90,7 @@ class Walk:
         if group is not None:
             assert self.project is not None
             found, _ = await names.resolve(self.store, Group, self.project, group)
-            async for batch in self._rules(Entry(found.id, self.project, found), after):
+            async for batch in self._rules(PageEntry(found.id, self.project, found), after):
                 yield batch
             return
         claim = self._names(Group) + place
@@ -112,19 +112,21 @@ class Walk:
             own = {at: pair for at, pair in pairs.items() if self._has(projects.get(pair[0]))}
             called = await labels(self.store, (id for pair in own.values() for id in pair[:2]))
             yield [
-                Entry(at, projects[one], Connection.between(called[one], called[other], policy))
+                PageEntry(at, projects[one], Connection.between(called[one], called[other], policy))
                 for at, (one, other, policy) in own.items()
             ]
 
     async def hosts(self) -> Batches:
         """Yield the states of the hosts, by name."""
         async for found in self._index(keys.INVENTORY, keys.HOSTS):
-            yield [Entry(each.host.name, None, each) for each, _ in await read_hosts(self.store, list(found))]
+            yield [
+                PageEntry(each.host.name, None, each) for each, _ in await read_hosts(self.store, list(found))
+            ]
 
     async def records(self, kind: type[Any], prefix: str) -> Batches:
         """Yield the records of the cluster whose keys are a name below `prefix`."""
         async for found in self._index(prefix):
-            yield [Entry(name, None, decode(kind, value.encode())) for name, value in found.items()]
+            yield [PageEntry(name, None, decode(kind, value.encode())) for name, value in found.items()]
 
     async def external_networks(self) -> Batches:
         """Yield the external networks of all projects, by physical network."""
@@ -142,7 +144,7 @@ class Walk:
                 for position, count in (await replace(self, after=after)._names_by_project(kind)).items():
                     counts[position][kind] = count
             positions = sorted(counts)[: self.count]
-            yield [Entry(each, None, (each.removesuffix("/"), counts[each])) for each in positions]
+            yield [PageEntry(each, None, (each.removesuffix("/"), counts[each])) for each in positions]
             if len(positions) < self.count:
                 return
             after = positions[-1]
@@ -174,18 +176,18 @@ class Walk:
         async for found in self._index(*prefixes, characters=_ID_CHARACTERS):
             yield await self._entries(kind, {id: id for id in found})
 
-    async def _rules(self, group: Entry, after: str) -> Batches:
+    async def _rules(self, group: PageEntry, after: str) -> Batches:
         async for claims in replace(self, after=after)._index(keys.name.prefix(Rule.kind, group.thing.id)):
             wanted = [keys.rule(group.thing.id, id) for id in claims.values()]
             rules = await read_objects(self.store, Rule, wanted)
-            yield [Entry(f"{group.position}/{each.name}", group.project, each) for each in rules]
+            yield [PageEntry(f"{group.position}/{each.name}", group.project, each) for each in rules]
 
-    async def _entries(self, kind: type[Named], ids: dict[str, str]) -> list[Entry]:
+    async def _entries(self, kind: type[Named], ids: dict[str, str]) -> list[PageEntry]:
         """Read the objects whose ids are at these positions."""
         wanted = [key for id in ids.values() if (key := names.record_key(kind, id))]
         found = {each.id: each for each in await read_objects(self.store, kind, wanted)}
         return [
-            Entry(position, found[id].project, found[id])
+            PageEntry(position, found[id].project, found[id])
             for position, id in ids.items()
             if id in found and self._has(found[id].project)
         ]

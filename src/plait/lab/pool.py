@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from plait.controller.assignment import assign_hosts
 from plait.controller.authority import PoolCA
 from plait.controller.enrolment import commands, enrol
-from plait.intent.cluster.pool import Pool, read_pool
+from plait.intent.cluster.host_states import Pool, read_pool
 from plait.lab.errors import LabError
 from plait.lab.host import OUTSIDE_BRIDGE, PHYSICAL, POOL, LabHost, plait_command
 from plait.lab.processes import Process, spawn

@@ -697,3 +697,17 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
 def check_mtu(mtu_bytes: int | None) -> None:
     """Raise Invalid for an MTU that no network can have; None means that Plait chooses the MTU."""
     checks.in_range(mtu_bytes, MIN_MTU_BYTES, MAX_MTU_BYTES, "MTU", " bytes, or leave it out")
+
+
+class ProblemReport(Entity, frozen=True, kw_only=True, gc=False):
+    """The problems that a program without a host has found, such as Neutron's driver.
+
+    With `unless_elected` the report outlives its program, and reports that no such program runs. Its problems
+    count only while no process is elected for that work, and while their project has networks.
+    """
+
+    kind: ClassVar[str] = "problem report"
+
+    reporter: str
+    problems: tuple[Problem, ...] = ()
+    unless_elected: str | None = None

@@ -65,7 +65,7 @@ def ours(subnet: Subnet) -> tuple[str, ...]:
     return tuple(map(str, summarize_address_range(first, last)))
 
 
-class V6Way(StrEnum):
+class V6Egress(StrEnum):
     """The egress mode of IPv6: routed (the endpoint's host answers ND for it), or translated (NAT66).
 
     Packets to addresses in `ours` are always translated.
@@ -87,13 +87,13 @@ class RouterGateway(msgspec.Struct, frozen=True, gc=False):
 
     network: str
     snat: bool = True
-    v6: V6Way = V6Way.ROUTED
+    v6: V6Egress = V6Egress.ROUTED
     hosts: tuple[str, ...] = ()
     addresses: tuple[FixedAddress, ...] = ()
     mac: str | None = None
-    v6_local: V6Way | None = None
+    v6_local: V6Egress | None = None
 
-    def v6_way(self, source: str) -> V6Way:
+    def v6_way(self, source: str) -> V6Egress:
         """Return the egress mode of an IPv6 address or prefix, which is in canonical form."""
         return self.v6_local if self.v6_local is not None and is_unique_local(source) else self.v6
 

@@ -12,7 +12,7 @@ MAX_KBIT_S = 0xFFFFFFFF
 MAX_DSCP = 63
 
 
-class Way(StrEnum):
+class TrafficDirection(StrEnum):
     """Direction of traffic: the endpoint receives it (ingress) or sends it (egress)."""
 
     INGRESS = "ingress"
@@ -50,9 +50,9 @@ class Qos(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
                 raise Invalid(f"{what} burst of {burst} kbit has no rate: give one too")
         checks.in_range(self.dscp, 0, MAX_DSCP, "DSCP")
 
-    def limit(self, way: Way) -> Limit | None:
+    def limit(self, way: TrafficDirection) -> Limit | None:
         """Return the limit of a direction; None if there is none."""
-        if way is Way.INGRESS:
+        if way is TrafficDirection.INGRESS:
             rate, burst = self.ingress_kbit_s, self.ingress_burst_kbit
         else:
             rate, burst = self.egress_kbit_s, self.egress_burst_kbit

@@ -85,7 +85,7 @@ class Judgement(msgspec.Struct, frozen=True, kw_only=True):
     others: tuple[PassedOver, ...] = ()
 
 
-class Sets(msgspec.Struct, frozen=True):
+class RemoteSets(msgspec.Struct, frozen=True):
     """Members of the sets that rules refer to, by id.
 
     `members`: remote address -> the security groups of the ports that have it, as far as the port's domain
@@ -108,7 +108,7 @@ def judge(
     *,
     groups: Iterable[Group],
     rules: Iterable[Rule],
-    sets: Sets,
+    sets: RemoteSets,
 ) -> Judgement:
     """Return the verdict of `port` on an attempt that it makes (egress) or receives (ingress).
 
@@ -151,7 +151,7 @@ def default_of(group: Group, direction: Direction) -> Action:
     return group.ingress if direction is Direction.INGRESS else group.egress
 
 
-def mismatch(rule: Rule, attempt: Attempt, sets: Sets) -> str:
+def mismatch(rule: Rule, attempt: Attempt, sets: RemoteSets) -> str:
     """Return why a rule does not match an attempt; "" if it does."""
     if attempt.family not in rule.families:
         return f"it is for IPv{rule.families[0]}"
@@ -169,7 +169,7 @@ def mismatch(rule: Rule, attempt: Attempt, sets: Sets) -> str:
     return _not_the_other_side(rule, attempt.other(rule.direction), sets)
 
 
-def _not_the_other_side(rule: Rule, other: str, sets: Sets) -> str:
+def _not_the_other_side(rule: Rule, other: str, sets: RemoteSets) -> str:
     if rule.cidr is not None and not span(rule.cidr).covers(span(other)):
         return f"{other} is not in {rule.cidr}"
     if rule.remote_group is not None and rule.remote_group not in sets.members.get(other, frozenset()):

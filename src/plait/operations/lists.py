@@ -20,7 +20,7 @@ from plait.operations.results import ChangedRows, Columns, Result, Row, Table
 
 if TYPE_CHECKING:
     from plait.intent import Intent
-    from plait.intent.paging import Batches, Entry, Walk
+    from plait.intent.paging import Batches, IndexWalk, PageEntry
     from plait.operations.selection import Selection
     from plait.store.api import Reader
 
@@ -29,7 +29,7 @@ R = TypeVar("R", bound=Row)
 E = TypeVar("E")
 RowsOf = Callable[["Intent", Sequence[E]], Awaitable[Sequence[R]]]
 """Returns one row for each of some objects."""
-Index = Callable[["Walk"], "Batches"]
+Index = Callable[["IndexWalk"], "Batches"]
 
 _FILTERS = {
     "state": ("STATE", "Only rows in this state"),
@@ -150,12 +150,14 @@ class Listing:
 
     async def _page(self, page: Page, index: Index, rows: RowsOf[Any, Row], intent: "Intent") -> Rows:
         """Return the rows of the caller's page. If filters reject rows, read on until the page is full."""
-        from plait.intent.paging import Walk
+        from plait.intent.paging import IndexWalk
 
         if not re.fullmatch(r"[\w.:/-]*", page.after, re.ASCII):
             raise click.UsageError("field 'after' is not the 'next' of a page of this list: begin without it")
         # One more row shows whether a next page exists.
-        walk = Walk(intent.store, None if self.all_projects else intent.project, page.after, page.size + 1)
+        walk = IndexWalk(
+            intent.store, None if self.all_projects else intent.project, page.after, page.size + 1
+        )
         found: dict[str, Row] = {}
         async for batch in index(walk):
             found |= await self._selected(intent, rows, [each for each in batch if self.keeps(each.thing)])
@@ -166,7 +168,7 @@ class Listing:
         return sorted((found[each] for each in positions), key=self.order)
 
     async def _selected(
-        self, intent: "Intent", rows: RowsOf[Any, Row], entries: "Sequence[Entry]"
+        self, intent: "Intent", rows: RowsOf[Any, Row], entries: "Sequence[PageEntry]"
     ) -> dict[str, Row]:
         """Return the rows of those entries that pass the filters, by position."""
         from plait.store.api import MAX_COMMIT_OPS
@@ -186,7 +188,7 @@ class Listing:
         page, intent = self.context.page, self.context.intent
         read = partial(partial(self._page, page, index, rows) if page and index else whole, intent)
         if self._watch:
-            from plait.intent.lookup.rereading import reread
+            from plait.store.follow import reread
 
             self.context.refuse_missing_store()
             await self._follow(polled(read) if self.is_polled else reread(self.context.store, read))

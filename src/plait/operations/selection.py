@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import click
 
 from plait.model import checks, spelling
-from plait.model.slips import keyword_question
+from plait.model.typos import keyword_question
 from plait.operations.results import Row, text_of
 
 R = TypeVar("R", bound=Row)

@@ -11,16 +11,19 @@ is missing was removed. So a thousand followers cost little beside the data that
 
 import asyncio
 import math
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from contextlib import aclosing, suppress
+from typing import TypeVar
 
 import msgspec
 
 from plait.retry import LAST_RETRY_S, Retry
+from plait.store import keys
 from plait.store.api import ABSENT, Change, Compacted, Revision, Snapshot, Store, StoreError
 
 TOGETHER = 256
 """Prefixes that are read at once at the start; what is read at once is in memory at once."""
+R = TypeVar("R")
 
 
 class Full(msgspec.Struct, frozen=True):
@@ -52,7 +55,7 @@ ReadSnapshots = Callable[[Sequence[str]], Coroutine[None, None, list[Snapshot]]]
 """`Store.snapshots`, or a function like it."""
 
 
-class Together:
+class SharedSnapshots:
     """The first reading of several prefixes, for all that begin to follow them at once: see `follow`."""
 
     def __init__(self, read: ReadSnapshots, prefixes: Sequence[str]) -> None:
@@ -66,17 +69,20 @@ class Together:
         return (await asyncio.shield(self._reading))[self._numbers[prefix]]
 
 
-def read_together(read: ReadSnapshots, prefixes: Iterable[str]) -> dict[str, Together]:
+def read_together(read: ReadSnapshots, prefixes: Iterable[str]) -> dict[str, SharedSnapshots]:
     """Read the prefixes together, in few requests; return for each the start of its follower."""
     ordered = list(prefixes)
     portions = (ordered[start : start + TOGETHER] for start in range(0, len(ordered), TOGETHER))
     return {
-        prefix: first for portion in portions for first in (Together(read, portion),) for prefix in portion
+        prefix: first
+        for portion in portions
+        for first in (SharedSnapshots(read, portion),)
+        for prefix in portion
     }
 
 
 async def follow(
-    store: Store, prefix: str, *, retry: Retry | None = None, first: Together | None = None
+    store: Store, prefix: str, *, retry: Retry | None = None, first: SharedSnapshots | None = None
 ) -> AsyncGenerator[Followed, None]:
     """Yield everything under `prefix`, then every change. Ends when the store is closed.
 
@@ -130,7 +136,7 @@ def difference(known: set[str], snapshot: Snapshot, *, since: Revision) -> tuple
 class _Follower:
     """The follower of one prefix; it knows the keys there as of `revision`."""
 
-    def __init__(self, store: Store, prefix: str, first: Together | None) -> None:
+    def __init__(self, store: Store, prefix: str, first: SharedSnapshots | None) -> None:
         self._store = store
         self._first = first
         self._prefix = prefix
@@ -173,3 +179,22 @@ class _Follower:
         comparable = since if snapshot.revision >= since else ABSENT
         changes = difference(known, snapshot, since=comparable)
         return Changes(snapshot.revision, changes) if changes else None
+
+
+async def reread(store: Store, read: Callable[[], Awaitable[R]]) -> AsyncGenerator[R, None]:
+    """Yield the result of `read`, now and after changes; never ends by itself.
+
+    Changes during a read are seen by the next one, which comes after a rest as long as the read took: a large
+    store that changes all the time is not read all the time.
+    """
+    clock = asyncio.get_running_loop().time
+    while True:
+        began = clock()
+        revision = (await store.get([keys.ROOT])).revision
+        seen = await read()
+        took_s = clock() - began
+        yield seen
+        with suppress(Compacted):
+            async with aclosing(store.watch(keys.ROOT, revision)) as batches:
+                await anext(batches, None)
+        await asyncio.sleep(took_s)

@@ -49,7 +49,7 @@ class HeldHost(Entity, frozen=True, kw_only=True, gc=False):
     is_by_seal: bool = False
 
 
-class Known(msgspec.Struct, frozen=True, kw_only=True):
+class FollowedStore(msgspec.Struct, frozen=True, kw_only=True):
     """The store that `host` follows: its identity, and the revisions of the last write and the last answer.
 
     Revisions count until the host boots again (`boot`): afterwards none of its endpoints runs any more, and a
@@ -62,13 +62,17 @@ class Known(msgspec.Struct, frozen=True, kw_only=True):
     written: int = ABSENT
     seen: int = ABSENT
 
-    def here(self, host: str, boot: str) -> "Known":
+    def here(self, host: str, boot: str) -> "FollowedStore":
         """Return what is valid on this host since this boot; a copied disk may bring another host's
         record."""
-        return self if (self.host, self.boot) == (host, boot) else Known(id=self.id, host=host, boot=boot)
+        return (
+            self
+            if (self.host, self.boot) == (host, boot)
+            else FollowedStore(id=self.id, host=host, boot=boot)
+        )
 
 
-class Difference(msgspec.Struct, frozen=True):
+class StoreDifference(msgspec.Struct, frozen=True):
     """Why a store is not the known one.
 
     `is_rollback`: it is the known store, but at an earlier revision. `is_seal`: the store is frozen, and
@@ -94,30 +98,30 @@ def identity_in(found: Snapshot) -> StoreIdentity | None:
         raise StoreError(f"{keys.STORE_IDENTITY} is unreadable: {error}") from None
 
 
-def difference(known: Known, found: Snapshot) -> Difference | None:
+def difference(known: FollowedStore, found: Snapshot) -> StoreDifference | None:
     """Compare a store with the known one; `found` was read after all that is known. None: it is the same.
 
     Raises StoreError.
     """
     identity = identity_in(found)
     if identity is None:
-        return Difference("there is no store" if not found.revision else "it is new, or was emptied")
+        return StoreDifference("there is no store" if not found.revision else "it is new, or was emptied")
     if identity.id != known.id:
-        return Difference(
+        return StoreDifference(
             "it was restored from an older backup" if identity.restored == known.id else "it is another store"
         )
     last_write = found.items.get(keys.written(known.host))
     if last_write is None and known.written:
-        return Difference("it was restored from a backup that was made before this host joined")
+        return StoreDifference("it was restored from a backup that was made before this host joined")
     if last_write is not None and last_write.revision < known.written:
-        return Difference(
+        return StoreDifference(
             "it was restored from a backup that lacks this host's later writes", is_rollback=True
         )
     if found.revision < known.seen:
-        return Difference("it was restored from a backup that lacks the last changes", is_rollback=True)
+        return StoreDifference("it was restored from a backup that lacks the last changes", is_rollback=True)
     return sealed(identity)
 
 
-def sealed(identity: StoreIdentity | None) -> Difference | None:
+def sealed(identity: StoreIdentity | None) -> StoreDifference | None:
     """Return why no host may follow a store, not even one that has accepted it."""
-    return Difference(identity.seal, is_seal=True) if identity and identity.seal else None
+    return StoreDifference(identity.seal, is_seal=True) if identity and identity.seal else None

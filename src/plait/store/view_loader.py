@@ -27,7 +27,7 @@ from plait.model.codec import decode
 from plait.model.entities import Entity, Port
 from plait.model.policy import Rule
 from plait.model.routers import Router, RouterInterface
-from plait.model.view.needs import Needs, Place, needs
+from plait.model.view.needs import Needs, RouterAddress, needs
 from plait.model.view.records import Change, Key, KeyKind, Uplinks
 from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import View
@@ -197,7 +197,7 @@ class NetworkSource(Source):
 
     def __init__(self, id: str, loader: "ViewLoader") -> None:
         super().__init__(id, loader)
-        self.places: dict[str, Place] = {}
+        self.places: dict[str, RouterAddress] = {}
 
     @staticmethod
     def wanted(loader: "ViewLoader", needed: Needs) -> Iterable[str]:
@@ -213,13 +213,13 @@ class NetworkSource(Source):
                 self.places[place] = _place(place, value)
 
 
-def _place(place: str, value: bytes) -> Place:
+def _place(place: str, value: bytes) -> RouterAddress:
     """Read a router's place from its record at a network. The router's own source reports errors."""
     router, _, _ = place.partition("/")
     try:
-        return Place(router, decode(RouterInterface, value).address)
+        return RouterAddress(router, decode(RouterInterface, value).address)
     except Invalid:
-        return Place(router, None)
+        return RouterAddress(router, None)
 
 
 class RouterSource(Source):
@@ -385,12 +385,14 @@ class ViewLoader:
             new = {each for source in waiting if source and source.is_waiting for each in source.awaited()}
         return found
 
-    def places(self, network: str) -> Iterable[Place]:
+    def places(self, network: str) -> Iterable[RouterAddress]:
         """Return the router interfaces on a network; until the network is read, those in the view."""
         if (source := self.get(NetworkSource, network)) is not None and source.is_read:
             return source.places.values()
         members = self.view.members("interfaces of network", network).values()
-        return [Place(each.router, each.address) for each in members if isinstance(each, RouterInterface)]
+        return [
+            RouterAddress(each.router, each.address) for each in members if isinstance(each, RouterInterface)
+        ]
 
     def on_network(self, network: str, folder: str, known: KeyKind) -> Iterable[str]:
         """Return the ids in a folder of a network's index; until it is read, the view's set `known`."""

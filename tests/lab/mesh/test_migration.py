@@ -17,7 +17,7 @@ from tests.support.traffic.capture import Capture
 from tests.support.traffic.wire import Wire
 
 from plait.agent.api.calls import CallFailed
-from plait.intent.cluster.encryption import obstacle
+from plait.intent.cluster.mesh_keys import obstacle
 from plait.lab import netns
 from plait.lab.fabric import BRIDGE
 from plait.lab.host import UNDERLAY_BRIDGE

@@ -24,7 +24,7 @@ from plait.lab.streams import TcpStream
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, Publication, V6Way
+from plait.model.external import FloatingAddress, Publication, V6Egress
 from plait.wire.icmp import too_big
 
 FAR = {4: FAR_V4, 6: FAR_V6}
@@ -54,7 +54,7 @@ class Tenant:
             router = await intent.routers.create(f"tenant-way-{number}")
             for subnet in await intent.subnets.list(network.id):
                 await intent.interfaces.add(router.id, subnet.id)
-            await intent.gateways.set(router.id, to.id, v6=V6Way.NAT66, hosts=hosts)
+            await intent.gateways.set(router.id, to.id, v6=V6Egress.NAT66, hosts=hosts)
             return network.id, router.id
 
         self.network, self.router = lab.frontend.run(make)

@@ -20,7 +20,7 @@ from plait.lab.outside import BRIDGE, SUBNET_V4, SUBNET_V6
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.external import V6Way
+from plait.model.external import V6Egress
 from plait.wire.errors import MalformedMessage
 from plait.wire.resolution import decode_sender
 
@@ -50,7 +50,7 @@ def office(lab: Lab) -> Iterator[Network]:
 
 @pytest.fixture
 def behind(lab: Lab, office: Network) -> Iterator[Inside]:
-    made = Inside(lab, office, v6=V6Way.NAT66)
+    made = Inside(lab, office, v6=V6Egress.NAT66)
     yield made
     for each in lab.frontend.run(lambda intent: intent.floating.list()):
         lab.frontend.run(lambda intent, id=each.id: intent.floating.delete(id))
@@ -148,7 +148,7 @@ def test_a_neighbour_keeps_its_address_until_it_leaves(
         if kind == "router":
             await intent.gateways.unset(behind.router.id)
             await intent.gateways.set(
-                behind.router.id, office.id, v6=V6Way.NAT66, hosts=("h1", "h2"), addresses=taken
+                behind.router.id, office.id, v6=V6Egress.NAT66, hosts=("h1", "h2"), addresses=taken
             )
         for address in taken if kind == "floating" else ():
             await intent.floating.create(office.id, address=address, port=end.name)

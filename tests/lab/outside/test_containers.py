@@ -14,7 +14,7 @@ from plait.lab.errors import LabError
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.external import V6Way
+from plait.model.external import V6Egress
 
 
 def test_a_port_that_a_runtime_publishes_leads_to_the_container_and_goes_with_it(
@@ -58,7 +58,7 @@ def test_ports_of_a_container_are_published_by_one_of_its_networks(
         return made
 
     office = lab.frontend.run(make_office)
-    other = Inside(lab, office, v6=V6Way.NAT66)
+    other = Inside(lab, office, v6=V6Egress.NAT66)
     mapping = {"portMappings": [{"hostPort": 8091, "containerPort": 80, "protocol": "tcp"}]}
     first, second = (
         {"network": each.network.id, "external": to.id, "runtimeConfig": mapping}

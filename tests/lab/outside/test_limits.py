@@ -7,7 +7,7 @@ from tests.support.tiers import flaky
 from tests.support.traffic.load import Load
 
 from plait.intent import Intent
-from plait.intent.networks.qos import Kind, QosChange
+from plait.intent.networks.qos import QosChange, QosTarget
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
@@ -27,7 +27,7 @@ def test_floating_address_has_the_rate_of_its_limit(lab: Lab, internet: Network)
 
         async def limit(intent: Intent) -> None:
             for address in addresses.values():
-                await intent.limits.set(Kind.FLOATING, address, rates)
+                await intent.limits.set(QosTarget.FLOATING, address, rates)
 
         lab.frontend.run(limit)
         wait_until(lambda: host.switch.ofctl("dump-meters", "br-int").count("kbps") == 4, "meters are there")

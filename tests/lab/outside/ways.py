@@ -14,7 +14,7 @@ from plait.lab.outside import FAR_V4, FAR_V6, SUBNET_V4, SUBNET_V6
 from plait.lab.waiting import wait_until
 from plait.model.codec import decode
 from plait.model.entities import Network
-from plait.model.external import Exit, V6Way
+from plait.model.external import Exit, V6Egress
 from plait.model.routers import Router
 from plait.store import keys
 
@@ -38,7 +38,7 @@ def external(lab: Lab) -> Network:
 class Inside:
     """A network with a router that leads to an external one; its endpoints have default routes."""
 
-    def __init__(self, lab: Lab, to: Network, *, v6: V6Way = V6Way.ROUTED) -> None:
+    def __init__(self, lab: Lab, to: Network, *, v6: V6Egress = V6Egress.ROUTED) -> None:
         self.lab = lab
         self.external = to
         self.number = next(_numbers)
@@ -66,7 +66,7 @@ class Inside:
         self.lab.frontend.run(work)
 
 
-def lead_network_out(lab: Lab, network: Network, to: Network, *, v6: V6Way = V6Way.ROUTED) -> Router:
+def lead_network_out(lab: Lab, network: Network, to: Network, *, v6: V6Egress = V6Egress.ROUTED) -> Router:
     """A router on all subnets of the network, which leads to an external one."""
 
     async def make(intent: Intent) -> tuple[Router, list[str]]:
@@ -78,7 +78,7 @@ def lead_network_out(lab: Lab, network: Network, to: Network, *, v6: V6Way = V6W
         return await intent.gateways.set(router.id, to.id, v6=v6), prefixes
 
     router, prefixes = lab.frontend.run(make)
-    if v6 is V6Way.ROUTED:
+    if v6 is V6Egress.ROUTED:
         add_on_link(lab.outside, *prefixes)
     return router
 

@@ -19,7 +19,7 @@ from plait.flows.packet import Packet
 from plait.flows.trace import End, Sent, Switch, Trace
 from plait.flows.tracker import Tracker
 from plait.model.entities import FixedAddress, LiveHost, Network, Subnet, Transport
-from plait.model.external import Exit, FloatingAddress, Publication, RouterGateway, V6Way
+from plait.model.external import Exit, FloatingAddress, Publication, RouterGateway, V6Egress
 from plait.model.policy import Protocol
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.numbering import renumber
@@ -146,7 +146,7 @@ def view_of(host: str, *more: Change) -> View:
                 mac=ROUTER_MAC,
             )
             changes.append(Change(RouterInterface, interface.id, interface))
-    for name, vni, v6 in (("r1", 1001, V6Way.NAT66), ("r2", 1002, V6Way.ROUTED)):
+    for name, vni, v6 in (("r1", 1001, V6Egress.NAT66), ("r2", 1002, V6Egress.ROUTED)):
         router = Router(id=name, name=name, vni=vni, gateway=RouterGateway(network="wan", v6=v6))
         changes.append(Change(Router, name, router))
     changes += _external(host)

@@ -17,7 +17,7 @@ from plait.api.running.stores import StoreProxy
 from plait.cli.main import cli
 from plait.cli.session import Session
 from plait.intent import Intent, NotFound
-from plait.intent.paging import Walk
+from plait.intent.paging import IndexWalk
 from plait.model.codec import encode
 from plait.model.membership import Admission
 from plait.model.policy import Group
@@ -198,5 +198,5 @@ async def test_the_names_after_any_name_are_those_of_the_sorted_list() -> None:
         await intent.groups.create(each, isolated=True)
     for after in ("", *(name() for _ in range(100))):
         count = rng.randint(1, 9)
-        found = await anext(Walk(intent.store, "default", after, count).by_name(Group), [])
+        found = await anext(IndexWalk(intent.store, "default", after, count).by_name(Group), [])
         assert [each.thing.name for each in found] == [each for each in names if each > after][:count]

@@ -15,9 +15,17 @@ from plait.features.metrics.exposition import text
 from plait.intent import Intent, PortSpec
 from plait.intent.commit.transactions import born
 from plait.model.codec import encode
-from plait.model.entities import DISABLES, FixedAddress, Health, LiveHost, PortState, PortStatus, Problem
+from plait.model.entities import (
+    DISABLES,
+    FixedAddress,
+    Health,
+    LiveHost,
+    PortState,
+    PortStatus,
+    Problem,
+    ProblemReport,
+)
 from plait.model.external import Exit
-from plait.model.problems import ProblemReport
 from plait.model.services import BackendHealth
 from plait.store import keys
 from plait.store.api import Delete, Put, Write

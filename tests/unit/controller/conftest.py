@@ -13,7 +13,7 @@ from plait.cluster import certificates
 from plait.cluster.files import Paths
 from plait.controller.authority import PoolCA
 from plait.controller.membership import ClaimedHosts, Membership
-from plait.intent.cluster.agentless import add_host
+from plait.intent.cluster.hosts import add_host
 from plait.model.pool import AgentlessHost, Controller
 from plait.net.stream import TlsFiles, dial
 from plait.store.memory import MemoryStore

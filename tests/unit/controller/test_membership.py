@@ -6,7 +6,7 @@ import pytest
 from tests.unit.controller.conftest import Scene, until
 
 from plait.agent.feeds.known_store import KnownStore
-from plait.intent.cluster.pool import read_pool
+from plait.intent.cluster.host_states import read_pool
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
 from plait.store import keys

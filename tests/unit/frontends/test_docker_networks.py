@@ -13,7 +13,7 @@ from plait.frontends.docker.protocol import GENERIC, INTERNAL, NetworkRequest, P
 from plait.intent import Intent, IntentError, InUse, PortSpec, audit
 from plait.model.checks import Invalid
 from plait.model.entities import Network
-from plait.model.external import V6Way
+from plait.model.external import V6Egress
 from plait.store.memory import MemoryStore
 
 
@@ -158,8 +158,8 @@ async def test_a_router_of_its_own_leads_out_and_goes_with_the_network(cluster: 
     assert router.gateway is not None
     assert router.gateway.network == outside.id
     # Docker's `--ipv6` without a prefix gets a unique local one.
-    assert router.gateway.v6_way("fd12:3456::/64") is V6Way.NAT66
-    assert router.gateway.v6_way("2001:db8::/64") is V6Way.ROUTED
+    assert router.gateway.v6_way("fd12:3456::/64") is V6Egress.NAT66
+    assert router.gateway.v6_way("2001:db8::/64") is V6Egress.ROUTED
     await asyncio.gather(*(host.remove(id) for host, id in zip(hosts, ids, strict=True)))
     assert await cluster.intent.routers.list() == []
     assert list(await cluster.prefixes()) == ["office"]

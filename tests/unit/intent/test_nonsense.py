@@ -10,7 +10,7 @@ from tests.unit.intent.outside import routed_out
 
 from plait.intent import Intent, IntentError, PortSpec, audit
 from plait.intent.external.publishing import PortNumber, parse_number
-from plait.intent.networks.qos import Kind, QosChange
+from plait.intent.networks.qos import QosChange, QosTarget
 from plait.intent.networks.subnet_options import parse_route
 from plait.intent.ports.address_pairs import parse_pair
 from plait.intent.ports.dhcp_options import parse_option
@@ -237,8 +237,8 @@ def test_outside_options_are_stored_or_refused_for_any_input(
             ),
             lambda: intent.published.publish(PortNumber(number), network=one, service=other, name=maybe),
             lambda: intent.published.unpublish(one),
-            lambda: intent.limits.set(Kind.FLOATING, one, QosChange(egress=(number, target))),
-            lambda: intent.limits.set(Kind.PORT, "a", QosChange(ingress=(number, target), dscp=target)),
+            lambda: intent.limits.set(QosTarget.FLOATING, one, QosChange(egress=(number, target))),
+            lambda: intent.limits.set(QosTarget.PORT, "a", QosChange(ingress=(number, target), dscp=target)),
             lambda: intent.floating.delete(one),
             lambda: intent.networks.delete(one, cascade=True),
         ):

@@ -9,12 +9,12 @@ from tests.support.tiers import sized
 from tests.unit.intent.outside import routed_out
 
 from plait.intent import Intent, IntentError, PortSpec, audit
-from plait.intent.external.claiming import claim_exit, give_back_exit
 from plait.intent.external.publishing import parse_number
-from plait.intent.networks.qos import Kind, QosChange
+from plait.intent.external.snat_addresses import claim_exit, give_back_exit
+from plait.intent.networks.qos import QosChange, QosTarget
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.checks import Invalid
-from plait.model.external import V6Way
+from plait.model.external import V6Egress
 from plait.model.policy import Protocol
 from plait.model.services import ServicePort
 from plait.store.api import Store
@@ -93,9 +93,9 @@ WAYS: dict[str, Callable[..., Coroutine[None, None, object]]] = {
     "more": lambda intent, name: intent.secondary_addresses.add(name, address="10.0.0.77"),
     "less": lambda intent, name, address: intent.secondary_addresses.remove(name, address),
     "readdress": lambda intent, name, address: intent.ports.set(name, addresses=(address or "10.0.0.3",)),
-    "limit": lambda intent, ref: intent.limits.set(Kind.FLOATING, ref, QosChange(egress=(1000, None))),
+    "limit": lambda intent, ref: intent.limits.set(QosTarget.FLOATING, ref, QosChange(egress=(1000, None))),
     "gateway": lambda intent, host: intent.gateways.set(
-        "edge", "ext", v6=V6Way.NAT66, hosts=[host] if host else []
+        "edge", "ext", v6=V6Egress.NAT66, hosts=[host] if host else []
     ),
     "no gateway": lambda intent: intent.gateways.unset("edge"),
     "interface": lambda intent, subnet: intent.interfaces.add("edge", subnet),

@@ -7,8 +7,8 @@ import pytest
 from tests.unit.intent.outside import routed_out
 
 from plait.intent import Intent, IntentError, InUse, PortSpec, audit
-from plait.intent.external.claiming import claim_exit
 from plait.intent.external.publishing import parse_number
+from plait.intent.external.snat_addresses import claim_exit
 from plait.store import keys
 from plait.store.api import Committed, Compare, Conflict, Write
 from plait.store.memory import MemoryStore

@@ -12,7 +12,7 @@ from plait.model.external import FloatingAddress, Publication
 from plait.model.policy import AddressEntry, Direction, Group, Protocol, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.topology import Topology
-from plait.model.verdict import Attempt, Sets, judge
+from plait.model.verdict import Attempt, RemoteSets, judge
 
 PACKETS = ((Protocol.TCP, 22), (Protocol.TCP, 80), (Protocol.TCP, 443), (Protocol.ICMP, 0))
 STRANGERS = ("198.51.100.7", "203.0.113.1")
@@ -57,7 +57,7 @@ def passing(entities: Entities) -> set[tuple]:
     routers = {each.id: each for each in entities.all(Router)}
     topology = Topology.in_force(routers, entities.all(RouterInterface), entities.all(Peering))
     entries = list(entities.all(AddressEntry))
-    sets = Sets(
+    sets = RemoteSets(
         {ip: frozenset(port.groups) for port in ports for ip in port.ips},
         {one.group: frozenset(each.prefix for each in entries if each.group == one.group) for one in entries},
     )

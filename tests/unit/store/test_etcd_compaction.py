@@ -2,12 +2,14 @@
 
 import itertools
 
-from plait.store.etcd.compaction import STEPS, Turns, take_turn
+from plait.store.etcd.compaction import STEPS, CompactionTurns, take_turn
 
 
-def after(count: int, *, written: int = 100, is_gone: bool = False) -> tuple[Turns, list[int | None]]:
+def after(
+    count: int, *, written: int = 100, is_gone: bool = False
+) -> tuple[CompactionTurns, list[int | None]]:
     """The record after `count` turns, `written` revisions apart, and how far each compacted."""
-    turns, compacted = Turns(), []
+    turns, compacted = CompactionTurns(), []
     for number in range(1, count + 1):
         turns, up_to = take_turn(turns, number * written, is_gone=is_gone, is_crowded=False)
         compacted.append(up_to)

@@ -9,9 +9,8 @@ from neutron_lib.plugins import constants, directory
 from neutron_lib.services.qos import constants as qos_constants
 
 from plait.intent import Intent
-from plait.intent.networks.qos import Kind as Limited
-from plait.intent.networks.qos import QosChange
-from plait.model.qos import Qos, Way
+from plait.intent.networks.qos import QosChange, QosTarget
+from plait.model.qos import Qos, TrafficDirection
 from plait_neutron.sync.kind import Kind, Row, Spec
 
 
@@ -67,8 +66,12 @@ def _limits_of(rules: Iterable[Row]) -> Qos | None:
     return Qos(**fields) if fields else None
 
 
-async def set_limits(plait: Intent, kind: Limited, id: str, qos: Qos | None) -> None:
+async def set_limits(plait: Intent, kind: QosTarget, id: str, qos: Qos | None) -> None:
     """Replace all limits of an object by these."""
     wanted = qos or Qos()
-    change = QosChange(ingress=wanted.limit(Way.INGRESS), egress=wanted.limit(Way.EGRESS), dscp=wanted.dscp)
+    change = QosChange(
+        ingress=wanted.limit(TrafficDirection.INGRESS),
+        egress=wanted.limit(TrafficDirection.EGRESS),
+        dscp=wanted.dscp,
+    )
     await plait.limits.set(kind, id, change)

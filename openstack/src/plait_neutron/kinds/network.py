@@ -10,7 +10,7 @@ from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
 
 from plait.intent import Intent
-from plait.intent.networks.qos import Kind as Limited
+from plait.intent.networks.qos import QosTarget
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Transport
 from plait.model.segments import segment_of
@@ -124,7 +124,7 @@ class NetworkKind(LimitedKind[Network]):
                 await plait.networks.set(id, **settings)
         if before.qos != after.qos:
             with parts.one():
-                await set_limits(plait, Limited.NETWORK, id, after.qos)
+                await set_limits(plait, QosTarget.NETWORK, id, after.qos)
         parts.raise_refusal()
 
     async def remove(self, plait: Intent, id: str) -> None:

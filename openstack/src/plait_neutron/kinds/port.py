@@ -20,7 +20,7 @@ from plait.features.metadata.records import METADATA
 from plait.intent import Intent, IntentError, InUse, NotFound, PortSpec, Taken
 from plait.intent.closing import closed_group
 from plait.intent.lookup.uses import uses_of
-from plait.intent.networks.qos import Kind as Limited
+from plait.intent.networks.qos import QosTarget
 from plait.intent.ports.address_pairs import canonical_pairs
 from plait.intent.ports.port_spec import MAX_POLICY_GROUPS, PortSettings, check_counts, check_policy
 from plait.intent.ports.port_status import port_statuses
@@ -179,7 +179,7 @@ class PortKind(LimitedKind[PluggedPort]):
                 await _set_in_parts(plait, before, after, parts)
         if before.qos != after.qos:
             with parts.one():
-                await set_limits(plait, Limited.PORT, id, after.qos)
+                await set_limits(plait, QosTarget.PORT, id, after.qos)
         if _machine(before) != _machine(after):
             with parts.one():
                 if after.has_metadata:

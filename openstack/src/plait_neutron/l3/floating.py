@@ -13,7 +13,7 @@ from neutron_lib.plugins import constants as plugins
 from neutron_lib.plugins import directory
 
 from plait.intent import Intent
-from plait.intent.networks.qos import Kind as Limited
+from plait.intent.networks.qos import QosTarget
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.qos import Qos
@@ -116,7 +116,7 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
             if after.port is not None:
                 await plait.floating.assign(id, after.port, inside=after.inside)
         if before.limits != after.limits:
-            await set_limits(plait, Limited.FLOATING, id, after.limits)
+            await set_limits(plait, QosTarget.FLOATING, id, after.limits)
 
     async def remove(self, plait: Intent, id: str) -> None:
         await plait.floating.delete(id)

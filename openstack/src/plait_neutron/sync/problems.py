@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from plait.model.codec import decode, encode
-from plait.model.problems import Problem, ProblemReport
+from plait.model.entities import Problem, ProblemReport
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError, Write

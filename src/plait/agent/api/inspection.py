@@ -18,7 +18,7 @@ from plait.flows.flow import Flow
 from plait.flows.pipeline import Table, table_name
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.policy import Rule
-from plait.model.qos import Way
+from plait.model.qos import TrafficDirection
 from plait.model.view.metering import of_port
 from plait.model.view.records import Attachment, Key, Number, PeerStates, ResolvedEndpoint
 from plait.model.view.view import METER
@@ -298,7 +298,7 @@ async def dropped(
         of_defaults = cookie(DEFAULTS.number, Key("policy", endpoint.policy))
         flows = await connection.dump_flows(cookie=of_defaults, cookie_mask=_WHOLE_COOKIE)
         denied = sum(each.n_packets for each in flows if denies(each))
-    owners = {of_port(endpoint.id, way) for way in Way}
+    owners = {of_port(endpoint.id, way) for way in TrafficDirection}
     metered = (each for each in engine.view.members("numbers", METER).values() if isinstance(each, Number))
     numbers = {each.number for each in metered if each.owner in owners}
     meters = await connection.dump_meter_stats()

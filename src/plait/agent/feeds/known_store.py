@@ -57,8 +57,8 @@ from plait.store.api import (
     WrittenSince,
 )
 from plait.store.identity import (
-    Difference,
-    Known,
+    StoreDifference,
+    FollowedStore,
     StoreIdentity,
     difference,
     fence,
@@ -95,8 +95,8 @@ class KnownStore:
         on_written: Callable[[], None] = lambda: None,
         on_closed: Callable[[str], None] = lambda reason: None,
     ) -> None:
-        self.known: Known | None = None
-        self.difference: Difference | None = None
+        self.known: FollowedStore | None = None
+        self.difference: StoreDifference | None = None
         self.closed = asyncio.Event()
         self.unanswered = asyncio.Event()
         self.durations = {request: Histogram() for request in ("read", "commit", "renew")}
@@ -126,7 +126,7 @@ class KnownStore:
             f"option store, restore the store, or accept this one with 'plait store accept {self._host}'"
         )
 
-    async def examine(self, store: Store) -> tuple[Snapshot, Difference | None]:
+    async def examine(self, store: Store) -> tuple[Snapshot, StoreDifference | None]:
         """Read the identity of `store`, and return why this host must not follow it (None: it may).
 
         Raises StoreError.
@@ -142,7 +142,7 @@ class KnownStore:
             # Ids are random: a store that has one of them is the one that the view came from.
             if (await store.get(portion)).items:
                 return found, sealed(identity)
-        return found, Difference("it has none of this host's networks and ports")
+        return found, StoreDifference("it has none of this host's networks and ports")
 
     # -- the store contract
 
@@ -239,7 +239,7 @@ class KnownStore:
 
     # -- whether it is the known one
 
-    async def _known_identity(self) -> Known:
+    async def _known_identity(self) -> FollowedStore:
         """Return the store's identity, once this process has read it. Raises StoreUnavailable."""
         self._refuse_unknown()
         if self._identity_at == ABSENT:
@@ -270,7 +270,7 @@ class KnownStore:
             outcome = await self._store.commit([as_read(found.items, identity_key)], missing)
             if isinstance(outcome, Committed):
                 written = outcome.revision if mark is None else mark.revision
-                self.known = Known(
+                self.known = FollowedStore(
                     id=identity.id, host=self._host, boot=self._boot, written=written, seen=outcome.revision
                 )
                 self._identity_at = outcome.revision if at is None else at.revision
@@ -284,7 +284,7 @@ class KnownStore:
             with self._noticing_loss(), self._timed("read"):
                 return await self._store.get(keys)
         except StoreReplaced:
-            self._close(Difference("its file was removed or replaced"))
+            self._close(StoreDifference("its file was removed or replaced"))
             raise
 
     @contextmanager
@@ -302,9 +302,9 @@ class KnownStore:
             yield
         except CommitsLost:
             self._refuse_unknown()
-            self._close(Difference("it has lost commits in a failover or a restore", is_rollback=True))
+            self._close(StoreDifference("it has lost commits in a failover or a restore", is_rollback=True))
 
-    def _check(self, known: Known, found: Snapshot) -> None:
+    def _check(self, known: FollowedStore, found: Snapshot) -> None:
         """Compare what was `found` with what was `known` before. Raises StoreUnavailable."""
         self._refuse_unknown()
         if (different := difference(known, found)) is not None:
@@ -313,7 +313,7 @@ class KnownStore:
         self._epoch = as_read(found.items, self._epoch.key)
         self._note(found.revision)
 
-    def _close(self, different: Difference) -> None:
+    def _close(self, different: StoreDifference) -> None:
         self.difference = different
         log.error("unknown store, the flows of this host stay as they are", reason=self.refusal)
         self._on_closed(self.refusal)

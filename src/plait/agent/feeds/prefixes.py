@@ -20,7 +20,7 @@ from plait.model.services import Backend
 from plait.model.view.records import Change
 from plait.retry import Retry
 from plait.store.api import Store, StoreError
-from plait.store.follow import Available, Changes, Full, Together, Unavailable, follow, read_together
+from plait.store.follow import Available, Changes, Full, SharedSnapshots, Unavailable, follow, read_together
 from plait.store.view_loader import Items, Source, SourceId, ViewLoader
 
 
@@ -147,7 +147,7 @@ class PrefixFollower:
             self._on_complete(complete)
             self._engine.gate.mark_complete(*names)
 
-    async def _follow_source(self, source: Source, first: Together) -> None:
+    async def _follow_source(self, source: Source, first: SharedSnapshots) -> None:
         async with aclosing(follow(self._store, source.prefix, first=first)) as news:
             async for item in news:
                 match item:

@@ -11,8 +11,8 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import reach_of
 from plait.agent.part import Part
-from plait.model.asking import Asking
 from plait.model.entities import Endpoint
+from plait.model.lookups import OnDemandNetwork
 from plait.model.view.records import Change, Key
 from plait.reach.api import (
     Announced,
@@ -87,10 +87,10 @@ class ReachFeed(Part):
         return network in self._in_sync and reach_of(network) not in self._complete
 
     def _is_asked(self, network: str) -> bool:
-        return self._engine.view.get(Asking, network) is not None
+        return self._engine.view.get(OnDemandNetwork, network) is not None
 
     def _on_dirty(self, dirty: set[Key]) -> None:
-        if self._engine.view.count(Asking) and any(key.kind == "asking" for key in dirty):
+        if self._engine.view.count(OnDemandNetwork) and any(key.kind == "asking" for key in dirty):
             self._taken_in.set()
 
     async def _listen(self) -> None:
@@ -182,7 +182,9 @@ class ReachFeed(Part):
     def _remove_unfollowed(self) -> None:
         """Remove endpoints that no plane will withdraw: those in networks that this host left while no plane
         was followed, or that the last run of this agent had no time to remove."""
-        networks = self._interest.networks.union(each.network for each in self._engine.view.all(Asking))
+        networks = self._interest.networks.union(
+            each.network for each in self._engine.view.all(OnDemandNetwork)
+        )
         endpoints = self._engine.view.all(Endpoint)
         gone = [endpoint.port for endpoint in endpoints if endpoint.network not in networks]
         self._engine.change(Change(Endpoint, port, None) for port in gone)

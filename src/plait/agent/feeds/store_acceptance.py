@@ -23,7 +23,7 @@ from plait.model.entities import Port
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import KeyAt, LeaseLost, Put, Snapshot, Store, StoreError
-from plait.store.identity import Difference, HeldHost, StoreIdentity, identity_in
+from plait.store.identity import HeldHost, StoreDifference, StoreIdentity, identity_in
 from plait.store.lease import LeaseKeeper
 from plait.store.reads import read_all
 
@@ -58,7 +58,7 @@ class StoreAcceptance(Part):
         self._check_every_s = check_every_s
         self._lease: LeaseKeeper | None = None
         self._declared: HeldHost | None = None
-        self._rollback: Difference | None = None
+        self._rollback: StoreDifference | None = None
 
     async def run(self) -> None:
         """Run until the agent has to start again."""
@@ -98,7 +98,7 @@ class StoreAcceptance(Part):
         return None if self._known.known is None else self._known.known.id
 
     async def _declare(
-        self, store: Store, lease: LeaseKeeper, found: Snapshot, different: Difference
+        self, store: Store, lease: LeaseKeeper, found: Snapshot, different: StoreDifference
     ) -> None:
         identity = identity_in(found)
         if different.is_rollback and identity is not None and identity.id == self._known_id:

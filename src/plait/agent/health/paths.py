@@ -24,7 +24,7 @@ from plait.model.external import Exit, silent_gateway
 from plait.model.host_uplink import is_host_uplink
 from plait.model.tunnels import RETURNS_ECHOES
 from plait.model.view.lens import Lens
-from plait.model.view.records import Key, Withheld
+from plait.model.view.records import Key, WithheldAddress
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.host_probes import next_on_ring
 from plait.protocols.unanswered_probes import UnansweredProbes
@@ -238,7 +238,7 @@ class GatewayProbes(Part):
                 continue
             for own in exit.addresses:
                 subnet, uplink = view.get(Subnet, own.subnet), lens.uplink(network)
-                is_withheld = view.get(Withheld, f"{network.id}/{own.address}") is not None
+                is_withheld = view.get(WithheldAddress, f"{network.id}/{own.address}") is not None
                 if subnet is not None and subnet.gateway and uplink is not None and not is_withheld:
                     probe = _GatewayProbe(network.name, Sender(exit.mac, own.address), uplink)
                     yield _Gateway(network.vni, subnet.gateway), probe

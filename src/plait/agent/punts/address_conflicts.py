@@ -1,7 +1,7 @@
 """Conflicts between this host's addresses on physical networks and those of other machines there.
 
-    a new address here --> Withheld --> probes --no answer--> answered for, and announced
-    an answer or a request with another MAC --> Withheld, with its holder --> `report/snat_addresses.py`
+    a new address here --> withheld --> probes --no answer--> answered for, and announced
+    an answer or a request with another MAC --> withheld, with its holder --> `report/snat_addresses.py`
 
 The host's own kernel is such a machine: it answers on the bridge of the uplink.
 
@@ -33,9 +33,9 @@ from plait.model.addresses import mac_of
 from plait.model.entities import Network
 from plait.model.external import Exit, FloatingAddress
 from plait.model.routers import Router
+from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
-from plait.model.view.readers import Readers
-from plait.model.view.records import Attachment, Change, Key, Withheld
+from plait.model.view.records import Attachment, Change, Key, WithheldAddress
 from plait.protocols.address_probes import AddressProbes
 from plait.protocols.neighbours import Where
 from plait.tasks import wait_until
@@ -81,10 +81,12 @@ class AddressConflicts(Part):
             return
         self._probes.conflict(where, monotonic())
         self._wake.set()
-        known = self._engine.view.get(Withheld, _id(where))
+        known = self._engine.view.get(WithheldAddress, _id(where))
         if known is None or known.holder is None:
             log.warning("address is another machine's, withholding it", **where._asdict(), mac=sender.mac)
-            self._engine.change([Change(Withheld, _id(where), Withheld(*where, holder=sender.mac))])
+            self._engine.change(
+                [Change(WithheldAddress, _id(where), WithheldAddress(*where, holder=sender.mac))]
+            )
 
     async def run(self) -> None:
         """Run for ever."""
@@ -107,8 +109,8 @@ class AddressConflicts(Part):
                 self._probes.postpone(where, now)
             elif self._probes.step(where, now):
                 probes.append((encode_probe(mac_of(f"{view.host}/{where.network}"), where.address), uplink))
-            elif (withheld := view.get(Withheld, _id(where))) is not None:
-                freed.append(Change(Withheld, withheld.id, None))
+            elif (withheld := view.get(WithheldAddress, _id(where))) is not None:
+                freed.append(Change(WithheldAddress, withheld.id, None))
                 if withheld.holder is not None:
                     log.info("address is free again", **where._asdict())
         if freed:
@@ -133,9 +135,9 @@ class AddressConflicts(Part):
         self._follow(owners)
         self._has_begun = True
         unused = []
-        for each in view.all(Withheld):
+        for each in view.all(WithheldAddress):
             if (where := Where(each.network, each.address)) not in self._owners:
-                unused.append(Change(Withheld, each.id, None))
+                unused.append(Change(WithheldAddress, each.id, None))
             elif each.holder is not None:
                 self._probes.conflict(where, monotonic())
         if unused:
@@ -146,8 +148,8 @@ class AddressConflicts(Part):
             return
         owners = {key for key in dirty if key.kind in _OWNERS and self._may_be_here(key)}
         new, gone = self._follow(owners.union(self._readers.of(dirty)))
-        changes = [Change(Withheld, _id(each), Withheld(*each)) for each in new]
-        changes += [Change(Withheld, _id(each), None) for each in gone]
+        changes = [Change(WithheldAddress, _id(each), WithheldAddress(*each)) for each in new]
+        changes += [Change(WithheldAddress, _id(each), None) for each in gone]
         if changes:
             self._wake.set()
             self._engine.change(changes)

@@ -28,8 +28,8 @@ from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.endpoint_announcements import holder_of
 from plait.apps.l2 import ways
 from plait.apps.resolve import answers
-from plait.model.asking import About, Question
 from plait.model.entities import Endpoint, Network, Port, Subnet
+from plait.model.lookups import LookupKind, Question
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local, is_made_at, is_of_another_mac, is_of_mac
 from plait.model.view.records import Change, Key, LearnedAddresses
@@ -120,7 +120,10 @@ class Learning(Part):
 
         If the view may lack its holder, the address is learned after asking for one, and counts as allowed.
         """
-        questions = Question(port.network, About.ADDRESS, address), Question(port.network, About.MAC, mac)
+        questions = (
+            Question(port.network, LookupKind.ADDRESS, address),
+            Question(port.network, LookupKind.MAC, mac),
+        )
         learn = partial(self._learn_if_free, port.id, address, mac)
         if self.ask_first is not None and self._may_have(port, address, mac):
             return self.ask_first(questions, learn) or learn()

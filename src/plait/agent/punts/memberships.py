@@ -18,7 +18,7 @@ from plait.flows.address_numbers import packed
 from plait.flows.punt import Punt
 from plait.model.routers import Router
 from plait.model.view.lens import Lens
-from plait.model.view.records import Change, Key, KeyKind, Restraint, Subscription
+from plait.model.view.records import Change, Key, KeyKind, Subscription, Throttle
 from plait.protocols.identity import link_local
 from plait.protocols.querier import ROUND_S, Querier
 from plait.tasks import wait_until
@@ -100,7 +100,7 @@ class Memberships(Part):
 
     def _judged_groups(self, port: str) -> Collection[str]:
         """Return the groups that may end by silence: none while the port's own meter may drop reports."""
-        restraint = self._engine.view.get(Restraint, port)
+        restraint = self._engine.view.get(Throttle, port)
         if restraint is not None and any(each.reason == Punt.MEMBERSHIP for each in restraint.meters):
             return ()
         return self._groups_of(port)

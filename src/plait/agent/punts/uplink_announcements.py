@@ -24,11 +24,11 @@ from plait.apps.floating_ips import floating_here, has_it
 from plait.apps.gateway_hosts import answers
 from plait.apps.ingress import inside
 from plait.model.entities import Network
-from plait.model.external import Exit, FloatingAddress, V6Way
+from plait.model.external import Exit, FloatingAddress, V6Egress
 from plait.model.routers import Router
 from plait.model.topology import span
+from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
-from plait.model.view.readers import Readers
 from plait.model.view.records import Attachment, Key, Uplinks
 from plait.model.view.view import View
 from plait.tasks import wait_at_most
@@ -177,7 +177,7 @@ def _of_endpoint(lens: Lens, id: str) -> Iterator[AddressBinding]:
         router = lens.router(interface.router) if interface.version == 6 else None
         if router is None or router.gateway is None:
             continue
-        if router.gateway.v6_way(interface.prefix) is not V6Way.ROUTED:
+        if router.gateway.v6_way(interface.prefix) is not V6Egress.ROUTED:
             continue
         here = outside(lens, router.gateway.network)
         if here is None:

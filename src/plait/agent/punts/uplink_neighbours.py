@@ -33,7 +33,7 @@ from plait.flows.registers import NETWORK
 from plait.model.addresses import mac_of
 from plait.model.entities import Network, Subnet
 from plait.model.external import Exit
-from plait.model.view.records import Change, Key, Neighbour, Withheld
+from plait.model.view.records import Change, Key, Neighbour, WithheldAddress
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.neighbours import Ask, Forgotten, Learned, Neighbours, Pass, Unreachable, Where
 from plait.tasks import wait_until
@@ -153,7 +153,7 @@ class UplinkNeighbours(Part):
         own = self._own(asked.where.network, version) if asked.mac is not None else None
         sender = own or asked.sender
         view, network = self._engine.view, asked.where.network
-        if sender is None or view.get(Withheld, f"{network}/{sender.address}") is not None:
+        if sender is None or view.get(WithheldAddress, f"{network}/{sender.address}") is not None:
             # A gateway host may have no address there, and no neighbour may learn our MAC for a withheld one.
             mac = mac_of(f"{view.host}/{network}")
             link_local = IPv6Address(link_local_number(mac_number(mac)))

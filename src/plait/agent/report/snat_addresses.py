@@ -21,7 +21,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.intent.errors import IntentError
-from plait.intent.external.claiming import VERSIONS, claim_exit, exits_of_host, give_back_exit
+from plait.intent.external.snat_addresses import VERSIONS, claim_exit, exits_of_host, give_back_exit
 from plait.model.checks import Invalid
 from plait.model.entities import Network
 from plait.model.external import Exit
@@ -29,7 +29,7 @@ from plait.model.host_uplink import PHYSICAL, is_host_uplink
 from plait.model.routers import Router
 from plait.model.segments import physical_of
 from plait.model.view.needs import published_here
-from plait.model.view.records import Key, KeyKind, Uplinks, Withheld
+from plait.model.view.records import Key, KeyKind, Uplinks, WithheldAddress
 from plait.model.view.view import View
 from plait.retry import Retry
 from plait.store import keys
@@ -62,8 +62,8 @@ class SnatAddresses(Part):
         self._store = store
         self._physicals = frozenset(physicals)
         self._problems: list[str] = []
-        self._conflicts: list[Withheld] = []
-        self._foreign: dict[Withheld, float] = {}
+        self._conflicts: list[WithheldAddress] = []
+        self._foreign: dict[WithheldAddress, float] = {}
         """Recent conflicts of this host's SNAT addresses, and when each was found."""
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
@@ -163,16 +163,18 @@ class SnatAddresses(Part):
         return any(physical_of(each) in {*self._physicals, PHYSICAL} for each in segments)
 
 
-def _conflicts(view: View) -> list[Withheld]:
-    return sorted((each for each in view.all(Withheld) if each.holder is not None), key=lambda each: each.id)
+def _conflicts(view: View) -> list[WithheldAddress]:
+    return sorted(
+        (each for each in view.all(WithheldAddress) if each.holder is not None), key=lambda each: each.id
+    )
 
 
-def _is_of_exit(view: View, conflict: Withheld) -> bool:
+def _is_of_exit(view: View, conflict: WithheldAddress) -> bool:
     exit = view.get(Exit, f"{conflict.network}/{view.host}")
     return exit is not None and any(each.address == conflict.address for each in exit.addresses)
 
 
-def _conflict_text(view: View, conflict: Withheld) -> str:
+def _conflict_text(view: View, conflict: WithheldAddress) -> str:
     network = view.get(Network, conflict.network)
     name = conflict.network if network is None else network.name
     remedy = "set the pool to addresses that no machine uses ('plait subnet set SUBNET --pool FIRST-LAST')"

@@ -26,7 +26,7 @@ from plait.api.running.job import (
     failed,
 )
 from plait.api.running.stores import Precondition
-from plait.model.slips import misspelt
+from plait.model.typos import misspelt
 from plait.operations.operation import Page
 from plait.operations.parameters import File
 from plait.operations.results import Remark, Result, to_json

@@ -20,7 +20,7 @@ from plait.api.resource import P, Resource
 from plait.api.rest import fields
 from plait.api.rest.fields import synonyms_of, translated
 from plait.model.checks import Invalid
-from plait.model.slips import keyword_question
+from plait.model.typos import keyword_question
 from plait.operations.operation import ENDLESS, Page
 from plait.operations.parameters import CommaList
 

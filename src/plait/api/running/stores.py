@@ -28,7 +28,7 @@ from plait.api.rights import check_edit
 from plait.intent import Intent, NotFound
 from plait.intent.lookup import listing
 from plait.intent.lookup.names import record_key
-from plait.intent.lookup.outside import external_networks
+from plait.intent.lookup.physical_networks import external_networks
 from plait.model.codec import decode, encode
 from plait.model.entities import Subnet
 from plait.model.numbers import Space

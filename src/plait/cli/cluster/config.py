@@ -12,7 +12,7 @@ from plait.cli.commands import local_command
 from plait.cli.session import DEFAULTS, Session, socket_option
 from plait.model.entities import MAX_VNI
 from plait.model.numbers import FIRST_VNI
-from plait.model.slips import keyword_question
+from plait.model.typos import keyword_question
 from plait.operations.results import Columns, tabulated
 from plait.store.open import without_password
 

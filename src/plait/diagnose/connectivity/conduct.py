@@ -22,9 +22,9 @@ from msgspec.structs import replace
 from plait.intent import Intent, connectivity
 from plait.intent.cluster.host_states import HostState, host_states, read_host
 from plait.intent.errors import IntentError, Taken, some
-from plait.intent.external.exits import exits_of
+from plait.intent.external.snat_addresses import exits_of
 from plait.intent.lookup import listing
-from plait.intent.lookup.outside import find_host_uplink, load_external, refuse_host_uplink
+from plait.intent.lookup.physical_networks import find_host_uplink, load_external, refuse_host_uplink
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.connectivity import (

@@ -11,7 +11,7 @@ from plait.diagnose.who.inside import AllowedSender, TrafficFilter, sources
 from plait.diagnose.who.outside import Clients, clients
 from plait.intent.errors import counted
 from plait.intent.lookup import names
-from plait.intent.lookup.reading import Reading
+from plait.intent.lookup.reading import ViewReader
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.ports.port_status import not_ready, port_statuses
 from plait.model.entities import Port
@@ -57,7 +57,7 @@ async def who(store: Store, project: str, ref: str, only: TrafficFilter) -> Reac
 
 async def _read(store: Store, port: Port) -> tuple[Stored, list[Port]]:
     """Return the records around a port, and the other ports of the networks that are joined with its own."""
-    reading = Reading(store)
+    reading = ViewReader(store)
     await reading.hosts()
     await reading.endpoint(port)
     joined = {port.network, *await reading.surroundings([port])}

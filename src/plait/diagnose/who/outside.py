@@ -9,7 +9,7 @@ from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.from_outside import Entering, enter
 from plait.diagnose.question import QuestionRecords
 from plait.diagnose.who.inside import Allowed, Traffic, TrafficFilter, addresses_of, allowed, kinds
-from plait.intent.lookup.outside import find_host_uplink
+from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.lookup.uses import uses_of
 from plait.model.entities import LiveHost, Port

@@ -25,7 +25,7 @@ from plait.input_file import load_key_pair, read_key_pair
 from plait.intent import audit
 from plait.intent.errors import counted, some
 from plait.intent.lookup import listing
-from plait.intent.lookup.room import address_usage
+from plait.intent.commit.allocation import address_usage
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
 from plait.store.open import without_password

@@ -33,7 +33,7 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import IntentError, InUse, Taken
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.abilities import refuse_older_agents
+from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.uses import uses_of_all
 from plait.intent.objects import NamedObjects
 from plait.model.checks import Invalid

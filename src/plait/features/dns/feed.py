@@ -27,13 +27,13 @@ from plait.features.dns.resolver.held_queries import Ask
 from plait.features.dns.resolver.name_index import PLAIN_NAME
 from plait.features.dns.resolver.network_names import TASKS
 from plait.features.on_demand.inquiries import Inquiries
-from plait.model.asking import About, Question
+from plait.model.lookups import LookupKind, Question
 from plait.model.dns_names import names_of_service
 from plait.model.entities import OtherNames
 from plait.model.services import Backend, Service
 from plait.model.view.autoconfiguration import named
 from plait.model.view.lens import Lens
-from plait.model.view.readers import Readers
+from plait.model.view.indexes import Readers
 from plait.model.view.records import Key, KeyKind
 from plait.protocols.token_buckets import TokenBuckets
 
@@ -133,7 +133,7 @@ class NameLookups:
         if not question.subject.startswith(_TASKS):
             return []
         return [
-            Question(question.network, About.SERVICE, each.id)
+            Question(question.network, LookupKind.SERVICE, each.id)
             for each in self._engine.view.members("services", question.network).values()
             if isinstance(each, Service) and question.subject.removeprefix(_TASKS) in names_of_service(each)
         ]
@@ -141,13 +141,13 @@ class NameLookups:
 
 def _is_plain(question: Question) -> bool:
     """Whether a question is for a name, or for an address in canonical form."""
-    if question.about is About.NAME:
+    if question.about is LookupKind.NAME:
         return PLAIN_NAME.fullmatch(question.subject) is not None
     try:
         is_canonical = str(ip_address(question.subject)) == question.subject and "%" not in question.subject
     except ValueError:
         return False
-    return question.about is About.ADDRESS and is_canonical
+    return question.about is LookupKind.ADDRESS and is_canonical
 
 
 def entry_of(lens: Lens, key: EntryKey) -> Entry | None:

@@ -59,7 +59,7 @@ CALM_S = 2.0
 def _is_limited(view: View, port: Port) -> bool:
     """Whether the switch measures a rate limit of a port, or of its floating IP."""
     endpoint, floating = view.endpoint(port.id), view.members(*FLOATING).values()
-    if endpoint is not None and any(rate_limit(Lens(view), endpoint, way) for way in qos.Way):
+    if endpoint is not None and any(rate_limit(Lens(view), endpoint, way) for way in qos.TrafficDirection):
         return True
     return any(isinstance(each, FloatingAddress) and each.port == port.id for each in floating)
 

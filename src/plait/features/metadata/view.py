@@ -7,7 +7,7 @@ import msgspec
 from plait.features import FeatureKey
 from plait.features.metadata.model import Metadata
 from plait.model.entities import Port
-from plait.model.view.extension import ViewExtension, ViewKind
+from plait.model.view.kinds import ViewExtension, ViewKind
 from plait.model.view.lens import Lens
 from plait.model.view.needs import Needs
 from plait.store import keys

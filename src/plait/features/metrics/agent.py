@@ -33,9 +33,9 @@ from plait.features.metrics.exposition import CONTENT_TYPE, Sample, histogram_sa
 from plait.features.port_limits.frames import FrameGuards
 from plait.features.port_limits.throttling import CROWDED, FLOODING, dropped_by_throttling
 from plait.flows import punt
-from plait.intent.lookup.room import address_usage
+from plait.intent.commit.allocation import address_usage
 from plait.model.entities import LiveHost, Network, Port, PortState
-from plait.model.view.records import Attachment, PeerPorts, PeerStates, Restraint
+from plait.model.view.records import Attachment, PeerPorts, PeerStates, Throttle
 from plait.model.view.view import METER
 from plait.net.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
 from plait.net.openflow import OpenFlowConnection
@@ -311,7 +311,7 @@ async def _dropped_on_host(
     counters: dict[tuple[str, Hashable], int] = {}
     for attachment in list(engine.view.all(Attachment)):
         counts = await dropped_at(connection, attachment.ofport)
-        if (restraint := engine.view.get(Restraint, attachment.port)) is not None:
+        if (restraint := engine.view.get(Throttle, attachment.port)) is not None:
             counts |= await dropped_by_throttling(connection, restraint, attachment.ofport, meters)
         for reason, count in counts.items():
             counters[reason, attachment.port] = count

@@ -29,7 +29,7 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OUT_PORT
 from plait.model.collectors import Collector
 from plait.model.entities import LiveHost, Network, Transport
-from plait.model.qos import Way
+from plait.model.qos import TrafficDirection
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_GRE, PROTO_UDP
@@ -73,7 +73,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     ):
         return
     to_port = OUT_PORT.is_(endpoint.ofport)
-    limit = qos.rate_limit(lens, endpoint, Way.INGRESS)
+    limit = qos.rate_limit(lens, endpoint, TrafficDirection.INGRESS)
     delivered = apply(copied, output_reg(OUT_PORT.field, 0, 16))
     yield flow(Table.DELIVER, 102, match(**to_port), instructions(limit, delivered))
     # The port does not receive its own multicast.

@@ -19,10 +19,10 @@ from plait.intent.commit.transactions import (
     plan_creation,
     plan_deletion,
 )
-from plait.intent.commit.vnis import VniChoice
+from plait.intent.commit.allocation import VniChoice
 from plait.intent.errors import Full
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.abilities import refuse_older_agents
+from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.uses import uses_of_all
 from plait.intent.objects import NamedObjects, given
 from plait.model import collectors

@@ -6,8 +6,8 @@ from plait.features import FeatureKey
 from plait.features.mirrors.model import MIRRORS_ON, Mirroring
 from plait.model.collectors import Collector
 from plait.model.entities import Port
-from plait.model.view.extension import ViewExtension, ViewKind
 from plait.model.view.indexes import Members
+from plait.model.view.kinds import ViewExtension, ViewKind
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
 from plait.model.view.view import View

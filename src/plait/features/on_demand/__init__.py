@@ -7,5 +7,5 @@ agent.py      the switch has flows for it --+
 
 agent.py also expires unused endpoints
 
-The records `Asking` and `Question` are in `model/`, because the view and the reach feed read them.
+The records `OnDemandNetwork` and `Question` are in `model/`, because the view and the reach feed read them.
 """

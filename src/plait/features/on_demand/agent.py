@@ -34,7 +34,7 @@ from plait.features.on_demand.waiting import Hints, WaitingPackets
 from plait.flows.flow import flow_key
 from plait.flows.pipeline import Table
 from plait.flows.registers import ASKED, NETWORK
-from plait.model.asking import About, Asking, Question
+from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.entities import ASKS, Endpoint, Network
 from plait.model.services import Service
 from plait.model.view.records import Change, Key
@@ -106,7 +106,7 @@ async def recall(engine: Engine, inquiries: Inquiries, switch: OpenFlowConnectio
     over. Raises SwitchUnavailable, SwitchRefused.
     """
     view = engine.view
-    networks = [each for asking in view.all(Asking) if (each := view.get(Network, asking.network))]
+    networks = [each for asking in view.all(OnDemandNetwork) if (each := view.get(Network, asking.network))]
     known: list[Question] = []
     repeated: list[Question] = []
     for network in networks:
@@ -134,11 +134,11 @@ def _questions(engine: Engine, network: Network, flows: list[FlowStats]) -> Iter
             continue
         match decode_match(each.match):
             case {"eth_dst": int(mac)} if not mac & _IS_GROUP:
-                yield Question(network.id, About.MAC, mac.to_bytes(6, "big").hex(":"))
+                yield Question(network.id, LookupKind.MAC, mac.to_bytes(6, "big").hex(":"))
             case {"arp_tpa": int(address)}:
-                yield Question(network.id, About.ADDRESS, str(IPv4Address(address)))
+                yield Question(network.id, LookupKind.ADDRESS, str(IPv4Address(address)))
             case {"nd_target": int(address)}:
-                yield Question(network.id, About.ADDRESS, str(IPv6Address(address)))
+                yield Question(network.id, LookupKind.ADDRESS, str(IPv6Address(address)))
 
 
 def _asked_services(engine: Engine, flows: list[FlowStats]) -> Iterator[Question]:
@@ -150,7 +150,7 @@ def _asked_services(engine: Engine, flows: list[FlowStats]) -> Iterator[Question
     for service in engine.view.all(Service):
         asks = cookie(ASKED_SERVICES.number, Key("backends", service.id))
         if asks in missing and cookie(SERVICES.number, Key("service", service.id)) in there:
-            yield Question(service.network, About.SERVICE, service.id)
+            yield Question(service.network, LookupKind.SERVICE, service.id)
 
 
 class IdleExpiry(Part):
@@ -178,7 +178,7 @@ class IdleExpiry(Part):
         """Run for ever."""
         while True:
             await asyncio.sleep(self._unknown_s / 2)
-            if self._engine.view.count(Asking) and (switch := self._switch.connection) is not None:
+            if self._engine.view.count(OnDemandNetwork) and (switch := self._switch.connection) is not None:
                 with suppress(SwitchUnavailable, SwitchRefused, StoreError):
                     await self.forget(await self._used(switch), monotonic())
 
@@ -199,10 +199,10 @@ class IdleExpiry(Part):
     async def _used(self, switch: OpenFlowConnection) -> set[Key]:
         """Return the owners whose flows have counted packets since the last call."""
         view, flows = self._engine.view, []
-        for network in [view.get(Network, each.network) for each in view.all(Asking)]:
+        for network in [view.get(Network, each.network) for each in view.all(OnDemandNetwork)]:
             if network is not None:
                 flows += await switch.dump_flows(table=Table.L2, match=match(**NETWORK.is_(network.vni)))
-        has_services = any(each.about is About.SERVICE for each in self._inquiries.all)
+        has_services = any(each.about is LookupKind.SERVICE for each in self._inquiries.all)
         for app in (*SPARING, SERVICES) if has_services else SPARING:
             cookie, mask = cookies_of(app.number)
             flows += await switch.dump_flows(cookie=cookie, cookie_mask=mask)
@@ -234,5 +234,5 @@ class IdleExpiry(Part):
 def _owner_of(question: Question) -> Key:
     """Return the owner of the flows that count a question's packets."""
     return (
-        Key("service", question.subject) if question.about is About.SERVICE else Key("question", question.id)
+        Key("service", question.subject) if question.about is LookupKind.SERVICE else Key("question", question.id)
     )

@@ -39,8 +39,8 @@ from plait.flows.registers import (
     QUESTION,
     Register,
 )
-from plait.model.asking import About
 from plait.model.entities import Network
+from plait.model.lookups import LookupKind
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.lens import Lens
 from plait.wire.internet import ETH_EXPERIMENTAL
@@ -129,9 +129,9 @@ def question(lens: Lens, id: str) -> Iterator[Flow]:
     if question is None or network is None:
         return
     here, subject = NETWORK.is_(network.vni), question.subject
-    if question.about is About.MAC:
+    if question.about is LookupKind.MAC:
         yield _spare(Table.L2, {**here, "eth_dst": mac_number(subject)})
-    elif question.about is About.ADDRESS:
+    elif question.about is LookupKind.ADDRESS:
         yield _spare(Table.RESOLVE, {**here, **request_for(subject)})
         yield _spare(Table.NEIGHBOUR, {**here, **next_hop_is(subject)})
         yield from (_spare(*each) for each in _other_sides(lens, network, (subject,)))

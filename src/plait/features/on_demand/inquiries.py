@@ -31,7 +31,7 @@ from plait.agent.part import Part
 from plait.apps.l2 import ways
 from plait.apps.resolve import answers
 from plait.features.on_demand.lookups import lookup_of
-from plait.model.asking import About, Asking, Question
+from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.view.records import Change, Key
 from plait.reach.api import Place
@@ -40,7 +40,7 @@ from plait.reach.watch_events import endpoint_at
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreError
-from plait.store.follow import Changes, Full, Together, Unavailable, follow, read_together
+from plait.store.follow import Changes, Full, SharedSnapshots, Unavailable, follow, read_together
 
 log = structlog.get_logger("plait.ask")
 
@@ -82,11 +82,11 @@ class Locations:
 
     def owns(self, network: str) -> bool:
         """Whether the view's endpoints of a network come from here, and not from the reach planes."""
-        return self._engine.view.get(Asking, network) is not None and not self._reach.follows(network)
+        return self._engine.view.get(OnDemandNetwork, network) is not None and not self._reach.follows(network)
 
     def use(self, places: Iterable[Place]) -> frozenset[Place]:
         """Watch those ports that are in networks with on-demand lookup, and return them."""
-        asked = frozenset(place for place in places if self._engine.view.get(Asking, place[0]) is not None)
+        asked = frozenset(place for place in places if self._engine.view.get(OnDemandNetwork, place[0]) is not None)
         for place in asked:
             self.used_at[place] = monotonic()
             if place not in self._followed:
@@ -133,7 +133,7 @@ class Locations:
                 changed, self._changed = self._changed & self._followed.keys(), set()
                 self._take_in({place: self._followed[place] for place in changed})
 
-    async def _follow(self, place: Place, first: Together) -> None:
+    async def _follow(self, place: Place, first: SharedSnapshots) -> None:
         async with aclosing(follow(self._store, keys.reach.prefix(*place), first=first)) as news:
             async for item in news:
                 match item:
@@ -237,7 +237,7 @@ class Inquiries(Part):
 
     async def answer(self, question: Question) -> list[Key] | None:
         """Wait for a question's answer, and return its keys in the view; None if the store is unavailable."""
-        if question.about is not About.SERVICE and not self.locations.owns(question.network):
+        if question.about is not LookupKind.SERVICE and not self.locations.owns(question.network):
             if self._reach.follows(question.network):
                 await self._reach.complete(question.network)
             return self._holders(question)
@@ -302,15 +302,15 @@ class Inquiries(Part):
     def _holders(self, question: Question) -> list[Key]:
         """Return the endpoints in the view that have the address or MAC of a question."""
         network, flows = self._engine.view.get(Network, question.network), self._engine.compiler.flows
-        if network is None or question.about not in (About.ADDRESS, About.MAC):
+        if network is None or question.about not in (LookupKind.ADDRESS, LookupKind.MAC):
             return []
-        of_subject = (answers if question.about is About.ADDRESS else ways)(network.vni, question.subject)
+        of_subject = (answers if question.about is LookupKind.ADDRESS else ways)(network.vni, question.subject)
         return [flows[key].owner for key in of_subject if key in flows and flows[key].owner.kind == "station"]
 
     def _ask_for_heir(self, network: str, address: str) -> None:
         """Look up an address whose endpoint was removed, because guests must learn its next holder's MAC."""
         if len(self._inquiries) < MAX_OPEN + len(self.standing.questions):
-            self._inquire(Question(network, About.ADDRESS, address))
+            self._inquire(Question(network, LookupKind.ADDRESS, address))
 
     def _inquire(self, question: Question) -> Inquiry:
         inquiry = self._inquiries.get(question)
@@ -351,11 +351,11 @@ class Inquiries(Part):
         return question in self.standing.questions or self._engine.view.get(Question, question.id) is not None
 
     def _stays_open(self, question: Question) -> bool:
-        if question.about is About.SERVICE:
+        if question.about is LookupKind.SERVICE:
             self._engine.change([Change(Question, question.id, question)])
-        if question.about is About.SERVICE or question in self.standing.questions:
+        if question.about is LookupKind.SERVICE or question in self.standing.questions:
             return True
-        if question.about is About.NAME or self._holders(question):
+        if question.about is LookupKind.NAME or self._holders(question):
             return False
         if len(self._open) < MAX_OPEN or self._is_needed(question):
             self._open.add(question)

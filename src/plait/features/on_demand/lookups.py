@@ -18,8 +18,8 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.intent.lookup import names
-from plait.model.asking import About, Question
 from plait.model.entities import Network, Port, ReachMode, Subnet
+from plait.model.lookups import LookupKind, Question
 from plait.model.services import Backend
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local, mac_of_link_local
@@ -97,23 +97,23 @@ def lookup_of(view: View, question: Question) -> Lookup:
     network, subject = question.network, question.subject
     listed = (listed_prefix(question),)
     match question.about:
-        case About.ADDRESS:
+        case LookupKind.ADDRESS:
             claims = [keys.address(subnet.id, subject) for subnet in subnets_with(view, network, subject)]
             if (mac := mac_of_link_local(subject)) is not None:
-                return lookup_of(view, Question(network, About.MAC, mac))
+                return lookup_of(view, Question(network, LookupKind.MAC, mac))
             return Lookup(network, tuple(claims), listed)
-        case About.MAC:
+        case LookupKind.MAC:
             return Lookup(network, (keys.mac(network, subject),), listed)
-        case About.NAME:
+        case LookupKind.NAME:
             owner = view.get(Network, network)
             claims = [] if owner is None else [names.name_key(Port, owner.project, subject)]
             return Lookup(network, tuple(claims), (keys.called.prefix(network, subject),), is_shared=True)
-        case About.SERVICE:
+        case LookupKind.SERVICE:
             backends = (
                 each for each in view.members("backends", subject).values() if isinstance(each, Backend)
             )
             return Lookup(network, known=frozenset((each.network, each.port) for each in backends))
-        case About.COMMON:
+        case LookupKind.COMMON:
             return Lookup(network, prefixes=listed)
         case _:
             assert_never(question.about)
@@ -199,9 +199,9 @@ def _unclaimed(view: View, endpoint: ResolvedEndpoint) -> Iterator[Question]:
     """Yield the questions that an endpoint answers, and its port's claims do not."""
     network, port = endpoint.network, view.get(Port, endpoint.id)
     further = [each for each in endpoint.ips if port is not None and each not in port.ips]
-    yield from (Question(network, About.ADDRESS, address) for address in further)
-    yield from (Question(network, About.MAC, mac) for _, mac in endpoint.macs)
+    yield from (Question(network, LookupKind.ADDRESS, address) for address in further)
+    yield from (Question(network, LookupKind.MAC, mac) for _, mac in endpoint.macs)
     # Packets wait for rules only if their other side is in a subnet, or link-local.
     is_outside = any(not is_link_local(each) and not subnets_with(view, network, each) for each in further)
     if endpoint.multicast or is_outside:
-        yield Question(network, About.COMMON)
+        yield Question(network, LookupKind.COMMON)

@@ -1,6 +1,6 @@
 """The handover of networks between reach planes and on-demand lookup, and what they need without a packet.
 
-Rule 1: a network gets its record `Asking` in the turn in which it enters the view, so rules are never applied
+Rule 1: a network gets its record `OnDemandNetwork` in the turn in which it enters the view, so rules are never applied
 to its packets without a lookup.
 Rule 2: a network is handed over only once the new side has all that it needs.
 Rule 3: the endpoints of the last view are followed again, so a restart changes no flow.
@@ -14,7 +14,7 @@ from plait.agent.feeds.intent import reach_of
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.part import Part
 from plait.features.on_demand.inquiries import Inquiries, PinnedLookups
-from plait.model.asking import About, Asking, Question
+from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.entities import Endpoint, Network, Port, ReachMode
 from plait.model.external import Publication
 from plait.model.routers import Router
@@ -67,14 +67,14 @@ class AskedNetworks(Part):
                 self._engine.gate.mark_complete(SOURCE)
 
     def _on_handover(self) -> None:
-        if self._engine.view.count(Asking):
+        if self._engine.view.count(OnDemandNetwork):
             self._mark()
             self._locations.compare_all()
             self._look_again()
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         view = self._engine.view
-        if not view.count(Asking) and not view.sets("reach"):
+        if not view.count(OnDemandNetwork) and not view.sets("reach"):
             return
         kinds = {key.kind for key in dirty}
         if kinds & {"network", "router", "interface"}:
@@ -91,11 +91,11 @@ class AskedNetworks(Part):
     def _mark(self) -> None:
         """Add the record to the wanted networks, and remove it from deleted or fully watched ones."""
         view, wanted = self._engine.view, self.wanted()
-        marked = {each.network for each in view.all(Asking)}
+        marked = {each.network for each in view.all(OnDemandNetwork)}
         gone = {id for id in marked - wanted if view.get(Network, id) is None}
         ended = gone | {id for id in marked - wanted if self._reach.is_in_sync(id)}
-        changes = [Change(Asking, id, Asking(id)) for id in wanted - marked]
-        changes += [Change(Asking, id, None) for id in ended]
+        changes = [Change(OnDemandNetwork, id, OnDemandNetwork(id)) for id in wanted - marked]
+        changes += [Change(OnDemandNetwork, id, None) for id in ended]
         changes += [Change(Endpoint, port, None) for id in gone for port in view.members("endpoints", id)]
         if ended:
             self._locations.forget([place for place in self._locations.used_at if place[0] in ended])
@@ -111,7 +111,7 @@ class AskedNetworks(Part):
 
     def _unfollowed(self) -> set[Place]:
         view = self._engine.view
-        owned = [each.network for each in view.all(Asking) if self._locations.owns(each.network)]
+        owned = [each.network for each in view.all(OnDemandNetwork) if self._locations.owns(each.network)]
         known = {(network, port) for network in owned for port in view.members("endpoints", network)}
         return known - self._locations.used_at.keys()
 
@@ -129,13 +129,13 @@ def asked_networks(view: View) -> frozenset[str]:
 
 def standing(view: View) -> PinnedLookups:
     """Return own ports, targets of features and of published ports, next hops, and rivals."""
-    asked = {each.network for each in view.all(Asking) if view.get(Network, each.network) is not None}
+    asked = {each.network for each in view.all(OnDemandNetwork) if view.get(Network, each.network) is not None}
     if not asked:
         return PinnedLookups()
     questions = {
-        *(Question(network, About.COMMON) for network in asked),
-        *(Question(network, About.ADDRESS, each) for network, each in _addresses(view) if network in asked),
-        *(Question(service.network, About.SERVICE, service.id) for service in _published_services(view)),
+        *(Question(network, LookupKind.COMMON) for network in asked),
+        *(Question(network, LookupKind.ADDRESS, each) for network, each in _addresses(view) if network in asked),
+        *(Question(service.network, LookupKind.SERVICE, service.id) for service in _published_services(view)),
     }
     return PinnedLookups(frozenset(each for each in _ports(view) if each[0] in asked), frozenset(questions))
 

@@ -29,8 +29,8 @@ from plait.features.on_demand.inquiries import Inquiries, Locations
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.intent.lookup import names
-from plait.model.asking import About, Question
 from plait.model.entities import MIN_MTU_BYTES, Endpoint, LiveHost, Network
+from plait.model.lookups import LookupKind, Question
 from plait.model.services import Service
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
@@ -144,7 +144,10 @@ class WaitingPackets(Part):
 
     def _senders_to(self, receiver: Endpoint) -> set[str]:
         """Return the ports of this host whose packets wait for an endpoint."""
-        subjects = ((About.MAC, receiver.mac), *((About.ADDRESS, address) for address in receiver.ips))
+        subjects = (
+            (LookupKind.MAC, receiver.mac),
+            *((LookupKind.ADDRESS, address) for address in receiver.ips),
+        )
         held = (self._waiting.get(Question(receiver.network, *subject), ()) for subject in subjects)
         ofports = {each.ofport for packets in held for each in packets}
         return {port for port in map(self._engine.view.port_at, ofports) if port is not None}
@@ -210,21 +213,25 @@ def question_of(view: View, punted: Punted) -> Question | None:
         return None
     network = asked_about.id
     if table == Table.L2:
-        return Question(network, About.MAC, punted.frame[:6].hex(":"))
+        return Question(network, LookupKind.MAC, punted.frame[:6].hex(":"))
     if table == Table.NEIGHBOUR:
         is_v6 = int.from_bytes(punted.frame[12:14], "big") == ETH_IPV6
         hop = IPv6Address(punted.next_hop_v6) if is_v6 else IPv4Address(punted.next_hop)
-        return Question(network, About.ADDRESS, str(hop))
+        return Question(network, LookupKind.ADDRESS, str(hop))
     ends = decode_any(punted.frame)
     if ends.protocol.startswith("0x"):
         return None
     if table == Table.SERVICE:
         services = (each for each in view.members("services", network).values() if isinstance(each, Service))
         asked = (
-            Question(network, About.SERVICE, each.id) for each in services if ends.destination in each.ips
+            Question(network, LookupKind.SERVICE, each.id)
+            for each in services
+            if ends.destination in each.ips
         )
         return next(asked, None)
-    return Question(network, About.ADDRESS, ends.source if table == Table.INGRESS_RULES else ends.destination)
+    return Question(
+        network, LookupKind.ADDRESS, ends.source if table == Table.INGRESS_RULES else ends.destination
+    )
 
 
 def _network_with(view: View, vni: int) -> Network | None:

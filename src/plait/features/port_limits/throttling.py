@@ -26,7 +26,7 @@ from plait.features.port_limits.fairness import TenantPort, divided, flooders
 from plait.features.port_limits.flows import no_new_connections
 from plait.flows.punt import FIRST_OWN_METER, POOL_OF, RESOLVER, Pool, Punt
 from plait.model.entities import Port
-from plait.model.view.records import Attachment, Change, OwnMeter, Restraint
+from plait.model.view.records import Attachment, Change, OwnMeter, Throttle
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
 from plait.wire.openflow.multipart import FlowStats, MeterStats
@@ -51,11 +51,11 @@ Rates = Mapping[tuple[str, int], tuple[int, int]]
 
 
 class ThrottledPorts:
-    """The only writer of the record `Restraint`. A restart recalls it, and so changes no flow."""
+    """The only writer of the record `Throttle`. A restart recalls it, and so changes no flow."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        recalled = list(engine.view.all(Restraint))
+        recalled = list(engine.view.all(Throttle))
         self.crowded: Set[str] = {each.port for each in recalled if each.is_crowded}
         self._recalled = {(each.port, own.reason): own for each in recalled for own in each.meters}
         self._meters: dict[tuple[str, int], OwnMeter] = {}
@@ -89,13 +89,13 @@ class ThrottledPorts:
         meters = defaultdict[str, list[OwnMeter]](list)
         for (port, _), own in sorted((self._recalled | self._meters).items()):
             meters[port].append(own)
-        before = {each.port: each for each in self._engine.view.all(Restraint)}
+        before = {each.port: each for each in self._engine.view.all(Throttle)}
         after = {
-            port: Restraint(port, port in self.crowded, tuple(meters[port]))
+            port: Throttle(port, port in self.crowded, tuple(meters[port]))
             for port in {*meters, *self.crowded}
         }
         if differing := [port for port in {*before, *after} if before.get(port) != after.get(port)]:
-            self._engine.change(Change(Restraint, port, after.get(port)) for port in differing)
+            self._engine.change(Change(Throttle, port, after.get(port)) for port in differing)
 
 
 def tenant_at(view: View, ofport: int) -> TenantPort | None:
@@ -108,7 +108,7 @@ def exceeded_limits(view: View) -> dict[str, list[str]]:
     """Return the resources whose limit each throttled port (id) exceeds."""
     return {
         each.port: [CONNECTIONS] * each.is_crowded + [Punt(own.reason).name.lower() for own in each.meters]
-        for each in view.all(Restraint)
+        for each in view.all(Throttle)
         if view.get(Port, each.port) is not None
     }
 
@@ -128,7 +128,7 @@ class ThrottlingReport(Part):
 
     async def _add_drops(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
         port, connection = str(request.get("port")), self._switch.connection
-        restraint, attachment = self._view.get(Restraint, port), self._view.get(Attachment, port)
+        restraint, attachment = self._view.get(Throttle, port), self._view.get(Attachment, port)
         if answer["dropped"] is not None and restraint and attachment and connection is not None:
             meters = await connection.dump_meter_stats()
             answer["dropped"] |= await dropped_by_throttling(connection, restraint, attachment.ofport, meters)
@@ -227,7 +227,7 @@ class FloodDetector(Part):
 
 
 async def dropped_by_throttling(
-    connection: OpenFlowConnection, restraint: Restraint, ofport: int, meters: Sequence[MeterStats]
+    connection: OpenFlowConnection, restraint: Throttle, ofport: int, meters: Sequence[MeterStats]
 ) -> dict[str, int]:
     """Return the packets that the current throttling of a port has dropped."""
     flows: list[FlowStats] = []

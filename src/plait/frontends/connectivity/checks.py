@@ -17,7 +17,7 @@ from functools import partial
 from plait.frontends.attachments import Attached
 from plait.frontends.connectivity import exchanges
 from plait.frontends.connectivity.exchanges import STREAM_BYTES, WrongAnswer
-from plait.intent.connectivity import Ways
+from plait.intent.connectivity import ExternalAccess
 from plait.model.connectivity import (
     ALLOWED_PORT,
     CLIENT,
@@ -56,7 +56,7 @@ class ConnectivityChecks:
     version: Version
     namespace: PrivateNamespace
     client: Attached
-    ways: Ways | None
+    ways: ExternalAccess | None
     has_names: bool
     has_uplink: bool
     _results: list[Result] = field(default_factory=list)
@@ -137,7 +137,7 @@ class ConnectivityChecks:
             else:
                 self._skip(Check.IN, to)
 
-    def _no_way_out(self, ways: Ways) -> str:
+    def _no_way_out(self, ways: ExternalAccess) -> str:
         """Return why this client has nothing to reach outside; "" if it has."""
         if not (self.has_uplink or ways.gateway.hosts):
             return "no uplink to the external network"

@@ -12,7 +12,7 @@ from plait.frontends.publishing import external_of, outside_of, publish_here
 from plait.intent import Taken
 from plait.intent.external.publishing import PortNumber, merged
 from plait.intent.lookup.names import describe_port
-from plait.intent.lookup.outside import find_host_uplink
+from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.uses import uses_of
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork

@@ -31,7 +31,7 @@ from plait.frontends.engines import options, serving
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.provisioning import propose_prefix
 from plait.intent import Full, Intent, IntentError, NotFound, Taken
-from plait.intent.commit.allocation import Search, SpaceExhausted
+from plait.intent.commit.allocation import NumberSearch, SpaceExhausted
 from plait.intent.commit.transactions import Failed, Plan, carry_out, remove_all
 from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.model import addresses, checks
@@ -83,7 +83,7 @@ class SwarmPools:
         """
         subnet = _subnet(pool)
         asked = str(checks.ip(address)) if address else None
-        search = Search(
+        search = NumberSearch(
             self._store,
             addresses.space(subnet),
             name=_cursor(subnet),

@@ -16,7 +16,7 @@ from plait.intent.services.service_spec import HealthCheckChange, parse_health, 
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.services import HealthCheck, ServicePort
-from plait.model.slips import misspelt
+from plait.model.typos import misspelt
 
 SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
 GROUPS = ("plait.groups", "plait.group")

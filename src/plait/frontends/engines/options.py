@@ -12,7 +12,7 @@ from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, TransportChoice
 from plait.model.host_uplink import listen_addresses
-from plait.model.slips import misspelt
+from plait.model.typos import misspelt
 
 MTU = "plait.mtu"
 _DOCKERS = "com.docker.network."

@@ -23,8 +23,8 @@ from plait.intent.cluster.docker import docked_networks
 from plait.intent.egress import remove_own_router
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.listing import routers_on
-from plait.intent.lookup.outside import find_host_uplink, load_external
-from plait.intent.networks.qos import Kind, QosChange
+from plait.intent.lookup.physical_networks import find_host_uplink, load_external
+from plait.intent.networks.qos import QosChange, QosTarget
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
@@ -153,7 +153,7 @@ async def network_for(
                 raise taken from None
         else:
             if options.limits != QosChange():
-                await intent.limits.set(Kind.NETWORK, network.id, options.limits)
+                await intent.limits.set(QosTarget.NETWORK, network.id, options.limits)
             return network, True
     for option, wanted, has in (
         ("vni", options.vni, network.vni),

@@ -29,7 +29,7 @@ from plait.intent.closing import named_groups, open_groups
 from plait.intent.errors import Stale
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.network_view import load
-from plait.intent.lookup.outside import load_external
+from plait.intent.lookup.physical_networks import load_external
 from plait.intent.lookup.uses import uses_of
 from plait.intent.ports.port_spec import MAX_ALIASES
 from plait.intent.services.declarations import is_declared, publication_name

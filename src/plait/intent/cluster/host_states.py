@@ -1,23 +1,53 @@
-"""Hosts as their agents describe them, read apart from writing."""
+"""Hosts as their agents describe them, and the pool of controllers, read apart from writing."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
-from plait.intent.cluster.pool import Pool, pool_in
-from plait.intent.errors import NotFound, Sought
+from plait.intent.errors import NotFound, SoughtName
 from plait.model import checks
 from plait.model.codec import decode
 from plait.model.entities import Health, Host, LiveHost
 from plait.model.external import Exit
 from plait.model.losses import Losses
-from plait.model.pool import AgentlessHost
+from plait.model.pool import AgentlessHost, Controller
 from plait.store import keys
-from plait.store.api import ABSENT, Reader, Revision
-from plait.store.reads import readable
+from plait.store.api import ABSENT, Item, KeyAt, Reader, Revision, Snapshot
+from plait.store.reads import as_read, below, readable
 
 _PREFIXES = (keys.INVENTORY, keys.HOSTS, keys.HEALTH, keys.EXITS)
+
+
+class Pool(msgspec.Struct, frozen=True):
+    """All records of the pool at one revision, by name. `claims`: host -> the controller that drives it."""
+
+    hosts: Mapping[str, AgentlessHost]
+    controllers: Mapping[str, Controller]
+    claims: Mapping[str, str]
+    items: Mapping[str, Item]
+
+    def as_read(self, key: str) -> KeyAt:
+        """Return a compare that holds while the key is unchanged."""
+        return as_read(self.items, key)
+
+
+async def read_pool(store: Reader) -> Pool:
+    """Raises StoreError."""
+    return pool_in(await store.snapshot(keys.POOL))
+
+
+def pool_in(found: Snapshot) -> Pool:
+    """Return the pool without its unreadable records: `plait audit` names those."""
+    hosts = readable(AgentlessHost, below(found.items, keys.AGENTLESS))
+    controllers = readable(Controller, below(found.items, keys.CONTROLLERS))
+    claims = below(found.items, keys.CLAIMS).items()
+    return Pool(
+        {each.name: each for each in hosts},
+        {each.name: each for each in controllers},
+        {key.removeprefix(keys.CLAIMS): item.value.decode(errors="replace") for key, item in claims},
+        found.items,
+    )
 
 
 class HostState(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,7 +103,7 @@ async def read_host(store: Reader, name: str) -> tuple[HostState, Revision]:
     raise NotFound(
         f"host {name!r} is not known",
         "'plait host list' shows the known hosts",
-        Sought(name, [keys.INVENTORY]),
+        SoughtName(name, [keys.INVENTORY]),
     )
 
 

@@ -1,4 +1,6 @@
-"""Finding a free number of a space whose claims are in a store.
+"""Finding a free number of a space whose claims are in a store: an address of a subnet, or a VNI.
+
+Networks, routers and other objects have their VNIs of one space: each is chosen, or taken as asked for.
 
 Rule 1: a choice is only a proposal; the transaction that claims it decides.
 Rule 2: a search begins at a cursor that the last one left: the usual case reads one key, whatever is claimed.
@@ -10,13 +12,17 @@ import asyncio
 import random
 from collections.abc import Callable, Iterable, Sequence
 
+from plait.intent.commit.transactions import Failed
+from plait.intent.errors import Full, Taken
 from plait.model import addresses
 from plait.model.checks import IPAddress
-from plait.model.entities import Subnet
+from plait.model.codec import decode
+from plait.model.entities import Network, Subnet
 from plait.model.numbers import Space
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Item, Put, Store, Write
-from plait.store.reads import Items, read_all
+from plait.store.api import MAX_COMMIT_OPS, Item, Put, Reader, Store, Write
+from plait.store.kinds import OBJECT, kinds_with
+from plait.store.reads import Items, read_all, read_item
 
 _RUN = MAX_COMMIT_OPS
 """How many claims are looked at after a collision, in one read. The cursor is that of the last commit, not of
@@ -31,7 +37,7 @@ class SpaceExhausted(Exception):
         self.size = size
 
 
-class Search:
+class NumberSearch:
     """Proposes numbers of one space, each once; several tasks may share it."""
 
     def __init__(
@@ -122,9 +128,9 @@ class Search:
         self._unavailable = self._mine | self._claimed
 
 
-def address_search(store: Store, subnet: Subnet) -> Search:
+def address_search(store: Store, subnet: Subnet) -> NumberSearch:
     """A search among the addresses of `subnet`."""
-    return Search(
+    return NumberSearch(
         store,
         addresses.space(subnet),
         name=subnet.id,
@@ -134,7 +140,7 @@ def address_search(store: Store, subnet: Subnet) -> Search:
     )
 
 
-class AddressSearches(dict[Subnet, Search]):
+class AddressSearches(dict[Subnet, NumberSearch]):
     """The searches of one request, one for each subnet as it is now: another gateway makes another space."""
 
     def __init__(self, store: Store) -> None:
@@ -158,3 +164,81 @@ class AddressSearches(dict[Subnet, Search]):
     def cursors(self, subnets: Iterable[Subnet]) -> list[Write]:
         """Return the writes of their cursors, each once: a subnet that has changed keeps its cursor."""
         return list({subnet.id: self[subnet].cursor() for subnet in subnets}.values())
+
+
+class VniChoice:
+    """The VNI of a network or router that is being created; it is kept between attempts."""
+
+    def __init__(self, store: Store, vnis: Space, asked_for: int | None) -> None:
+        self._store = store
+        self._vnis = vnis
+        self._asked_for = asked_for
+        self._proposed = asked_for
+        self._search = NumberSearch(store, vnis, name="vni", claims=keys.VNIS, key=keys.vni, number=int)
+        self._has_begun = False
+
+    async def number(self, failed: Failed) -> int:
+        """Return the next VNI to try. Raises Taken if the requested one is claimed; Full."""
+        if self._asked_for is not None:
+            await self._refuse_taken(self._asked_for, failed)
+            return self._asked_for
+        if not self._has_begun:
+            cursor = self._search.cursor_key
+            self._search.begin(await read_item(self._store, cursor))
+            self._has_begun = True
+        if self._proposed is None or keys.vni(self._proposed) in failed:
+            self._proposed = await self._next()
+        return self._proposed
+
+    def cursor(self) -> list[Write]:
+        """Return the write of the cursor, to be committed with the claim."""
+        return [] if self._asked_for is not None else [self._search.cursor()]
+
+    async def _next(self) -> int:
+        try:
+            if self._proposed is not None:
+                await self._search.collided(self._proposed)
+            return await self._search.propose()
+        except SpaceExhausted as error:
+            raise Full(
+                f"no VNI is free, all {error.size} from {self._vnis.first} to {self._vnis.last} are in use",
+                "delete networks or routers, widen the range, or choose a --vni outside of it",
+            ) from None
+
+    async def _refuse_taken(self, vni: int, failed: Failed) -> None:
+        if keys.vni(vni) not in failed:
+            return
+        claim = await read_item(self._store, keys.vni(vni))
+        if claim is not None:
+            holder = await self._holder(claim.value.decode())
+            raise Taken(f"VNI {vni} is taken by {holder}", "choose another or leave it out")
+
+    async def _holder(self, id: str) -> str:
+        """Name the owner by its id alone, because it may belong to another project.
+
+        Its record is read, so that the API can conceal the id, too.
+        """
+        kinds = {
+            kind.key(id): kind.type.kind
+            for kind in kinds_with(OBJECT)
+            if kind.type is not None and "vni" in kind.type.__struct_fields__
+        }
+        found = (await self._store.get(list(kinds))).items
+        return f"{next((kinds[key] for key in found), Network.kind)} {id}"
+
+
+async def address_usage(store: Reader) -> dict[str, float]:
+    """Return the claimed share of each subnet's pool, 0 to 1, by the subnet's id.
+
+    Addresses outside of a pool do not count against its capacity, and subnets without any address to give are
+    left out.
+    """
+    networks, claims = await store.snapshots([keys.NETWORKS, keys.ADDRESSES])
+    subnets = (decode(Subnet, item.value) for key, item in networks.items.items() if keys.is_subnet(key))
+    pools = {subnet.id: pool for subnet in subnets if (pool := addresses.space(subnet)).size}
+    used = dict.fromkeys(pools, 0)
+    for key in claims.items:
+        subnet, _, address = key.removeprefix(keys.ADDRESSES).partition("/")
+        if subnet in pools and addresses.number(address) in pools[subnet]:
+            used[subnet] += 1
+    return {subnet: count / pools[subnet].size for subnet, count in used.items()}

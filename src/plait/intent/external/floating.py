@@ -1,6 +1,12 @@
-"""Floating IPs: addresses of an external network that are assigned to an endpoint, or reserved for one."""
+"""Floating IPs: addresses of an external network that are assigned to an endpoint, or reserved for one.
+
+Several endpoints can also share one, each by port numbers of its own. The gateway hosts of their router hold
+such an address: one host at a time, and another one takes over if it fails. The first published port gives it
+to the router, and it stays there until it is assigned to an endpoint or deleted.
+"""
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 
 import msgspec
 
@@ -11,21 +17,24 @@ from plait.intent.commit.transactions import (
     plan_change,
     plan_creation,
     plan_deletion,
+    updated,
 )
 from plait.intent.errors import IntentError, InUse, Taken, some
+from plait.intent.external.egress_routers import address_of, read_egress_routers, shared_address
 from plait.intent.external.outside_addresses import AddressChoice
-from plait.intent.external.way_out import address_of, read_way_out, shared_address
 from plait.intent.lookup import names
-from plait.intent.lookup.outside import external_networks, load_external, refuse_host_uplink
+from plait.intent.lookup.physical_networks import external_networks, load_external, refuse_host_uplink
 from plait.intent.lookup.uses import released, uses_of
 from plait.intent.objects import NamedObjects
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import FixedAddress, Network, Port
-from plait.model.external import FloatingAddress
+from plait.model.external import AT_FLOATING, FloatingAddress
+from plait.model.routers import Router
+from plait.model.services import Service
 from plait.model.topology import span
 from plait.store import keys
-from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision
+from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Store, Write
 from plait.store.reads import decode_all, read_all, read_below, read_object
 
 
@@ -164,7 +173,7 @@ class FloatingAddresses(NamedObjects[FloatingAddress]):
         )
         uses = await uses_of(self.store, port.id)
         _refuse_second(floating, fixed.address, port, uses.floating)
-        way = (await read_way_out(self.store, port, network)).check(fixed)
+        way = (await read_egress_routers(self.store, port, network)).check(fixed)
         return after, [KeyAt(keys.port(port.network, port.id), revision), uses.unchanged, way, *more]
 
     async def _shared(
@@ -228,3 +237,84 @@ def _family(address: str | None, inside: str | None, version: int | None) -> int
         listed = " and ".join(versions) if len(versions) > 1 else f"{', '.join(versions)} and IPv{version}"
         raise Invalid(f"{listed} are of two families: choose one for both")
     return families.pop() if families else 4
+
+
+@dataclass(frozen=True, slots=True)
+class SharedFloatingIp:
+    """A floating IP at which ports are published."""
+
+    store: Store
+    floating: FloatingAddress
+    revision: Revision
+
+    @property
+    def network(self) -> str:
+        """The id of its external network."""
+        return self.floating.network
+
+    @property
+    def holder(self) -> str:
+        """The claimant of its numbers."""
+        return f"{AT_FLOATING}{self.floating.id}"
+
+    @property
+    def version(self) -> int:
+        """4 or 6."""
+        return checks.ip(self.floating.address).version
+
+    def refuse_other_network(self, network: Network) -> None:
+        """Raises IntentError if the address is not there."""
+        if network.id != self.floating.network:
+            raise IntentError(
+                f"floating IP {self.floating.address} is not on network {network.name!r}",
+                "leave out the network, because the address determines it",
+            )
+
+    def refuse_other_family(self, inside: Sequence[FixedAddress]) -> None:
+        """Raise IntentError if it can't forward to one of these addresses."""
+        for each in inside:
+            if checks.ip(each.address).version != self.version:
+                raise IntentError(
+                    f"{each.address} and {self.floating.address} are of two families",
+                    f"choose IPv{self.version} for both",
+                )
+
+    def of_family(self, service: Service, addresses: Sequence[FixedAddress]) -> list[FixedAddress]:
+        """Return the addresses that it can forward to. Raises IntentError if there is none."""
+        found = [each for each in addresses if checks.ip(each.address).version == self.version]
+        if not found:
+            raise IntentError(
+                f"service {service.name!r} has no IPv{self.version} address with egress",
+                f"choose a floating IP of its family instead of {self.floating.address}",
+            )
+        return found
+
+    async def held_by(self, router: Router) -> tuple[Sequence[Compare], Sequence[Write]]:
+        """Give the address to a router. Raises IntentError if it has no gateway hosts, InUse if ports of the
+        address are published through another router."""
+        if router.gateway is None or not router.gateway.hosts:
+            raise IntentError(
+                f"router {router.name!r} has no gateway hosts, which would have {self.floating.address}",
+                f"'plait router set-gateway {router.name} NETWORK --via-host HOST' names them",
+            )
+        uses = await uses_of(self.store, self.floating.id)
+        if uses.publications and self.floating.router != router.id:
+            raise InUse(
+                f"published ports of floating IP {self.floating.address} use another router than "
+                f"{router.name!r}",
+                "choose another address for this one",
+            )
+        after = msgspec.structs.replace(self.floating, router=router.id)
+        return updated(self.floating, after, self.revision)
+
+
+async def find_shared_floating(store: Store, project: str, ref: str) -> SharedFloatingIp:
+    """Return a floating IP by its address, name or id. Raises NotFound; Taken if it is assigned to a port."""
+    floating, revision = await FloatingAddresses(store, project).find(ref)
+    if floating.port is not None:
+        held = await names.describe_port(store, floating.port.encode())
+        raise Taken(
+            f"floating IP {floating.address} is assigned to {held}, with all ports",
+            f"run 'plait floating release {floating.name}' first",
+        )
+    return SharedFloatingIp(store, floating, revision)

@@ -27,11 +27,11 @@ from plait.intent.commit.transactions import (
     plan_deletion,
 )
 from plait.intent.errors import IntentError, NotFound, Taken
-from plait.intent.external.fronts import Front, find_front
-from plait.intent.external.way_out import address_of, read_way_out, shared_address
+from plait.intent.external.egress_routers import address_of, read_egress_routers, shared_address
+from plait.intent.external.floating import SharedFloatingIp, find_shared_floating
 from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import known_hosts
-from plait.intent.lookup.outside import external_networks, load_external
+from plait.intent.lookup.physical_networks import external_networks, load_external
 from plait.intent.objects import NamedObjects
 from plait.model import spelling
 from plait.model.checks import Invalid
@@ -210,7 +210,7 @@ class PublishedPorts(NamedObjects[Publication]):
         async def make(failed: Failed) -> Plan[list[Publication]]:
             for each in wanted:
                 await self._refuse_taken(each.name, failed)
-            at = None if address is None else await find_front(self.store, self.project, address)
+            at = None if address is None else await find_shared_floating(self.store, self.project, address)
             view = await load_external(self.store, self.project, network or (at.network if at else ""))
             known = await known_hosts(self.store, [] if host is None else [host])
             placed = await self._placed(view.network, wanted, host)
@@ -283,9 +283,11 @@ class PublishedPorts(NamedObjects[Publication]):
 
     # -- the target
 
-    async def _to_port(self, ref: str, external: Network, inside: Sequence[str], at: Front | None) -> _Target:
+    async def _to_port(
+        self, ref: str, external: Network, inside: Sequence[str], at: SharedFloatingIp | None
+    ) -> _Target:
         port, revision = await self._resolve(Port, ref)
-        way = await read_way_out(self.store, port, external)
+        way = await read_egress_routers(self.store, port, external)
         shared = set(port.shared_ips) - set(port.ips)
         if inside:
             fixed = [
@@ -318,7 +320,7 @@ class PublishedPorts(NamedObjects[Publication]):
         )
 
     async def _to_service(
-        self, ref: str, external: Network, wanted: Sequence[PortNumber], at: Front | None
+        self, ref: str, external: Network, wanted: Sequence[PortNumber], at: SharedFloatingIp | None
     ) -> _Target:
         service, revision = await self._resolve(Service, ref)
         for each in wanted:
@@ -328,7 +330,7 @@ class PublishedPorts(NamedObjects[Publication]):
                     f"service {service.name!r} has no port {each.inside}/{each.protocol}, but {ports}",
                     f"publish one that it has, like {each.number}:NUMBER/{each.protocol}",
                 )
-        way = await read_way_out(self.store, service, external)
+        way = await read_egress_routers(self.store, service, external)
         out = [each for each in service.addresses if way.has(each)] or list(service.addresses[:1])
         if at is not None:
             out = at.of_family(service, out)
@@ -370,7 +372,7 @@ class PublishedPorts(NamedObjects[Publication]):
         return replace(wanted, number=number, target=wanted.inside)
 
     async def _free(
-        self, network: Network, wanted: Sequence[PortNumber], host: str | None, at: Front | None
+        self, network: Network, wanted: Sequence[PortNumber], host: str | None, at: SharedFloatingIp | None
     ) -> Sequence[Compare]:
         """Return compares that hold while the numbers are free, at this host and at all. Raises Taken."""
 
@@ -394,7 +396,7 @@ class PublishedPorts(NamedObjects[Publication]):
         ]
 
     async def _taken(
-        self, network: Network, wanted: PortNumber, key: str, claim: Item, at: Front | None = None
+        self, network: Network, wanted: PortNumber, key: str, claim: Item, at: SharedFloatingIp | None = None
     ) -> Taken:
         is_everywhere = key == keys.published(network.id, str(wanted.protocol), wanted.number, None)
         where = "every host" if is_everywhere else f"host {key.rpartition('/')[2]!r}"

@@ -1,12 +1,13 @@
-"""Checking that the cluster knows a host by a given name."""
+"""Checking that the cluster knows a host, and that no agent is too old to obey a request."""
 
 from collections.abc import Mapping, Sequence
 
-from plait.intent.errors import NotFound
+from plait.intent.errors import IntentError, NotFound, some
 from plait.model import checks
+from plait.model.entities import LiveHost
 from plait.store import keys
 from plait.store.api import Compare, Item, KeyAt, Reader
-from plait.store.reads import read_all
+from plait.store.reads import decode_all, read_all
 
 
 def host_keys(host: str) -> list[str]:
@@ -30,3 +31,17 @@ async def known_host(store: Reader, host: str, found: Mapping[str, Item]) -> Com
     names = ", ".join(sorted({key.rpartition("/")[2] for key in known}))
     way_out = f"known hosts are {names}" if names else f"start its agent, or 'plait host create {host}'"
     raise NotFound(f"host {host!r} is not known", way_out)
+
+
+async def refuse_older_agents(
+    store: Reader, ability: str, wish: str, *, host: str | None = None, way_out: str = "upgrade it first"
+) -> None:
+    """Raises IntentError if a living host, or only `host`, lacks an ability (`LiveHost.abilities`).
+
+    `wish` completes "can't …".
+    """
+    found = (await store.snapshot(keys.HOSTS) if host is None else await store.get([keys.host(host)])).items
+    hosts = decode_all(LiveHost, found)
+    older = sorted(each.name for each in hosts if ability not in each.abilities)
+    if older:
+        raise IntentError(f"the agent of {some('host', older)} can't {wish} yet", way_out)

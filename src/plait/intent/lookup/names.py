@@ -10,7 +10,7 @@ import secrets
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
-from plait.intent.errors import Ambiguous, NotFound, Sought, Stale, Taken, some
+from plait.intent.errors import Ambiguous, NotFound, SoughtName, Stale, Taken, some
 from plait.model import checks
 from plait.model.codec import decode
 from plait.model.entities import Entity, Network, Port, ProjectObject, Titled
@@ -226,7 +226,7 @@ def not_found(kind: type[Entity], project: str, ref: str) -> NotFound:
     return NotFound(
         f"there is no {_term(kind.kind)} {ref!r} in project {project!r}",
         f"'plait {command} list' shows those that exist",
-        Sought(ref, [name_key(kind, project, "")], project),
+        SoughtName(ref, [name_key(kind, project, "")], project),
     )
 
 

@@ -44,7 +44,7 @@ _AT_ONCE = 32
 _ROUTING = (NetworkSource, RouterSource)
 
 
-class Reading:
+class ViewReader:
     """Reads records into `stored`. `host` is given if all that its agent follows is to be read."""
 
     def __init__(self, store: Store, host: str = "") -> None:
@@ -184,7 +184,7 @@ class Reading:
 
 async def read_of_host(store: Store, host: str) -> Stored:
     """Read everything that the agent of `host` follows: its ports, and all that affects them."""
-    reading = Reading(store, host)
+    reading = ViewReader(store, host)
     own = readable(Port, (await store.snapshot(keys.bound.prefix(host))).items)
     await reading.hosts()
     await reading.endpoints(await reading.surroundings(own, flow_sources()))

@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from plait.intent.errors import NotFound
 from plait.intent.lookup.listing import external_networks
-from plait.model.slips import did_you_mean
+from plait.model.typos import did_you_mean
 from plait.store import keys
 from plait.store.api import Reader, StoreError
 

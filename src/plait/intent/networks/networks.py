@@ -7,13 +7,13 @@ from typing import Any
 from msgspec import UNSET, UnsetType
 
 from plait.intent.cluster.docker import forget_docker
+from plait.intent.commit.allocation import VniChoice
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
-from plait.intent.commit.vnis import VniChoice
 from plait.intent.errors import IntentError, InUse, some
-from plait.intent.external.exits import leave_network
+from plait.intent.external.snat_addresses import leave_network
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.abilities import refuse_older_agents
-from plait.intent.lookup.segments import refuse_gateways_on, refuse_lost_place, refuse_taken_segments
+from plait.intent.lookup.known_hosts import refuse_older_agents
+from plait.intent.lookup.physical_networks import refuse_gateways_on, refuse_lost_place, refuse_taken_segments
 from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.subnets import FIRST_ADDRESS, Subnets, check_overlap, make_subnet
 from plait.intent.objects import NamedObjects

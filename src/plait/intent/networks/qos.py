@@ -19,7 +19,7 @@ from plait.store.api import Revision
 Limited = Port | Network | FloatingAddress
 
 
-class Kind(StrEnum):
+class QosTarget(StrEnum):
     """Objects with rate limits: a port, all ports of a network without limits of their own, or the traffic of
     a floating IP."""
 
@@ -50,7 +50,7 @@ class QosChange(msgspec.Struct, frozen=True, kw_only=True):
 class Limits(InProject):
     """The rate limits and DSCP marks of the objects of one project."""
 
-    async def set(self, kind: Kind, ref: str, change: QosChange) -> Limited:
+    async def set(self, kind: QosTarget, ref: str, change: QosChange) -> Limited:
         """Change the limits of a port, network or floating IP, given by name, id or the floating IP's
         address.
 
@@ -58,15 +58,15 @@ class Limits(InProject):
         """
         return await self._change(kind, ref, change.of)
 
-    async def unset(self, kind: Kind, ref: str) -> Limited:
+    async def unset(self, kind: QosTarget, ref: str) -> Limited:
         """Remove all limits. Raises NotFound."""
         return await self._change(kind, ref, lambda _: None)
 
-    async def get(self, kind: Kind, ref: str) -> Limited:
+    async def get(self, kind: QosTarget, ref: str) -> Limited:
         """Raises NotFound."""
         return (await self._find(kind, ref))[0]
 
-    async def _change(self, kind: Kind, ref: str, change: Callable[[Qos | None], Qos | None]) -> Limited:
+    async def _change(self, kind: QosTarget, ref: str, change: Callable[[Qos | None], Qos | None]) -> Limited:
         async def make(failed: Failed) -> Plan[Limited]:
             before, revision = await self._find(kind, ref)
             qos = change(before.qos)
@@ -78,11 +78,11 @@ class Limits(InProject):
 
         return await carry_out(self.store, make, f"limits of {kind} {ref!r}")
 
-    async def _find(self, kind: Kind, ref: str) -> tuple[Limited, Revision]:
+    async def _find(self, kind: QosTarget, ref: str) -> tuple[Limited, Revision]:
         match kind:
-            case Kind.PORT:
+            case QosTarget.PORT:
                 return await self._resolve(Port, ref)
-            case Kind.NETWORK:
+            case QosTarget.NETWORK:
                 return await self._resolve(Network, ref)
-            case Kind.FLOATING:
+            case QosTarget.FLOATING:
                 return await FloatingAddresses(self.store, self.project).find(ref)

@@ -2,6 +2,8 @@
 
 Every change of a network's subnets writes the network's record again, as it is. So a change that depends on
 the subnets compares one revision, and of two overlapping new subnets only one can succeed.
+
+A subnet grows in place: it keeps its id, so its ports keep their addresses.
 """
 
 from collections.abc import Sequence
@@ -11,25 +13,24 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, plan_creation, updated
-from plait.intent.errors import InUse, NotFound, Taken, counted
-from plait.intent.external.exits import is_exit, leave_subnet, leaving
+from plait.intent.errors import Clash, InUse, NotFound, Taken, counted
+from plait.intent.external.snat_addresses import is_exit, leave_subnet, leaving
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.network_view import NetworkView, load, load_subnet, touched
-from plait.intent.lookup.outside import default_settings
-from plait.intent.lookup.segments import check_place
-from plait.intent.networks.growth import plan_growth, refuse_docked
+from plait.intent.lookup.physical_networks import check_place, default_settings, refuse_host_uplink
 from plait.intent.networks.subnet_options import EndpointSettings, fields
 from plait.intent.networks.subnet_options import check as check_settings
 from plait.intent.objects import NamedObjects, given
 from plait.intent.ports.address_pairs import refuse_covered
-from plait.intent.routing.router_checks import refuse_reached
+from plait.intent.routing.router_checks import PlannedRouters, refuse_reached
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port, Subnet
 from plait.model.host_address import refuse_reserved
 from plait.model.routers import RouterInterface
+from plait.model.topology import span
 from plait.store import keys
-from plait.store.api import Compare, KeyAt, PrefixUnchanged
+from plait.store.api import Compare, KeyAt, PrefixUnchanged, Put, Store, Write
 from plait.store.kinds import records_of
 from plait.store.reads import read_below
 
@@ -313,3 +314,46 @@ def check_overlap(subnet: Subnet, network: Network, others: tuple[Subnet, ...]) 
             f"subnet {subnet.prefix} overlaps subnet{called} {other.prefix} of network {network.name!r}",
             "choose another prefix, or another network",
         )
+
+
+async def plan_growth(
+    store: Store, before: Subnet, after: Subnet, view: NetworkView
+) -> tuple[list[Compare], list[Write]]:
+    """Return the compares of a wider prefix, and the writes of the routers on the subnet.
+
+    Raises Invalid, InUse (Docker has the subnet), Clash (a router would reach subnets that overlap).
+    """
+    if not span(after.prefix).covers(span(before.prefix)):
+        raise Invalid(
+            f"prefix {after.prefix} does not contain {before.prefix}, and a subnet can only grow: choose a "
+            "shorter prefix, or create another subnet"
+        )
+    refuse_host_uplink(view.network, "a wider subnet", "leave its subnets as they are")
+    compares = [await refuse_docked(store, before), *await refuse_reached(store, view.network, after)]
+    planned, roots = PlannedRouters(store), set()
+    writes: list[Write] = []
+    for old in (each for each in view.interfaces if each.subnet == before.id):
+        state, new = await planned.router(old.router), msgspec.structs.replace(old, prefix=after.prefix)
+        if any(route.destination == after.prefix for route in state.router.routes):
+            raise Clash(f"router {state.router.name!r} has a route for {after.prefix}", "remove it first")
+        interfaces = tuple(new if each.subnet == before.id else each for each in state.interfaces)
+        planned.put(msgspec.structs.replace(state, interfaces=interfaces))
+        await planned.read_peers(state)
+        roots |= {old.router, *planned.joined(old.router)}
+        present = records_of(old)
+        writes += (Put(key, value) for key, value in records_of(new).items() if value != present[key])
+    compares += await planned.check(roots, leading=roots, project=before.project)
+    return compares, [*writes, *planned.touched(roots)]
+
+
+async def refuse_docked(store: Store, subnet: Subnet) -> Compare:
+    """Return a compare that holds while no Docker network has the subnet. Raises InUse."""
+    found = await store.snapshot(keys.docked.prefix(subnet.network))
+    for item in found.items.values():
+        host, *subnets = item.value.decode().split()
+        if subnet.id in subnets:
+            raise InUse(
+                f"subnet {subnet.prefix} is in a Docker network of host {host!r}",
+                "run 'docker network rm' there first",
+            )
+    return PrefixUnchanged(keys.docked.prefix(subnet.network), found.revision)

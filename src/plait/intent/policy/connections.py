@@ -12,7 +12,7 @@ from enum import StrEnum
 import msgspec
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone
-from plait.intent.errors import NotFound, Sought
+from plait.intent.errors import NotFound, SoughtName
 from plait.intent.objects import InProject
 from plait.intent.policy.labels import labels
 from plait.intent.ports import own_groups
@@ -29,7 +29,7 @@ GROUP, PORT = "group:", "port:"
 """Prefixes that distinguish a group from a port of the same name."""
 
 
-class Pair(StrEnum):
+class PairPolicy(StrEnum):
     """Effect of a pair policy."""
 
     CONNECT = "connect"
@@ -41,10 +41,10 @@ class Connection(msgspec.Struct, frozen=True, order=True):
 
     one: str
     other: str
-    policy: Pair
+    policy: PairPolicy
 
     @classmethod
-    def between(cls, one: str, other: str, policy: Pair) -> "Connection":
+    def between(cls, one: str, other: str, policy: PairPolicy) -> "Connection":
         """Return the connection with its names in alphabetical order."""
         return cls(min(one, other), max(one, other), policy)
 
@@ -81,7 +81,7 @@ class Connections(InProject):
 
         `egress`: those of the two that get a rule for outgoing packets [those that deny them by default].
         """
-        return Connection(*await self._set(one, other, Pair.CONNECT, egress), Pair.CONNECT)
+        return Connection(*await self._set(one, other, PairPolicy.CONNECT, egress), PairPolicy.CONNECT)
 
     async def disconnect(self, one: str, other: str) -> Connection:
         """Cut two groups or ports off from each other. Raises NotFound, Invalid.
@@ -89,7 +89,7 @@ class Connections(InProject):
         The rules that connected them are removed. If there were none, or if an end allows everything by
         default, new rules above all others deny the traffic between them.
         """
-        return Connection(*await self._set(one, other, Pair.DISCONNECT), Pair.DISCONNECT)
+        return Connection(*await self._set(one, other, PairPolicy.DISCONNECT), PairPolicy.DISCONNECT)
 
     async def forget(self, one: str, other: str) -> None:
         """Remove the pair policy of two groups or ports; deny nothing. Raises NotFound, Invalid."""
@@ -100,7 +100,7 @@ class Connections(InProject):
         found = (await self.store.snapshot(keys.GROUPS)).items
         groups = [decode(Group, item.value) for key, item in found.items() if key.endswith("/info")]
         mine = {group.id for group in groups if group.project == self.project}
-        pairs: set[tuple[str, str, Pair]] = set()
+        pairs: set[tuple[str, str, PairPolicy]] = set()
         for key, item in found.items():
             group = key.removeprefix(keys.GROUPS).split("/", 1)[0]
             if key.endswith("/info") or group not in mine:
@@ -114,7 +114,7 @@ class Connections(InProject):
         return sorted(Connection.between(called[one], called[other], policy) for one, other, policy in pairs)
 
     async def _set(
-        self, one: str, other: str, policy: Pair | None, egress: Container[str] | None = None
+        self, one: str, other: str, policy: PairPolicy | None, egress: Container[str] | None = None
     ) -> tuple[str, str]:
         """Set the pair policy, None to remove it, and return the names of both ends."""
         ids_as_names = False
@@ -180,7 +180,9 @@ class Connections(InProject):
         raise NotFound(
             f"there is no group and no port {ref!r} in project {self.project!r}",
             "'plait group list' and 'plait port list' show those that exist",
-            Sought(ref, [keys.name.prefix(kind.kind, self.project) for kind in (Group, Port)], self.project),
+            SoughtName(
+                ref, [keys.name.prefix(kind.kind, self.project) for kind in (Group, Port)], self.project
+            ),
         )
 
     async def _group(self, ref: str) -> _End | None:
@@ -201,26 +203,26 @@ class Connections(InProject):
         return _End(port.name, group, at, tuple(decode_all(Group, found)), port, revision)
 
 
-def pair_policy(rule: Rule) -> Pair | None:
+def pair_policy(rule: Rule) -> PairPolicy | None:
     """Return the pair policy that a rule belongs to; None for an ordinary rule."""
     if rule.remote_group is None:
         return None
-    for policy in Pair:
+    for policy in PairPolicy:
         if rule.id == _rule_id(rule.group, policy, rule.direction, rule.remote_group):
             return policy
     return None
 
 
-def pair_at(reference: str) -> tuple[str, str, Pair] | None:
+def pair_at(reference: str) -> tuple[str, str, PairPolicy] | None:
     """Return the group ids and the policy of a pair for exactly one of its keys below `keys.REFERENCES`."""
     other, one, rule = reference.split("/")
-    for policy in Pair:
+    for policy in PairPolicy:
         if other <= one and rule == _rule_id(one, policy, Direction.INGRESS, other):
             return one, other, policy
     return None
 
 
-def _rule_id(group: str, policy: Pair, direction: Direction, other: str) -> str:
+def _rule_id(group: str, policy: PairPolicy, direction: Direction, other: str) -> str:
     return f"{group}-{policy}-{'in' if direction is Direction.INGRESS else 'out'}-{other}"
 
 
@@ -228,15 +230,15 @@ def _possible(ends: tuple[_End, _End], *, by_id: bool) -> dict[str, Rule]:
     """Return every rule that a pair policy of these two may consist of, by its key."""
     rules: dict[str, Rule] = {}
     for end, other in (ends, ends[::-1]):
-        for policy in Pair:
+        for policy in PairPolicy:
             for direction in Direction:
                 rule = _rule(end, other, policy, direction, by_id=by_id)
                 rules[keys.rule(rule.group, rule.id)] = rule
     return rules
 
 
-def _rule(end: _End, other: _End, policy: Pair, direction: Direction, *, by_id: bool) -> Rule:
-    is_cut = policy is Pair.DISCONNECT
+def _rule(end: _End, other: _End, policy: PairPolicy, direction: Direction, *, by_id: bool) -> Rule:
+    is_cut = policy is PairPolicy.DISCONNECT
     label = other.group.id if by_id else other.label
     return Rule(
         id=_rule_id(end.group.id, policy, direction, other.group.id),
@@ -250,7 +252,7 @@ def _rule(end: _End, other: _End, policy: Pair, direction: Direction, *, by_id: 
 
 
 def _wanted(
-    policy: Pair | None,
+    policy: PairPolicy | None,
     possible: Mapping[str, Rule],
     ends: tuple[_End, _End],
     found: Container[str],
@@ -258,7 +260,7 @@ def _wanted(
 ) -> set[str]:
     """Return the keys of the rules of a policy; the `silent` groups need a rule to let packets out."""
     allowing = {key: rule for key, rule in possible.items() if rule.action is Action.ALLOW}
-    if policy is Pair.CONNECT:
+    if policy is PairPolicy.CONNECT:
         return {
             key
             for key, rule in allowing.items()

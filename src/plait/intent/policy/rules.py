@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any, TypedDict, Unpack
 
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, plan_deletion
-from plait.intent.errors import InUse, NotFound, Sought, Taken
+from plait.intent.errors import InUse, NotFound, SoughtName, Taken
 from plait.intent.lookup import names
 from plait.intent.objects import InProject
 from plait.intent.policy.connections import pair_policy
@@ -170,7 +170,7 @@ class Rules(InProject):
             raise NotFound(
                 f"group {group.name!r} has no rule {ref!r}",
                 f"'plait rule list {group.name}' shows those that it has",
-                Sought(ref, [keys.name.prefix(Rule.kind, group.id)], group.project),
+                SoughtName(ref, [keys.name.prefix(Rule.kind, group.id)], group.project),
             )
         return decode(Rule, item.value), item.revision
 

@@ -5,6 +5,9 @@ than those of one network.
 
 Rule 1: all or none. If one port can't be made, or the caller is cancelled, those already made go again.
 Rule 2: in the usual case a commit costs one read at most, whatever the network already holds.
+
+A commit holds `MAX_COMMIT_OPS` compares and as many writes. The counts by which `pack` fills it are upper
+bounds of those that are made; a property test holds them to that.
 """
 
 import asyncio
@@ -18,14 +21,11 @@ from plait.intent.commit.transactions import COMMITS_IN_FLIGHT, Failed, Plan, bo
 from plait.intent.errors import Taken
 from plait.intent.lookup.known_hosts import host_keys, known_host
 from plait.intent.lookup.network_view import NetworkView, load, load_all, touched
-from plait.intent.lookup.outside import refuse_host_uplink
-from plait.intent.lookup.segments import within_reach
+from plait.intent.lookup.physical_networks import refuse_host_uplink, within_reach
 from plait.intent.ports.address_pairs import check_among, check_port, refuse_gateways
-from plait.intent.ports.dns_names import Spelling, check_ports
-from plait.intent.ports.draft import Draft, refuse_more_than_fit
+from plait.intent.ports.dns_names import NameCaseCheck, check_ports
+from plait.intent.ports.draft import PortDraft, refuse_more_than_fit, refuse_taken
 from plait.intent.ports.known_groups import KnownGroups, forget, look_up, refuse_mixed
-from plait.intent.ports.packing import MAX_CURSORS, pack
-from plait.intent.ports.port_conflicts import refuse_taken
 from plait.intent.ports.port_spec import PortSpec
 from plait.intent.ports.subports import Parent, find_parent, refuse_own_place
 from plait.model import addresses, spelling
@@ -33,7 +33,7 @@ from plait.model.checks import Invalid, IPAddress
 from plait.model.codec import decode, encode
 from plait.model.entities import LiveHost, Port, Subnet
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Compare, Put, Store, Write
+from plait.store.api import MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Compare, Put, Store, Write
 from plait.store.kinds import COPY, Records, has_trait, records_of
 from plait.store.reads import portions
 
@@ -43,9 +43,13 @@ _HOSTS_AT_ONCE = MAX_COMMIT_OPS // 2
 
 Views = dict[str, NetworkView]
 """Networks as last read, by name or id as requested; each commit compares that they are unchanged."""
+MAX_CURSORS = 4
+"""Cursors of one network, which store where the next searches of its subnets begin."""
+_BYTES_OF_A_WRITE = MAX_COMMIT_BYTES // MAX_COMMIT_OPS
+"""A record that is larger than this counts as several."""
 
 
-class Creation:
+class PortCreation:
     """One request for ports of one project."""
 
     def __init__(
@@ -69,7 +73,7 @@ class Creation:
         self._uplinks: dict[str, tuple[str, ...]] = {}
         self._asked_for: defaultdict[str, list[IPAddress]] = defaultdict(list)
         self._pairs: defaultdict[str, list[str]] = defaultdict(list)
-        self._spelling = Spelling(store)
+        self._spelling = NameCaseCheck(store)
         self._on_progress = on_progress
         self._stopped = False
 
@@ -114,7 +118,7 @@ class Creation:
             for some in portions(hosts, _HOSTS_AT_ONCE):
                 await self._prepare({}, some)
 
-    async def _work(self, chunks: Iterator[list[Draft]]) -> None:
+    async def _work(self, chunks: Iterator[list[PortDraft]]) -> None:
         for drafts in chunks:
             if self._stopped:
                 return
@@ -124,7 +128,7 @@ class Creation:
                 self._stopped = True
                 raise
 
-    async def _create(self, drafts: list[Draft]) -> None:
+    async def _create(self, drafts: list[PortDraft]) -> None:
         networks = dict.fromkeys(draft.spec.network for draft in drafts)
         hosts = dict.fromkeys(draft.spec.host for draft in drafts if draft.spec.host is not None)
         last: list[Port] = []
@@ -163,14 +167,14 @@ class Creation:
         if self._on_progress is not None:
             self._on_progress(len(self.created))
 
-    async def _parents(self, drafts: Sequence[Draft]) -> Mapping[str, Parent]:
+    async def _parents(self, drafts: Sequence[PortDraft]) -> Mapping[str, Parent]:
         refs = [draft.spec.parent for draft in drafts if draft.spec.parent is not None]
         parents = {ref: await find_parent(self._store, self._project, ref) for ref in dict.fromkeys(refs)}
         for ref, parent in parents.items():
             parent.refuse_more(refs.count(ref))
         return parents
 
-    async def _placed(self, draft: Draft, port: Port, parents: Mapping[str, Parent]) -> Port:
+    async def _placed(self, draft: PortDraft, port: Port, parents: Mapping[str, Parent]) -> Port:
         """Return the port where it is to be: behind its parent, if it has one. Raises Taken, Invalid."""
         spec = draft.spec
         if spec.parent is None:
@@ -180,7 +184,7 @@ class Creation:
         refuse_own_place({"host": spec.host, "device": spec.device}, f"port {port.name!r}")
         return await parents[spec.parent].adopt(self._store, port, spec.vlan)
 
-    async def _port(self, draft: Draft, view: NetworkView, groups: Mapping[str, str]) -> Port:
+    async def _port(self, draft: PortDraft, view: NetworkView, groups: Mapping[str, str]) -> Port:
         refuse_host_uplink(view.network, "a port", "use another network, and 'plait host-uplink enable' it")
         for pair in draft.spec.address_pairs:
             refuse_gateways(view, pair)
@@ -205,7 +209,7 @@ class Creation:
             view = self._views[network] = await load(self._store, self._project, network)
         return view
 
-    async def _learn(self, drafts: list[Draft], last: list[Port], failed: Failed) -> None:
+    async def _learn(self, drafts: list[PortDraft], last: list[Port], failed: Failed) -> None:
         """Find out why the last attempt failed. Raises Taken if the caller requested a taken value."""
         for host, known in list(self._known_hosts.items()):
             if subject(known) in failed:
@@ -247,7 +251,7 @@ class Creation:
                     self._uplinks[host] = decode(LiveHost, live.value).uplinks
         return list(known.values())
 
-    def _cursors(self, drafts: list[Draft]) -> list[Write]:
+    def _cursors(self, drafts: list[PortDraft]) -> list[Write]:
         searched: dict[str, set[Subnet]] = {}
         for draft in drafts if self._searching else ():
             searched.setdefault(draft.spec.network, set()).update(draft.searched)
@@ -262,7 +266,7 @@ def _with_pairs(ports: Sequence[Port], views: Mapping[str, NetworkView]) -> list
     return [touched(networks[id]) for id in sorted(wanted)]
 
 
-def _annexes(drafts: Sequence[Draft], ports: Sequence[Port]) -> Iterator[Write]:
+def _annexes(drafts: Sequence[PortDraft], ports: Sequence[Port]) -> Iterator[Write]:
     for draft, port in zip(drafts, ports, strict=True):
         for annex in draft.spec.annexes:
             yield Put(keys.annex(annex.kind, port.id), encode(replace(annex, port=port.id)))
@@ -287,3 +291,76 @@ def _new_records(ports: Sequence[Port]) -> tuple[list[Compare], list[Write]]:
         copies |= {key: value for key, value in own.items() if key not in own_claims}
     compares, writes = born(claims)
     return compares, [*writes, *(Put(key, value) for key, value in copies.items())]
+
+
+def pack(specs: Sequence[PortSpec]) -> Iterator[list[PortDraft]]:
+    """Yield the drafts of each commit; those that share network and host are adjacent."""
+    places: dict[tuple[str, str | None], int] = {}
+    ranks = [places.setdefault((spec.network, spec.host), len(places)) for spec in specs]
+    packed: list[PortDraft] = []
+    size = _CommitSize()
+    for position in sorted(range(len(specs)), key=ranks.__getitem__):
+        draft = PortDraft(specs[position], position)
+        size.add(draft.spec)
+        if packed and not size.fits:
+            yield packed
+            packed, size = [], _CommitSize()
+            size.add(draft.spec)
+        packed.append(draft)
+    if packed:
+        yield packed
+
+
+class _CommitSize:
+    """The operations of a commit. Networks, hosts, groups and cursors count once for all its ports."""
+
+    def __init__(self) -> None:
+        self._compares = 0
+        self._writes = 0
+        self._compared: set[tuple[str, str]] = set()
+        self._searched: set[str] = set()
+
+    @property
+    def fits(self) -> bool:
+        compares = self._compares + len(self._compared)
+        writes = self._writes + MAX_CURSORS * len(self._searched)
+        return max(compares, writes) <= MAX_COMMIT_OPS
+
+    def add(self, spec: PortSpec) -> None:
+        claims = _claims(spec)
+        self._compares += claims + _checks(spec)
+        self._writes += claims + _copies(spec)
+        self._compared.add(("network", spec.network))
+        for group in spec.groups:
+            self._compared.add(("group", group))
+        if spec.host is not None:
+            self._compared.add(("host", spec.host))
+        if spec.parent is not None:
+            self._compared |= {("parent", spec.parent), ("subports", spec.parent)}
+        if spec.addresses is None or spec.subnets:
+            self._searched.add(spec.network)
+
+
+def _claims(spec: PortSpec) -> int:
+    """Count the keys that are compared and written: record, name, MAC, addresses, device and VLAN tag."""
+    one_of_each_family = spec.addresses is None and not spec.subnets
+    addresses = 2 if one_of_each_family else len(spec.addresses or ()) + len(spec.subnets)
+    return 3 + addresses + (spec.device is not None) + (spec.parent is not None)
+
+
+def _checks(spec: PortSpec) -> int:
+    """Count the keys that are only compared: other spellings of the name, MAC and address of each pair."""
+    return (spec.name is not None) + _has_capitals(spec) + 2 * len(spec.address_pairs)
+
+
+def _copies(spec: PortSpec) -> int:
+    """Count the keys that are only written; address pairs also write the network's record."""
+    names = bool(spec.title) + _has_capitals(spec) + (spec.hostname is not None) + len(spec.aliases)
+    is_bound = spec.host is not None or spec.parent is not None
+    annexes = sum(1 + len(encode(each)) // _BYTES_OF_A_WRITE for each in spec.annexes)
+    options = 2 * sum(len(option.data) for option in spec.dhcp_options) // _BYTES_OF_A_WRITE
+    return names + is_bound + len(spec.groups) + 2 * bool(spec.address_pairs) + annexes + options
+
+
+def _has_capitals(spec: PortSpec) -> bool:
+    return spec.name is not None and spec.name != spec.name.lower()

@@ -89,7 +89,7 @@ async def _delete_alone(store: Store, port: Port, announcers: Announcers) -> Non
     addresses that use it."""
     key = keys.port(port.network, port.id)
 
-    async def make(failed: Failed) -> Plan[tuple[own_groups.Remains, list[str]] | None]:
+    async def make(failed: Failed) -> Plan[tuple[own_groups.OwnGroupRecords, list[str]] | None]:
         now, unchanged = await read_object(store, Port, key)
         if now is None:
             return Plan(None)

@@ -54,7 +54,7 @@ async def check_ports(store: Store, view: NetworkView, ports: Iterable[Port]) ->
                 raise Taken(f"name {name!r} of port {port.name!r} is taken by {holder}", _CHOOSE)
 
 
-class Spelling:
+class NameCaseCheck:
     """Whether other ports have the names of some in another case; outlives the attempts at making these.
 
     Nothing is read unless a commit fails for it: names that differ in their case only are rare.

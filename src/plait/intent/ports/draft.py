@@ -1,4 +1,4 @@
-"""A port that is being created: its request, and the values that were chosen so far.
+"""A port that is being created: its request, the values that were chosen so far, and their conflicts.
 
 A draft outlives the attempts at committing it; only the values that collided are chosen again.
 """
@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.intent.commit.allocation import AddressSearches, Search, SpaceExhausted
+from plait.intent.commit.allocation import AddressSearches, NumberSearch, SpaceExhausted
 from plait.intent.commit.transactions import Failed
-from plait.intent.errors import Full, IntentError, NotFound
+from plait.intent.errors import Full, IntentError, NotFound, Taken
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView
 from plait.intent.ports.address_pairs import canonical_pairs
@@ -20,10 +20,11 @@ from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid, IPAddress
 from plait.model.entities import ANNEX_FLAGS, FixedAddress, Ipv6Mode, Network, Port, Subnet
 from plait.store import keys
+from plait.store.api import Store
 
 
 @dataclass(slots=True)
-class Draft:
+class PortDraft:
     """One port that is being created. `position` is its place in the request."""
 
     spec: PortSpec
@@ -200,7 +201,7 @@ def _inside(subnet: Subnet, number: int, ranges: Sequence[_Range]) -> _Range | N
     return None
 
 
-async def _propose(subnet: Subnet, search: Search, kept_free: Sequence[_Range]) -> int:
+async def _propose(subnet: Subnet, search: NumberSearch, kept_free: Sequence[_Range]) -> int:
     """A number that lies in none of the ranges. Raises SpaceExhausted."""
     for _ in range(2 * len(kept_free) + 1):
         number = await search.propose()
@@ -295,3 +296,40 @@ def _full(candidates: tuple[Subnet, ...], network: Network) -> Full:
         for each, space in zip(candidates, spaces, strict=True)
     )
     return Full(which, f"delete ports, or 'plait subnet create PREFIX --network {network.name}'")
+
+
+async def refuse_taken(
+    store: Store, port: Port, failed: Failed, *, chosen: Container[str] = (), chosen_mac: bool = False
+) -> None:
+    """Raises Taken if the last attempt failed at something asked for that another port still has.
+
+    Automatic choices (addresses in `chosen`, the MAC if `chosen_mac`) are no reason: the next attempt chooses
+    again.
+    """
+    wanted: dict[str, tuple[str, str]] = {}
+    if port.name != port.id:
+        wanted[keys.name("port", port.project, port.name)] = (
+            f"port name {port.name!r}",
+            "choose another name",
+        )
+    if not chosen_mac:
+        wanted[keys.mac(port.network, port.mac)] = (f"MAC {port.mac}", "choose another or leave it out")
+    for fixed in port.addresses:
+        if fixed.address not in chosen:
+            wanted[keys.address(fixed.subnet, fixed.address)] = (
+                f"address {fixed.address}",
+                "choose another or leave it out",
+            )
+    if port.host is not None and port.device is not None:
+        wanted[keys.device(port.host, port.device)] = (
+            f"device {port.device!r} of host {port.host!r}",
+            "choose another device, or delete that port",
+        )
+    suspects = [key for key in wanted if key in failed]
+    if not suspects:
+        return
+    holders = (await store.get(suspects)).items
+    for key, item in holders.items():
+        if item.value.decode() != port.id:
+            what, way_out = wanted[key]
+            raise Taken(f"{what} is taken by {await names.describe_port(store, item.value)}", way_out)

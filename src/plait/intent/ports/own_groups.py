@@ -83,7 +83,7 @@ async def unused_but_for(
     return is_empty, tuple(compares)
 
 
-class Remains(msgspec.Struct, frozen=True):
+class OwnGroupRecords(msgspec.Struct, frozen=True):
     """Records to remove with a port's own group: compares, keys, and the groups that had rules about it."""
 
     compares: tuple[Compare, ...]
@@ -91,7 +91,7 @@ class Remains(msgspec.Struct, frozen=True):
     partners: frozenset[str]
 
 
-async def remains(store: Store, port: Port) -> Remains:
+async def remains(store: Store, port: Port) -> OwnGroupRecords:
     """Return all records that depend on the port's own group: its rules, and other groups' rules about it."""
     group = group_of(port)
     rules = await store.snapshot(keys.rule.prefix(group.id))
@@ -106,4 +106,4 @@ async def remains(store: Store, port: Port) -> Remains:
     )
     partners = {of_group for of_group, _ in there}
     partners |= {each.split("/")[-3] for each in removed if each.startswith(keys.REFERENCES)}
-    return Remains(compares, tuple(removed), frozenset(partners - {group.id}))
+    return OwnGroupRecords(compares, tuple(removed), frozenset(partners - {group.id}))

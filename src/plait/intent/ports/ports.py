@@ -1,4 +1,4 @@
-"""Ports: where endpoints are plugged in."""
+"""Ports, where endpoints are plugged in, and further addresses of a port, which keeps its id and its host."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
@@ -7,21 +7,20 @@ from typing import Unpack
 
 import msgspec
 
+from plait.intent.commit.allocation import AddressSearches
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
-from plait.intent.errors import IntentError
+from plait.intent.errors import IntentError, NotFound
 from plait.intent.lookup import listing
-from plait.intent.lookup.abilities import refuse_older_agents
-from plait.intent.lookup.known_hosts import known_hosts
+from plait.intent.lookup.known_hosts import known_hosts, refuse_older_agents
 from plait.intent.lookup.network_view import load, touched
 from plait.intent.lookup.uses import readdressed
-from plait.intent.objects import NamedObjects
+from plait.intent.objects import InProject, NamedObjects
 from plait.intent.ports.address_pairs import canonical_pairs, check_port
-from plait.intent.ports.creation import Creation, Views
+from plait.intent.ports.creation import PortCreation, Views
 from plait.intent.ports.deletion import delete_ports
-from plait.intent.ports.dns_names import Spelling, check_ports
-from plait.intent.ports.draft import explicit_addresses, following_mac
+from plait.intent.ports.dns_names import NameCaseCheck, check_ports
+from plait.intent.ports.draft import PortDraft, explicit_addresses, following_mac, refuse_taken
 from plait.intent.ports.known_groups import KnownGroups, look_up, refuse_mixed
-from plait.intent.ports.port_conflicts import refuse_taken
 from plait.intent.ports.port_spec import (
     PortSettings,
     PortSpec,
@@ -32,13 +31,14 @@ from plait.intent.ports.port_spec import (
 from plait.intent.ports.port_status import port_statuses
 from plait.intent.ports.subports import carry_along, find_parent, refuse_own_place
 from plait.intent.ports.waiting import wait_ports_up
-from plait.model import checks
+from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
 from plait.model.dns_names import names_of_port
 from plait.model.entities import DISABLES, Endpoint, FixedAddress, Port, PortStatus
 from plait.model.policy import PERSONAL
 from plait.store import keys
 from plait.store.api import Compare, Delete, Write
+from plait.store.kinds import records_of
 from plait.store.reads import read_object
 
 _MAX_REMEMBERED = 256
@@ -102,7 +102,7 @@ class Ports(NamedObjects[Port]):
     async def _create_many(
         self, specs: Sequence[PortSpec], on_progress: Callable[[int], None] | None
     ) -> list[Port]:
-        creation = Creation(self.store, self.project, self._views, self._groups, on_progress=on_progress)
+        creation = PortCreation(self.store, self.project, self._views, self._groups, on_progress=on_progress)
         try:
             return await creation.run(specs)
         except BaseException:
@@ -139,7 +139,7 @@ class Ports(NamedObjects[Port]):
             changes["mac"] = checks.mac(settings["mac"])
         check_counts(len(addresses or ()), len(settings.get("multicast", ())))
         last: Port | None = None
-        spelling = Spelling(self.store)
+        spelling = NameCaseCheck(self.store)
 
         async def make(failed: Failed) -> Plan[Port]:
             nonlocal last
@@ -245,3 +245,75 @@ class Ports(NamedObjects[Port]):
             raise Invalid(f"port {before.name!r} has no parent, so it can't have a VLAN tag: name a --parent")
         host = settings.get("host")
         return msgspec.structs.replace(after, parent=None, vlan=None, host=host), ()
+
+
+class SecondaryAddresses(InProject):
+    """The addresses of the ports of one project."""
+
+    async def add(
+        self,
+        port: str,
+        *,
+        address: str | None = None,
+        subnet: str | None = None,
+        preferred: tuple[str, ...] = (),
+    ) -> Port:
+        """One more address of a port: this one, or one that is free in `subnet` (name, id or prefix).
+
+        `preferred`: as in `PortSpec`. Raises NotFound, Taken, Full, Invalid.
+        """
+        if (address is None) == (subnet is None):
+            raise Invalid("one more address is needed: name it, or a subnet that it is to come from")
+        wanted = () if address is None else (address,)
+        subnets = () if subnet is None else (subnet,)
+        draft = PortDraft(PortSpec(network="", addresses=wanted, subnets=subnets, preferred=preferred), 0)
+        searches = AddressSearches(self.store)
+        last: Port | None = None
+
+        async def make(failed: Failed) -> Plan[Port]:
+            nonlocal last
+            if last is not None and failed:
+                chosen = {addresses.text(each, number) for each, number in draft.chosen.values()}
+                await refuse_taken(self.store, last, failed, chosen=chosen)
+                await draft.learn(last, failed, searches)
+            before, revision = await self._resolve(Port, port)
+            view = await load(self.store, self.project, before.network)
+            draft.id = before.id
+            await searches.begin(each for each in view.subnets if subnet in (each.id, each.name, each.prefix))
+            # Another command may have given the port the chosen address in the meantime.
+            await draft.choose_again(records_of(before), searches)
+            for each, search in searches.items():
+                for fixed in before.addresses:
+                    if fixed.subnet == each.id:
+                        search.avoid(addresses.number(fixed.address))
+            kept_free = [pair.prefix for _, pair in view.pairs]
+            more = await draft.addresses(view, searches, before.mac, kept_free)
+            twice = {each.address for each in more} & set(before.ips)
+            if twice:
+                raise Invalid(f"port {before.name!r} has the address {min(twice)} already: choose another")
+            after = msgspec.structs.replace(before, addresses=(*before.addresses, *more))
+            check_counts(len(after.addresses), len(after.multicast))
+            last = after
+            free = await check_port(self.store, view, after)
+            cursors = searches.cursors(draft.searched)
+            conditions, service_writes = await readdressed(self.store, before, after)
+            writes = (*cursors, *service_writes)
+            return plan_change(before, after, revision, view.unchanged, *free, *conditions, writes=writes)
+
+        return await carry_out(self.store, make, f"an address of port {port!r}")
+
+    async def remove(self, port: str, address: str) -> Port:
+        """Take an address from a port. Raises NotFound, Invalid."""
+        wanted = str(spelling.address(address))
+
+        async def make(failed: Failed) -> Plan[Port]:
+            before, revision = await self._resolve(Port, port)
+            kept = tuple(each for each in before.addresses if each.address != wanted)
+            if kept == before.addresses:
+                has = ", ".join(before.ips) or "none"
+                raise NotFound(f"port {before.name!r} has no address {wanted}", f"it has {has}")
+            after = msgspec.structs.replace(before, addresses=kept)
+            conditions, service_writes = await readdressed(self.store, before, after)
+            return plan_change(before, after, revision, *conditions, writes=service_writes)
+
+        return await carry_out(self.store, make, f"an address of port {port!r}")

@@ -9,14 +9,14 @@ from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import known_hosts
-from plait.intent.lookup.outside import load_external, refuse_host_uplink
+from plait.intent.lookup.physical_networks import load_external, refuse_host_uplink
 from plait.intent.objects import InProject
 from plait.intent.routing.router_checks import PlannedRouters, RouterState, read_planned
 from plait.model import checks, spelling
 from plait.model.addresses import mac_of
 from plait.model.checks import Invalid
 from plait.model.entities import FixedAddress
-from plait.model.external import RouterGateway, V6Way
+from plait.model.external import RouterGateway, V6Egress
 from plait.model.host_uplink import is_host_uplink
 from plait.model.routers import Router
 from plait.store import keys
@@ -35,7 +35,7 @@ class Gateways(InProject):
         network: str,
         *,
         snat: bool = True,
-        v6: V6Way | None = None,
+        v6: V6Egress | None = None,
         hosts: Sequence[str] = (),
         addresses: Sequence[str] = (),
         mac: str | None = None,
@@ -48,7 +48,7 @@ class Gateways(InProject):
         (`mac`, or a free one). Raises NotFound (router, network, host), Taken (it has a gateway already),
         Clash (the same addresses inside), Full (no address is left), IntentError (not external), Invalid.
         """
-        _check_hosts(hosts, translates=snat or v6 is V6Way.NAT66)
+        _check_hosts(hosts, translates=snat or v6 is V6Egress.NAT66)
         if not hosts and (addresses or mac is not None):
             raise Invalid("only a router with gateway hosts has its own external address: name the hosts")
         given = None if mac is None else checks.mac(mac)
@@ -63,7 +63,7 @@ class Gateways(InProject):
             state = await planned.router(of.id)
             view = await load_external(self.store, self.project, network)
             await self._refuse_second(state)
-            if hosts or not snat or v6 is V6Way.ROUTED:
+            if hosts or not snat or v6 is V6Egress.ROUTED:
                 way_out = "leave out --via-host, --no-snat and --v6 routed"
                 refuse_host_uplink(view.network, "a router or untranslated packets", way_out)
             if last is not None and last.gateway is not None and last.gateway.mac is not None:
@@ -83,8 +83,8 @@ class Gateways(InProject):
             gateway = RouterGateway(
                 network=view.network.id,
                 snat=snat,
-                v6=v6 or (V6Way.NAT66 if is_host_uplink(view.network) else V6Way.ROUTED),
-                v6_local=V6Way.NAT66 if v6 is None else None,
+                v6=v6 or (V6Egress.NAT66 if is_host_uplink(view.network) else V6Egress.ROUTED),
+                v6_local=V6Egress.NAT66 if v6 is None else None,
                 hosts=tuple(hosts),
                 addresses=tuple(own),
                 mac=given or (mac_of(f"{of.id}/gateway", attempt) if hosts else None),

@@ -14,8 +14,7 @@ from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import Clash, IntentError, InUse, NotFound, Taken
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView, load, load_subnet, touched
-from plait.intent.lookup.outside import refuse_host_uplink
-from plait.intent.lookup.segments import refuse_lone
+from plait.intent.lookup.physical_networks import refuse_host_uplink, refuse_lone
 from plait.intent.objects import InProject
 from plait.intent.ports.address_pairs import refuse_covered
 from plait.intent.routing.router_checks import PlannedRouters, RouterState, read_planned
@@ -25,7 +24,7 @@ from plait.model.codec import decode
 from plait.model.entities import Subnet
 from plait.model.routers import Router, RouterInterface
 from plait.model.topology import span
-from plait.model.view.way import no_router_on
+from plait.model.view.packet_path import no_router_on
 from plait.store import keys
 from plait.store.api import Compare, Write
 from plait.store.kinds import Records, records_of

@@ -6,11 +6,11 @@ from dataclasses import dataclass
 
 from msgspec import UNSET, UnsetType
 
+from plait.intent.commit.allocation import VniChoice
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, plan_creation, remove_all
-from plait.intent.commit.vnis import VniChoice
 from plait.intent.errors import InUse, some
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.abilities import refuse_older_agents
+from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.names import qualified_name
 from plait.intent.objects import NamedObjects
 from plait.intent.routing.interfaces import Interfaces

@@ -15,13 +15,13 @@ import msgspec
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, plan_creation
 from plait.intent.errors import Full, IntentError, NotFound, Stale, Taken
 from plait.intent.lookup import names
-from plait.intent.lookup.reading import Reading
+from plait.intent.lookup.reading import ViewReader
 from plait.intent.objects import InProject
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Network, Port
 from plait.model.services import MAX_SLOTS, MAX_WEIGHT, Backend, Declaration, Service
-from plait.model.view.way import no_router_on
+from plait.model.view.packet_path import no_router_on
 from plait.store import keys
 from plait.store.api import Item, KeyAt, PrefixUnchanged, Put
 from plait.store.kinds import records_of
@@ -146,7 +146,7 @@ class Backends(InProject):
         """Whether the port is in the service's network, or in one that routers join with it."""
         if port.network == service.network:
             return True
-        return service.network in await Reading(self.store).surroundings([port])
+        return service.network in await ViewReader(self.store).surroundings([port])
 
     async def _change(
         self, service: str, port: str, change: Callable[[Service, Backend, _BackendsByPort], Backend]

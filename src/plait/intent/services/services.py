@@ -26,7 +26,7 @@ from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
 from plait.intent.ports.address_pairs import refuse_covered
 from plait.intent.ports.dns_names import check_service
-from plait.intent.ports.draft import Draft
+from plait.intent.ports.draft import PortDraft
 from plait.intent.ports.port_spec import PortSpec
 from plait.intent.services import service_spec
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec
@@ -127,7 +127,7 @@ class _Making:
         self._project = project
         self._spec = spec
         port_spec = PortSpec(network=spec.network, addresses=spec.addresses or None, subnets=spec.subnets)
-        self._draft = Draft(port_spec, 0)
+        self._draft = PortDraft(port_spec, 0)
         self._searches = AddressSearches(store)
         self._id = names.new_id()
         self._mac_attempt = 0

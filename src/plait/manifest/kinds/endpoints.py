@@ -13,7 +13,7 @@ from plait.fields.services import NO_CHECK, ServiceFields, check_text
 from plait.fields.table import REQUIRED, option, settings_of
 from plait.intent import Intent, PortSpec
 from plait.intent.closing import named_groups
-from plait.intent.networks.qos import Kind
+from plait.intent.networks.qos import QosTarget
 from plait.intent.ports.address_pairs import canonical_pairs, parse_pair
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health
 from plait.manifest.kinds.objects import (
@@ -161,7 +161,7 @@ class PortObject(_AllFields, AddressedObject):
         if changes:
             await intent.ports.set(self.name, **changes)
         if self.qos != before.qos:
-            await intent.limits.set(Kind.PORT, self.name, qos_change(self.qos))
+            await intent.limits.set(QosTarget.PORT, self.name, qos_change(self.qos))
         for name, annex in ANNEXES.items():
             if getattr(self, name) != getattr(before, name):
                 await annex.store(intent, self.name, getattr(self, name))

@@ -11,7 +11,7 @@ from plait.fields.external import FloatingFields
 from plait.fields.table import NO_LIMITS, REQUIRED, option, settings_of
 from plait.intent import Intent
 from plait.intent.external.publishing import parse_number, parse_numbers
-from plait.intent.networks.qos import Kind
+from plait.intent.networks.qos import QosTarget
 from plait.intent.services.declarations import is_declared
 from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import (
@@ -58,7 +58,7 @@ class FloatingObject(FloatingFields, NamedObject):
         version = 6 if self.v6 else None
         made = await intent.floating.create(name=self.name, version=version, **settings_of(self))
         if self.qos != NO_LIMITS:
-            await intent.limits.set(Kind.FLOATING, made.id, qos_change(self.qos))
+            await intent.limits.set(QosTarget.FLOATING, made.id, qos_change(self.qos))
 
     def can_update(self, before: Self) -> bool:
         return (self.network, self.address, self.mac) == (before.network, before.address, before.mac)
@@ -70,7 +70,7 @@ class FloatingObject(FloatingFields, NamedObject):
             if self.port is not None:
                 await intent.floating.assign(self.name, self.port, inside=self.inside)
         if self.qos != before.qos:
-            await intent.limits.set(Kind.FLOATING, self.name, qos_change(self.qos))
+            await intent.limits.set(QosTarget.FLOATING, self.name, qos_change(self.qos))
 
 
 def _listen_address(text: str) -> str:

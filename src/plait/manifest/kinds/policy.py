@@ -12,7 +12,7 @@ from plait.fields import table
 from plait.fields.policy import AddressGroupFields, GroupFields
 from plait.fields.table import REQUIRED, option, settings_of, stated
 from plait.intent import Intent
-from plait.intent.policy.connections import GROUP, PORT, Pair, pair_policy
+from plait.intent.policy.connections import GROUP, PORT, PairPolicy, pair_policy
 from plait.intent.policy.groups import MEMBERS_RULE, joins_members
 from plait.intent.policy.labels import effect_text
 from plait.intent.policy.rules import RuleSettings, first_name, make_rule, numbered_name, rule_name
@@ -306,7 +306,7 @@ class ConnectionObject(ManifestObject):
     def stored(cls, entities: Entities) -> Iterator[Self]:
         ends = {id: GROUP + name for id, name in entities.names(Group).items()}
         ends |= {PERSONAL + id: PORT + name for id, name in entities.names(Port).items()}
-        pairs: dict[tuple[Pair, tuple[str, ...]], list[str]] = {}
+        pairs: dict[tuple[PairPolicy, tuple[str, ...]], list[str]] = {}
         for rule in entities.all(Rule):
             if rule.group in ends and rule.remote_group in ends and (policy := pair_policy(rule)) is not None:
                 both = tuple(sorted((ends[rule.group], ends[rule.remote_group])))
@@ -316,7 +316,7 @@ class ConnectionObject(ManifestObject):
         for (policy, both), leaving in pairs.items():
             yield (
                 cls(connect=both, egress=tuple(sorted(leaving)))
-                if policy is Pair.CONNECT
+                if policy is PairPolicy.CONNECT
                 else cls(disconnect=both)
             )
 

@@ -10,7 +10,7 @@ from plait.fields.routers import RouterFields
 from plait.fields.subnets import NO_GATEWAY, SubnetFields
 from plait.fields.table import REQUIRED, option, settings_of
 from plait.intent import Intent
-from plait.intent.networks.qos import Kind
+from plait.intent.networks.qos import QosTarget
 from plait.intent.networks.subnets import FIRST_ADDRESS
 from plait.intent.ports.dhcp_options import check_options, option_text, parse_option
 from plait.manifest.kinds.objects import (
@@ -27,7 +27,7 @@ from plait.manifest.kinds.objects import (
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Ipv6Mode, Network, Subnet
-from plait.model.external import V6Way
+from plait.model.external import V6Egress
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.segments import place_of, segment_of
 
@@ -96,7 +96,7 @@ class NetworkObject(NetworkFields, NumberedObject):
         if changes := self._changes(before):
             await intent.networks.set(self.name, **changes)
         if self.qos != before.qos:
-            await intent.limits.set(Kind.NETWORK, self.name, qos_change(self.qos))
+            await intent.limits.set(QosTarget.NETWORK, self.name, qos_change(self.qos))
 
     def _settings(self) -> dict[str, Any]:
         return settings_of(self, but=["physical", "vlan"]) | {"segments": self.places}
@@ -278,7 +278,7 @@ class GatewayObject(ManifestObject):
 
     network: str = option(REQUIRED, table.EXTERNAL, refers_to="network")
     snat: bool = option(True, "Whether IPv4 egress without a floating IP uses SNAT.")
-    v6: V6Way | None = option(None, "IPv6 egress [routed, but NAT66 for unique local addresses].")
+    v6: V6Egress | None = option(None, "IPv6 egress [routed, but NAT66 for unique local addresses].")
     via_hosts: tuple[str, ...] = option(
         (), "Gateway hosts, best first [each host does its own SNAT].", table.name, stored="hosts"
     )

@@ -14,7 +14,7 @@ from plait.manifest.kinds.project import PARTS
 from plait.manifest.text.nodes import Misstated, Node, Position, YamlParser
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
-from plait.model.slips import keyword_question
+from plait.model.typos import keyword_question
 
 IGNORED = re.compile(r"^(x-|\$schema$)")
 """Top-level keys that Plait skips: those for anchors, as in Compose, and the schema of a JSON file."""

@@ -1,18 +1,20 @@
-"""One declaration for each kind of record in a view: its key, its sets, and its name in the state cache."""
+"""One declaration for each kind of record in a view, and the interface by which a feature extends views."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
+from typing import TYPE_CHECKING, NamedTuple
 
 from plait import features
-from plait.model.asking import Asking, Question
+from plait.model.collectors import Collector
 from plait.model.direct import DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Subnet
 from plait.model.external import FIRST_SHARED_PORT, Exit, FloatingAddress, Publication
+from plait.model.lookups import OnDemandNetwork, Question
+from plait.model.numbers import Space
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.slots import slots_of
-from plait.model.view.extension import ViewKind
 from plait.model.view.indexes import number_outside, twins
 from plait.model.view.records import (
     Attachment,
@@ -29,13 +31,76 @@ from plait.model.view.records import (
     PeerPorts,
     PeerStates,
     RemotePrefix,
-    Restraint,
     Subscription,
+    Throttle,
     Tunnels,
     Uplinks,
     ViewRecord,
-    Withheld,
+    WithheldAddress,
 )
+
+if TYPE_CHECKING:
+    from plait.model.view.lens import Lens
+    from plait.model.view.view import View
+
+
+class ViewKind(NamedTuple):
+    """How a view, and the agent's state cache, keep the records of a type."""
+
+    key: KeyKind | None
+    """The kind of the key that a change marks as dirty; None if apps read only the resolved endpoint."""
+    cached_as: str = ""
+    """The name in the state cache, which must never change; "" if the record is not saved."""
+    sets: Callable[..., Iterable[Key]] | None = None
+    """Yields the sets that a record is in (`indexes.py`)."""
+    owns_flows: bool = False
+    is_of_endpoint: bool = False
+    """The record is a part of a `ResolvedEndpoint`, and has its port's id."""
+    is_own: bool = False
+    """Only this host has the record, so it can't be read from the store again."""
+    ports: Callable[..., Iterable[tuple[str, str]]] | None = None
+    """Yields network and id of the ports that a record sends packets to. They are needed in advance."""
+
+
+class Numbering(NamedTuple):
+    """A space of numbers that a host assigns (`numbering.py`)."""
+
+    touching: set[KeyKind]
+    """The kinds of keys whose change may change the owners."""
+    space: str
+    numbers: Space
+    owners: Callable[["View"], Iterable[str]]
+
+
+class ViewExtension:
+    """A feature's part of a host's view. All methods are pure, and contribute nothing by default."""
+
+    owning_sets: tuple[KeyKind, ...] = ()
+    """The sets that own flows."""
+    port_sets: tuple[KeyKind, ...] = ()
+    """The sets, by port id, whose ports may change the result of `networks`."""
+    forwarding_sets: tuple[KeyKind, ...] = ()
+    """The sets, by port id, of the ports that forward the frames of others."""
+    numberings: tuple[Numbering, ...] = ()
+
+    def __init__(self, kinds: Mapping[type[ViewRecord], ViewKind]) -> None:
+        self.kinds = kinds
+
+    def networks(self, view: "View") -> Iterable[str]:
+        """Return the further networks whose endpoints this host sends packets to."""
+        return ()
+
+    def collectors(self, view: "View") -> Iterable[Collector]:
+        """Return the collectors that this host needs tunnels to."""
+        return ()
+
+    def meters(self, view: "View") -> Iterable[str]:
+        """Return the owners of its meters. Their records have to be in a set of the kind "limited"."""
+        return ()
+
+    def on_link(self, lens: "Lens", port: Port) -> Iterable[str]:
+        """Return the addresses at which the host answers a local port; DHCP gives it routes to them."""
+        return ()
 
 
 def _by(kind: KeyKind, field: str) -> Callable[[ViewRecord], Iterable[Key]]:
@@ -65,7 +130,7 @@ def _of_network(network: Network) -> Iterator[Key]:
         yield Key("reach", network.reach)
 
 
-def _of_asking(asking: Asking) -> Iterator[Key]:
+def _of_asking(asking: OnDemandNetwork) -> Iterator[Key]:
     yield Key("asked networks", "")
 
 
@@ -144,7 +209,7 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     Service: ViewKind("service", "service", _of_service, owns_flows=True),
     Exit: ViewKind("exit", "exit", owns_flows=True),
     Neighbour: ViewKind("neighbour", "neighbour", owns_flows=True, is_own=True),
-    Withheld: ViewKind("withheld", "withheld", owns_flows=True, is_own=True),
+    WithheldAddress: ViewKind("withheld", "withheld", owns_flows=True, is_own=True),
     RemotePrefix: ViewKind("remote prefix", "remote-prefix", owns_flows=True),
     Publication: ViewKind("publication", "publication", _of_publication, owns_flows=True),
     FloatingAddress: ViewKind("floating", "floating", _of_floating, owns_flows=True),
@@ -167,8 +232,8 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     # The agent's own state.
     Number: ViewKind("number", "number", _by("numbers", "space"), is_own=True),
     DirectHere: ViewKind("direct here", "direct", is_own=True),
-    Restraint: ViewKind("restraint", "restraint", is_own=True),
-    Asking: ViewKind("asking", "asking", _of_asking),
+    Throttle: ViewKind("restraint", "restraint", is_own=True),
+    OnDemandNetwork: ViewKind("asking", "asking", _of_asking),
     Observed: ViewKind("observed"),
     # The state of the switch, which is always read again.
     Tunnels: ViewKind("tunnels"),

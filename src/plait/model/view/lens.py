@@ -4,11 +4,11 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import NamedTuple, TypeVar, cast
 
-from plait.model.asking import About, Asking, Question
 from plait.model.collectors import Collector
 from plait.model.direct import DirectConnection
 from plait.model.entities import LiveHost, Network, Port, Subnet, Transport
 from plait.model.external import Exit, FloatingAddress, Publication, snat_ports
+from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Router, RouterInterface
 from plait.model.segments import DirectLink
@@ -31,11 +31,11 @@ from plait.model.view.records import (
     PeerStates,
     RemotePrefix,
     ResolvedEndpoint,
-    Restraint,
+    Throttle,
     Tunnels,
     Uplinks,
     ViewRecord,
-    Withheld,
+    WithheldAddress,
 )
 from plait.model.view.view import (
     CONJUNCTION,
@@ -220,28 +220,28 @@ class Lens:
     def asks_at_all(self) -> bool:
         """Whether this host uses on-demand lookup for any network."""
         self.reads.add(_ASKS)
-        return bool(self._view.count(Asking))
+        return bool(self._view.count(OnDemandNetwork))
 
     def asks(self, network: str) -> bool:
         """Whether the view has only those endpoints of a network that this host has looked up."""
         if not self.asks_at_all():
             return False
-        return self.get(Asking, network) is not None
+        return self.get(OnDemandNetwork, network) is not None
 
     def question(self, id: str) -> Question | None:
         """An open lookup; see `Question`."""
         return self.get(Question, id)
 
-    def restraint(self, port: str) -> Restraint | None:
+    def restraint(self, port: str) -> Throttle | None:
         """How a port that exceeds its per-port limits is throttled."""
         self.reads.add(Key("restraint", port))
-        return self._view.get(Restraint, port)
+        return self._view.get(Throttle, port)
 
     def has_to_ask(self, service: Service, backend: Backend) -> bool:
         """Whether the view may lack a live backend, because this host has not looked up the service."""
         if not self.asks(backend.network) or self.port(backend.port) is not None:
             return False
-        return self.question(Question(service.network, About.SERVICE, service.id).id) is None
+        return self.question(Question(service.network, LookupKind.SERVICE, service.id).id) is None
 
     # -- routing
 
@@ -431,9 +431,9 @@ class Lens:
         """An external address whose MAC is known: "network/address"."""
         return self.get(Neighbour, id)
 
-    def withheld(self, id: str) -> Withheld | None:
+    def withheld(self, id: str) -> WithheldAddress | None:
         """An external address that this host must not answer for: "network/address"."""
-        return self.get(Withheld, id)
+        return self.get(WithheldAddress, id)
 
     def here_is(self) -> str:
         """This host's name."""

@@ -11,7 +11,7 @@ from typing import Final
 from plait import features
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
-from plait.model.qos import Qos, Way
+from plait.model.qos import Qos, TrafficDirection
 from plait.model.view.records import Key
 from plait.model.view.view import View
 
@@ -20,12 +20,12 @@ LIMITED: Final = "limited"
 PORTS, NETWORKS, FLOATING = (Key(LIMITED, each) for each in ("port", "network", "floating"))
 
 
-def of_port(port: str, way: Way) -> str:
+def of_port(port: str, way: TrafficDirection) -> str:
     """The owner of a port's meter."""
     return f"port/{port}/{way}"
 
 
-def of_floating(floating: str, way: Way) -> str:
+def of_floating(floating: str, way: TrafficDirection) -> str:
     """The owner of a floating IP's meter."""
     return f"floating/{floating}/{way}"
 
@@ -64,5 +64,5 @@ def may_differ(view: View, dirty: Iterable[Key]) -> bool:
     return False
 
 
-def _limited(qos: Qos) -> tuple[Way, ...]:
-    return tuple(way for way in Way if qos.limit(way) is not None)
+def _limited(qos: Qos) -> tuple[TrafficDirection, ...]:
+    return tuple(way for way in TrafficDirection if qos.limit(way) is not None)

@@ -28,7 +28,7 @@ from plait.model.topology import Span, span
 from plait.model.view.view import View
 
 
-class Place(NamedTuple):
+class RouterAddress(NamedTuple):
     """A router's address on a network; None if it is unknown."""
 
     router: str
@@ -50,7 +50,7 @@ class Needs(msgspec.Struct, frozen=True):
 
 def needs(
     view: View,
-    places: Callable[[str], Iterable[Place]],
+    places: Callable[[str], Iterable[RouterAddress]],
     services: Callable[[str], Iterable[str]] = lambda _: (),
     external: Iterable[str] = (),
     gateways: Iterable[str] = (),
@@ -72,7 +72,7 @@ def needs(
     return Needs(routers, joined, joined | routed.networks | outside, wanted)
 
 
-def routing_needs(view: View, places: Callable[[str], Iterable[Place]]) -> Needs:
+def routing_needs(view: View, places: Callable[[str], Iterable[RouterAddress]]) -> Needs:
     """Return the routers that the packets of own ports may pass, and the networks that they lead to."""
     own = frozenset(view.sets("ports of network"))
     search = _Search(view, places)
@@ -119,7 +119,7 @@ def _backends(view: View, services: Iterable[str]) -> frozenset[str]:
 class _Search:
     """Routers found so far, and the networks of their next hops."""
 
-    def __init__(self, view: View, places: Callable[[str], Iterable[Place]]) -> None:
+    def __init__(self, view: View, places: Callable[[str], Iterable[RouterAddress]]) -> None:
         self._view = view
         self._places = places
         self._seen: set[tuple[str, Span]] = set()

@@ -14,7 +14,7 @@ from plait.model.policy import Group
 from plait.model.routers import Router
 from plait.model.services import Service
 from plait.model.view.direct import numbers_of
-from plait.model.view.extension import Numbering
+from plait.model.view.kinds import Numbering
 from plait.model.view.metering import LIMITED, may_differ, meters_wanted
 from plait.model.view.records import Change, DirectHere, Key, KeyKind, Number, Uplinks
 from plait.model.view.view import (

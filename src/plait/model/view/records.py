@@ -245,7 +245,7 @@ class Neighbour(msgspec.Struct, frozen=True, gc=False):
         return f"{self.network}/{self.address}"
 
 
-class Withheld(msgspec.Struct, frozen=True, gc=False):
+class WithheldAddress(msgspec.Struct, frozen=True, gc=False):
     """An address of this host on an external network that it must not answer for.
 
     `holder`: the MAC of the machine that has the address; None while the first probes are under way.
@@ -334,7 +334,7 @@ class OwnMeter(msgspec.Struct, frozen=True, gc=False):
     burst: int
 
 
-class Restraint(msgspec.Struct, frozen=True, gc=False):
+class Throttle(msgspec.Struct, frozen=True, gc=False):
     """A local port that exceeds its per-port limits. A crowded port holds too many connections."""
 
     port: str

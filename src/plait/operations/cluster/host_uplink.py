@@ -6,7 +6,7 @@ import click
 
 from plait.intent import Intent, egress
 from plait.intent.lookup.listing import routers_on
-from plait.intent.lookup.outside import find_host_uplink
+from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.entities import Network
 from plait.model.host_uplink import ABILITY
 from plait.operations.operation import Context, Operations, names_of

@@ -11,8 +11,7 @@ from typing import TypedDict
 import click
 
 from plait.intent import Intent
-from plait.intent.cluster.host_states import host_states, read_hosts
-from plait.intent.cluster.pool import Pool, read_pool
+from plait.intent.cluster.host_states import Pool, host_states, read_hosts, read_pool
 from plait.model.codec import decode
 from plait.model.membership import Admission
 from plait.operations.lists import Listing, ListOf, list_options
@@ -101,7 +100,7 @@ async def encrypt(context: Context, lower_mtu: bool) -> Result[list[EncryptionRo
     cluster firewall' on it. Firewalls between the hosts must allow the UDP port of the option mesh_port. A
     host is SEALED once it accepts only encrypted tunnels.
     """
-    from plait.intent.cluster.encryption import obstacle, switch_on
+    from plait.intent.cluster.mesh_keys import obstacle, switch_on
     from plait.model.mesh import Encryption
 
     wanted = Encryption.WIREGUARD if lower_mtu else Encryption.MIGRATE

@@ -16,7 +16,7 @@ from plait.operations.operation import Context, operation
 from plait.operations.results import Result
 from plait.store import keys
 from plait.store.api import Snapshot
-from plait.store.follow import Available, Changes, Full, Together, Unavailable, follow
+from plait.store.follow import Available, Changes, Full, SharedSnapshots, Unavailable, follow
 from plait.store.open import refuse_missing
 
 _TAIL = 20
@@ -135,7 +135,7 @@ async def events(
             await context.refuse_unknown_project()
         return Result(_plain(found), (_line(event, wanted.project) for event in found))
     # A store that is unavailable at the start is an error; a later outage is waited out.
-    first = Together(store.snapshots, [keys.ROOT])
+    first = SharedSnapshots(store.snapshots, [keys.ROOT])
     snapshot = await first.snapshot(keys.ROOT)
     refuse_missing(context.store_url)
     async with aclosing(follow(store, keys.ROOT, first=first)) as updates:

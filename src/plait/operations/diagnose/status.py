@@ -12,7 +12,6 @@ from plait.diagnose.problems import PairOfHosts, ProblemRow, line_of, row_of
 from plait.diagnose.status import NO_HOST, HostOverview, Overview, overview, overviews, settled_overview
 from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted
-from plait.intent.lookup.rereading import reread
 from plait.model.entities import Problem
 from plait.net.vswitch.types import USERSPACE
 from plait.operations.lists import watch_option
@@ -21,6 +20,7 @@ from plait.operations.results import Block, Columns, Result, Table
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Store, StoreUnavailable
+from plait.store.follow import reread
 from plait.store.open import without_password
 
 WELL, DEGRADED = 0, 3

@@ -15,7 +15,7 @@ from plait.fields.external import (
 )
 from plait.intent import Intent
 from plait.intent.external.publishing import parse_numbers
-from plait.intent.lookup.outside import find_host_uplink
+from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.checks import Invalid
 from plait.model.external import FloatingAddress, Publication
 from plait.model.host_uplink import listen_addresses

@@ -7,15 +7,15 @@ import click
 from msgspec import UNSET
 
 from plait.fields.table import NamedRow
-from plait.intent.networks.qos import Kind, Limited, QosChange
+from plait.intent.networks.qos import Limited, QosChange, QosTarget
 from plait.model import spelling
 from plait.model.entities import Network, Port
-from plait.model.qos import Qos, Way
+from plait.model.qos import Qos, TrafficDirection
 from plait.operations.operation import Context, Operations, agent_socket, names_of
 from plait.operations.parameters import OneOf
 from plait.operations.results import Result, detailed
 
-KINDS = OneOf(Kind)
+KINDS = OneOf(QosTarget)
 
 
 class LimitCounters(TypedDict, total=False):
@@ -77,7 +77,7 @@ async def set_(
         egress=UNSET if egress is None else spelling.rate(egress),
         dscp=UNSET if dscp is None else spelling.dscp(dscp),
     )
-    return detailed(_row(await context.intent.limits.set(Kind(kind), name, change)))
+    return detailed(_row(await context.intent.limits.set(QosTarget(kind), name, change)))
 
 
 @qos.operation("unset", "plait qos unset port web-1 --egress")
@@ -91,11 +91,11 @@ async def unset(
 ) -> Result[LimitsRow]:
     """Remove rate limits and the DSCP mark: all of them, or only those that the options name."""
     if not (ingress or egress or dscp):
-        return detailed(_row(await context.intent.limits.unset(Kind(kind), name)))
+        return detailed(_row(await context.intent.limits.unset(QosTarget(kind), name)))
     change = QosChange(
         ingress=None if ingress else UNSET, egress=None if egress else UNSET, dscp=None if dscp else UNSET
     )
-    return detailed(_row(await context.intent.limits.set(Kind(kind), name, change)))
+    return detailed(_row(await context.intent.limits.set(QosTarget(kind), name, change)))
 
 
 @qos.operation("show", "plait qos show port web-1 --counters")
@@ -109,7 +109,7 @@ async def unset(
 )
 async def show(context: Context, kind: str, name: str, counters: bool) -> Result[LimitsRow]:
     """Show the rate limits of a port, a network or a floating IP."""
-    thing = await context.intent.limits.get(Kind(kind), name)
+    thing = await context.intent.limits.get(QosTarget(kind), name)
     if not counters:
         return detailed(_row(thing))
     metered = [thing]
@@ -145,14 +145,14 @@ async def _counters(context: Context, things: Sequence[Limited]) -> LimitCounter
 
     limits = (await context.ask("limit_counters"))["limits"]
 
-    def total(way: Way, what: str) -> int | None:
+    def total(way: TrafficDirection, what: str) -> int | None:
         owners = [(of_port if isinstance(each, Port) else of_floating)(each.id, way) for each in things]
         counts = [limits[owner][what] for owner in owners if owner in limits]
         return sum(counts) if counts else None
 
     return {
-        "ingress_packets": total(Way.INGRESS, "packets"),
-        "ingress_dropped": total(Way.INGRESS, "dropped"),
-        "egress_packets": total(Way.EGRESS, "packets"),
-        "egress_dropped": total(Way.EGRESS, "dropped"),
+        "ingress_packets": total(TrafficDirection.INGRESS, "packets"),
+        "ingress_dropped": total(TrafficDirection.INGRESS, "dropped"),
+        "egress_packets": total(TrafficDirection.EGRESS, "packets"),
+        "egress_dropped": total(TrafficDirection.EGRESS, "dropped"),
     }

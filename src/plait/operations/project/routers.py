@@ -23,7 +23,7 @@ from plait.fields.table import NamedRow
 from plait.intent import Intent
 from plait.intent.lookup.names import network_names
 from plait.intent.routing.peerings import PeeringState
-from plait.model.external import V6Way
+from plait.model.external import V6Egress
 from plait.model.routers import Router
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
@@ -156,7 +156,7 @@ ROUTERS.plain_delete(
 )
 @click.option(
     "--v6",
-    type=OneOf(V6Way),
+    type=OneOf(V6Egress),
     help="Whether outgoing IPv6 is routed unchanged or translated by SNAT [default: translated from "
     "unique local addresses (fd…), routed from all others].",
 )
@@ -191,7 +191,7 @@ async def set_gateway(
 
     NETWORK is an external network: a name, PROJECT/NAME or an id.
     """
-    way = None if v6 is None else V6Way(v6)
+    way = None if v6 is None else V6Egress(v6)
     after = await context.intent.gateways.set(
         router, network, snat=not no_snat, v6=way, hosts=via_hosts, addresses=addresses, mac=mac
     )

@@ -10,7 +10,7 @@ import click
 from plait.fields.policy import RuleRow, rule_rows
 from plait.intent import Intent
 from plait.intent.policy.barriers import wait_in_force
-from plait.intent.policy.connections import Connection, Pair
+from plait.intent.policy.connections import Connection, PairPolicy
 from plait.intent.policy.labels import effect_text, labels
 from plait.intent.policy.rules import RuleSettings
 from plait.model import spelling
@@ -39,7 +39,7 @@ rule = Operations(
     "The matching rule with the highest priority decides. At equal priority, deny wins.",
 )
 FORGOTTEN = "neither connected nor disconnected"
-STATES = {Pair.CONNECT: "connected", Pair.DISCONNECT: "disconnected"}
+STATES = {PairPolicy.CONNECT: "connected", PairPolicy.DISCONNECT: "disconnected"}
 
 
 @rule.operation(

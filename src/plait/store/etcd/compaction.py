@@ -45,7 +45,7 @@ _LONGEST_STEP = 1.25
 """Agents check after one to this many steps, so that they don't all check at once."""
 
 
-class Turns(msgspec.Struct, frozen=True):
+class CompactionTurns(msgspec.Struct, frozen=True):
     """The record by which agents share the compaction.
 
     `revisions`: the store's at the last turns, each a step or more after the one before. `kept_from`: no
@@ -62,22 +62,24 @@ class Turns(msgspec.Struct, frozen=True):
         return len(self.revisions) > STEPS and now - self.revisions[0] <= len(self.revisions)
 
 
-def take_turn(turns: Turns, now: int, *, is_gone: bool, is_crowded: bool) -> tuple[Turns, int | None]:
+def take_turn(
+    turns: CompactionTurns, now: int, *, is_gone: bool, is_crowded: bool
+) -> tuple[CompactionTurns, int | None]:
     """Return the record after a turn at revision `now`, and the revision to compact to, if any.
 
     `is_gone`: whether `turns.kept_from` was compacted; `is_crowded`: whether the database is filling up.
     """
     revisions = (*turns.revisions, now)[-STEPS - 1 :]
     if not turns.revisions:
-        return Turns(revisions, kept_from=now), None
+        return CompactionTurns(revisions, kept_from=now), None
     if is_gone:
-        return Turns(revisions, kept_from=now, left_to_others=_LEFT_TO_OTHERS), None
+        return CompactionTurns(revisions, kept_from=now, left_to_others=_LEFT_TO_OTHERS), None
     up_to = turns.revisions[-1] if is_crowded else revisions[0] if len(revisions) > STEPS else 0
     if turns.left_to_others and not is_crowded:
-        return Turns(revisions, turns.kept_from, turns.left_to_others - 1), None
+        return CompactionTurns(revisions, turns.kept_from, turns.left_to_others - 1), None
     if up_to <= turns.kept_from:
-        return Turns(revisions, turns.kept_from), None
-    return Turns(revisions, kept_from=up_to), up_to
+        return CompactionTurns(revisions, turns.kept_from), None
+    return CompactionTurns(revisions, kept_from=up_to), up_to
 
 
 class Compaction:
@@ -126,7 +128,7 @@ class Compaction:
         if written != self._seen:
             self._seen = written
             return
-        turns = Turns() if item is None else _decode(item.value, found.revision)
+        turns = CompactionTurns() if item is None else _decode(item.value, found.revision)
         if turns.is_idle(found.revision):
             return
         after, up_to = take_turn(
@@ -145,10 +147,10 @@ class Compaction:
                 log.debug("history compacted", up_to=up_to)
 
 
-def _decode(value: bytes, now: Revision) -> Turns:
+def _decode(value: bytes, now: Revision) -> CompactionTurns:
     """The record; an empty one if it can't be read, or names revisions that a restored store never had."""
     try:
-        turns = msgspec.json.decode(value, type=Turns)
+        turns = msgspec.json.decode(value, type=CompactionTurns)
     except msgspec.MsgspecError:
-        return Turns()
-    return turns if max((turns.kept_from, *turns.revisions)) <= now else Turns()
+        return CompactionTurns()
+    return turns if max((turns.kept_from, *turns.revisions)) <= now else CompactionTurns()

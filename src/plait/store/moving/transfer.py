@@ -34,7 +34,7 @@ from plait.store.reads import as_read
 FILLING = "this store is not filled yet: let 'plait store copy' or 'plait store load' finish, or run it again"
 
 
-class Copied(NamedTuple):
+class CopyResult(NamedTuple):
     """The number of records in the source, and the hosts that may follow the target."""
 
     records: int
@@ -57,7 +57,7 @@ async def load(store: Store, backup: Dump) -> None:
     await target.open(restored=backup.store)
 
 
-async def copy(source: Store, store: Store, *, name: str, grace_s: float) -> Copied:
+async def copy(source: Store, store: Store, *, name: str, grace_s: float) -> CopyResult:
     """Move all of `source` into `store`, which has no intent and is shown as `name`.
 
     Hosts that are alive now count as alive there for `grace_s`, or until their agents have arrived.
@@ -86,7 +86,7 @@ async def copy(source: Store, store: Store, *, name: str, grace_s: float) -> Cop
         raise StoreError(
             f"{error}; then copy again, or unfreeze the source with 'plait store reopen'"
         ) from error
-    return Copied(len(portable(found)), hosts)
+    return CopyResult(len(portable(found)), hosts)
 
 
 async def reopen(store: Store) -> bool:

@@ -28,7 +28,7 @@ from plait.store.api import (
     StoreError,
     StoreUnavailable,
 )
-from plait.store.identity import HeldHost, Known, StoreIdentity
+from plait.store.identity import FollowedStore, HeldHost, StoreIdentity
 from plait.store.moving.transfer import copy, reopen
 from plait.store.open import open_store
 
@@ -43,7 +43,7 @@ class Machine:
         self.name = name
         self.boot = boot
         self.needed_keys = [NET, PORT]
-        self.saved: Known | None = None
+        self.saved: FollowedStore | None = None
         self.opened: list[KnownStore] = []
 
     def start(self) -> KnownStore:

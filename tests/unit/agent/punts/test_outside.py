@@ -15,7 +15,7 @@ from plait.agent.punts.uplink_announcements import UplinkAnnouncements
 from plait.agent.punts.uplink_neighbours import UplinkNeighbours
 from plait.flows.punt import Punt
 from plait.model.entities import FixedAddress, Network, Port, Subnet
-from plait.model.external import Exit, FloatingAddress, RouterGateway, V6Way
+from plait.model.external import Exit, FloatingAddress, RouterGateway, V6Egress
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.records import Attachment, Change, Neighbour, PeerStates, Uplinks
 from plait.protocols.neighbours import Ask, Where
@@ -52,7 +52,7 @@ FLOATING = FloatingAddress(
 GATEWAY_MAC = "02:00:00:00:00:ee"
 
 
-def router(v6: V6Way = V6Way.ROUTED) -> list[Change]:
+def router(v6: V6Egress = V6Egress.ROUTED) -> list[Change]:
     """One that leads from red to the external network."""
     interfaces = [
         RouterInterface(
@@ -140,7 +140,7 @@ async def test_outside_address_is_announced_once_when_it_arrives() -> None:
         await announced(switch, OF_EXIT | OF_ROUTED)
         engine.change([Change(FloatingAddress, "f", FLOATING)])
         await announced(switch, OF_FLOATING)
-        engine.change(router(V6Way.NAT66))
+        engine.change(router(V6Egress.NAT66))
         await announced(switch, set())
         engine.change(router())
         await announced(switch, OF_ROUTED)
@@ -179,7 +179,7 @@ async def test_outside_address_of_another_host_is_not_announced() -> None:
 async def test_a_routers_addresses_are_announced_when_no_gateway_host_before_this_one_lives() -> None:
     own = tuple(FixedAddress(each.subnet, f"{each.address}9") for each in EXIT.addresses)
     mac = "02:00:00:00:0a:01"
-    gateway = RouterGateway(network="ext", v6=V6Way.NAT66, hosts=("h0", "h1"), addresses=own, mac=mac)
+    gateway = RouterGateway(network="ext", v6=V6Egress.NAT66, hosts=("h0", "h1"), addresses=own, mac=mac)
     of_router = {announcement(mac, each.address) for each in own}
     switch, engine = Switch(), opened(Change(PeerStates, "", PeerStates(("h0",))))
     async with running(UplinkAnnouncements(engine, switch.put_out, clock=Clock()).run()):

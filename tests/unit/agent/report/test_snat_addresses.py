@@ -11,12 +11,12 @@ from tests.unit.agent.scene import on_each_state, running, until
 from plait.agent.engine import Engine
 from plait.agent.report.snat_addresses import MAX_CONFLICTS, SnatAddresses
 from plait.intent import Intent, audit
-from plait.intent.external.claiming import claim_exit, exits_of_host
+from plait.intent.external.snat_addresses import claim_exit, exits_of_host
 from plait.model.entities import Network
 from plait.model.external import Exit, Publication, RouterGateway
 from plait.model.policy import Protocol
 from plait.model.routers import Router
-from plait.model.view.records import Change, Uplinks, Withheld
+from plait.model.view.records import Change, Uplinks, WithheldAddress
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait.store.memory import MemoryStore
@@ -205,9 +205,9 @@ async def test_an_exit_stops_exchanging_addresses_when_a_proxy_answers_for_all(
         while (address := (await host.has())[0]) not in tried:
             tried.append(address)
             (exit,) = await exits_of_host(store, "h1")
-            conflict = Withheld(outside.id, address, "02:00:00:00:00:99")
+            conflict = WithheldAddress(outside.id, address, "02:00:00:00:00:99")
             states = len(host.states)
-            host.engine.change([Change(Exit, exit.id, exit), Change(Withheld, conflict.id, conflict)])
+            host.engine.change([Change(Exit, exit.id, exit), Change(WithheldAddress, conflict.id, conflict)])
             await settled(host, states=states + 1)
     assert len(tried) == MAX_CONFLICTS + 1
     assert f"address {tried[-1]} of network 'ext' is not used" in host.states[-1]

@@ -29,9 +29,9 @@ from plait.features.on_demand.flows import HINT_HEADER, hint_to
 from plait.intent import Intent, PortSpec
 from plait.intent.errors import IntentError
 from plait.model import codec
-from plait.model.asking import About, Asking, Question
 from plait.model.checks import Invalid
 from plait.model.entities import ASKS, Endpoint, Host, LiveHost, Network, Port, ReachMode, TransportChoice
+from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.view.announced import endpoint_of
 from plait.model.view.records import Attachment, Change, Key, LearnedAddresses, Subscription
 from plait.reach.api import Interest
@@ -74,7 +74,7 @@ class World:
     async def announce(self, endpoint: Endpoint) -> None:
         await WatchReach(self.store, endpoint.host).announce(endpoint)
 
-    def question(self, subject: str, about: About = About.ADDRESS) -> Question:
+    def question(self, subject: str, about: LookupKind = LookupKind.ADDRESS) -> Question:
         return Question(self.network.id, about, subject)
 
 
@@ -150,9 +150,9 @@ async def test_an_endpoint_is_found_by_each_of_its_claims(world: World, subject:
     question = {
         "v4": world.question(port.ips[0]),
         "v6": world.question(port.ips[1]),
-        "mac": world.question(port.mac, About.MAC),
+        "mac": world.question(port.mac, LookupKind.MAC),
         "link-local": world.question("fe80::ff:fe00:7"),
-        "name": world.question("far1", About.NAME),
+        "name": world.question("far1", LookupKind.NAME),
     }[subject]
     async with agent(world) as h1:
         assert await h1.answer(question)
@@ -291,19 +291,19 @@ async def test_a_network_changes_hands_both_ways_and_leaves_nothing_when_the_hos
         assert len(everyone) == 4
         for _ in range(2):
             await world.intent.networks.set("n", reach=ReachMode.ALL)
-            await until(lambda: h1.known() == everyone and not h1.view.count(Asking))
+            await until(lambda: h1.known() == everyone and not h1.view.count(OnDemandNetwork))
             assert h1.followed() == (0, 0)
             await world.intent.networks.set("n", reach=ReachMode.ASK)
             await until(lambda: h1.known() == {"own"})
         await h1.answer(world.question(world.far[0].ips[0]))
         await world.intent.ports.delete("own")
-        await until(lambda: not h1.view.count(Asking))
+        await until(lambda: not h1.view.count(OnDemandNetwork))
         assert (h1.known(), h1.followed()) == (set(), (0, 0))
 
 
 async def test_a_host_with_bgp_follows_the_whole_network(world: World) -> None:
     async with agent(world, planes=(Plane.WATCH, Plane.EVPN)) as h1:
-        assert (len(h1.known()), h1.view.count(Asking)) == (4, 0)
+        assert (len(h1.known()), h1.view.count(OnDemandNetwork)) == (4, 0)
 
 
 async def test_learned_addresses_and_subscribers_are_found_by_their_host_s_listing(world: World) -> None:
@@ -360,14 +360,14 @@ async def test_the_target_of_a_mirror_is_known_without_a_packet(world: World) ->
 @pytest.mark.parametrize(
     ("about", "subject"),
     [
-        (About.NAME, "a/b"),
-        (About.ADDRESS, "10.0.0.300"),
-        (About.ADDRESS, "fe80::1%x"),
-        (About.MAC, "10.0.0.3"),
+        (LookupKind.NAME, "a/b"),
+        (LookupKind.ADDRESS, "10.0.0.300"),
+        (LookupKind.ADDRESS, "fe80::1%x"),
+        (LookupKind.MAC, "10.0.0.3"),
     ],
 )
 async def test_a_malformed_question_of_the_resolver_reads_nothing(
-    world: World, about: About, subject: str
+    world: World, about: LookupKind, subject: str
 ) -> None:
     async with agent(world) as h1:
         h1.plug(world.own)
@@ -377,7 +377,7 @@ async def test_a_malformed_question_of_the_resolver_reads_nothing(
         )
         assert h1.store.count("get") == reads
         assert await NameLookups(h1.engine, h1.ask.inquiries).answer(
-            AskOfResolver(2, 1, (world.question("far0", About.NAME),))
+            AskOfResolver(2, 1, (world.question("far0", LookupKind.NAME),))
         )
 
 

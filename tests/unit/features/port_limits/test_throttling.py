@@ -18,7 +18,7 @@ from plait.features.port_limits.throttling import (
 from plait.flows.flow import Flow
 from plait.flows.punt import NAMES_METER, POOL_OF, Punt
 from plait.model.entities import FixedAddress, Network, Port
-from plait.model.view.records import Attachment, Change, HostServices, Restraint
+from plait.model.view.records import Attachment, Change, HostServices, Throttle
 from plait.wire.openflow.actions import meter
 
 A, B, C = TenantPort("a", "red"), TenantPort("b", "red"), TenantPort("c", "blue")
@@ -80,7 +80,7 @@ class Host:
     @property
     def rates(self) -> dict[str, list[int]]:
         return {
-            each.port: [own.packets_per_s for own in each.meters] for each in self.engine.view.all(Restraint)
+            each.port: [own.packets_per_s for own in each.meters] for each in self.engine.view.all(Throttle)
         }
 
 
@@ -184,7 +184,7 @@ def test_the_next_agent_keeps_restraints_until_it_has_judged_them_itself() -> No
     first, host = Host(), Host()
     first.send(Punt.DHCP, OFPORTS[A], 1000)
     first.throttled.close({"b"})
-    saved = to_disk(Change(Restraint, each.port, each) for each in first.engine.view.all(Restraint))
+    saved = to_disk(Change(Throttle, each.port, each) for each in first.engine.view.all(Throttle))
     host.engine.change(from_disk({key: value or b"" for key, value in saved}))
     throttled = ThrottledPorts(host.engine)
     throttled.slow_down({})

@@ -3,8 +3,8 @@ from tests.unit.intent.outside import routed_out
 
 from plait.intent import Intent, PortSpec
 from plait.intent.commit.faults import find_faults
-from plait.intent.external.claiming import claim_exit
 from plait.intent.external.publishing import parse_number
+from plait.intent.external.snat_addresses import claim_exit
 from plait.intent.ports.address_pairs import parse_pair
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, PortState, PortStatus

@@ -7,7 +7,7 @@ from tests.unit.intent.conftest import Interleaving, Refused
 
 from plait.intent import Full, Intent, PortSpec, audit
 from plait.intent.errors import Taken
-from plait.intent.external.claiming import claim_exit, exits_of_host, give_back_exit
+from plait.intent.external.snat_addresses import claim_exit, exits_of_host, give_back_exit
 from plait.model.entities import Network
 from plait.model.external import Exit
 from plait.store import keys

@@ -4,8 +4,8 @@ import pytest
 from tests.unit.intent.outside import routed_out
 
 from plait.intent import Full, Intent, IntentError, InUse, NotFound, PortSpec, Taken, audit
-from plait.intent.external.claiming import claim_exit
 from plait.intent.external.publishing import parse_number
+from plait.intent.external.snat_addresses import claim_exit
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.checks import Invalid
 from plait.model.codec import decode

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken, egress
 from plait.intent.external.publishing import PortNumber, merged
 from plait.model.checks import Invalid
-from plait.model.external import FIRST_SHARED_PORT, LAST_SHARED_PORT, V6Way, snat_ports
+from plait.model.external import FIRST_SHARED_PORT, LAST_SHARED_PORT, V6Egress, snat_ports
 from plait.model.host_uplink import covers, listen_addresses
 from plait.store import keys
 
@@ -45,7 +45,7 @@ async def test_a_cluster_without_it_names_the_command(intent: Intent, refused) -
 
 async def test_global_ipv6_addresses_are_translated_too(intent: Intent, web: None) -> None:
     (router,) = await intent.routers.list()
-    assert router.gateway.v6_way("2001:db8:7::/64") is V6Way.NAT66
+    assert router.gateway.v6_way("2001:db8:7::/64") is V6Egress.NAT66
 
 
 async def test_things_that_need_an_address_of_their_own_are_refused(
@@ -57,7 +57,7 @@ async def test_things_that_need_an_address_of_their_own_are_refused(
     for request in (
         intent.floating.create(network="host"),
         intent.gateways.set("edge", "host", snat=False),
-        intent.gateways.set("edge", "host", v6=V6Way.ROUTED),
+        intent.gateways.set("edge", "host", v6=V6Egress.ROUTED),
         intent.gateways.set("edge", "host", hosts=["h1"]),
         own.ports.create(PortSpec(network="host")),
         own.interfaces.add("inside", (await own.subnets.list("host"))[0].id),

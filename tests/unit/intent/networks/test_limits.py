@@ -3,7 +3,7 @@
 from tests.unit.intent.outside import routed_out
 
 from plait.intent import Intent, IntentError, NotFound
-from plait.intent.networks.qos import Kind, QosChange
+from plait.intent.networks.qos import QosChange, QosTarget
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Port
@@ -17,41 +17,41 @@ async def test_limits_keep_options_that_are_not_given(intent: Intent, store: Mem
     await intent.hosts.create("h1")
     port = await intent.ports.set("a", host="h1")
     limits = intent.limits
-    await limits.set(Kind.PORT, "a", QosChange(ingress=(10_000, 2_000), egress=(500, None)))
-    after = await limits.set(Kind.PORT, "a", QosChange(egress=(600, None), dscp=46))
+    await limits.set(QosTarget.PORT, "a", QosChange(ingress=(10_000, 2_000), egress=(500, None)))
+    after = await limits.set(QosTarget.PORT, "a", QosChange(egress=(600, None), dscp=46))
     assert after.qos == Qos(ingress_kbit_s=10_000, ingress_burst_kbit=2_000, egress_kbit_s=600, dscp=46)
     bound = keys.bound("h1", port.id)
     assert decode(Port, (await store.get([bound])).items[bound].value).qos == after.qos
-    after = await limits.set(Kind.PORT, "a", QosChange(ingress=(20_000, None)))
+    after = await limits.set(QosTarget.PORT, "a", QosChange(ingress=(20_000, None)))
     assert after.qos == Qos(ingress_kbit_s=20_000, egress_kbit_s=600, dscp=46)
-    await limits.set(Kind.PORT, "a", QosChange(ingress=None, egress=None))
-    assert (await limits.get(Kind.PORT, "a")).qos == Qos(dscp=46)
-    assert (await limits.set(Kind.PORT, "a", QosChange(dscp=None))).qos is None
-    await limits.set(Kind.PORT, "a", QosChange(dscp=1))
-    assert (await limits.unset(Kind.PORT, "a")).qos is None
+    await limits.set(QosTarget.PORT, "a", QosChange(ingress=None, egress=None))
+    assert (await limits.get(QosTarget.PORT, "a")).qos == Qos(dscp=46)
+    assert (await limits.set(QosTarget.PORT, "a", QosChange(dscp=None))).qos is None
+    await limits.set(QosTarget.PORT, "a", QosChange(dscp=1))
+    assert (await limits.unset(QosTarget.PORT, "a")).qos is None
 
 
 async def test_networks_and_floating_addresses_are_limited_too(intent: Intent, refused) -> None:
     await routed_out(intent)
     limits, slow = intent.limits, QosChange(egress=(1_000, None))
-    assert (await limits.set(Kind.NETWORK, "web", slow)).qos == Qos(egress_kbit_s=1_000)
+    assert (await limits.set(QosTarget.NETWORK, "web", slow)).qos == Qos(egress_kbit_s=1_000)
     await intent.floating.create("ext", port="a", name="f")
-    assert (await limits.set(Kind.FLOATING, "203.0.113.2", slow)).qos == Qos(egress_kbit_s=1_000)
+    assert (await limits.set(QosTarget.FLOATING, "203.0.113.2", slow)).qos == Qos(egress_kbit_s=1_000)
     assert (await intent.floating.get("f")).port is not None
     await intent.ports.delete("a")
     assert (await intent.floating.get("f")).qos == Qos(egress_kbit_s=1_000)
-    assert (await limits.set(Kind.NETWORK, "ext", slow)).qos == Qos(egress_kbit_s=1_000)
+    assert (await limits.set(QosTarget.NETWORK, "ext", slow)).qos == Qos(egress_kbit_s=1_000)
     await refused(
-        limits.set(Kind.FLOATING, "f", QosChange(dscp=1)),
+        limits.set(QosTarget.FLOATING, "f", QosChange(dscp=1)),
         IntentError,
         "203.0.113.2 can't set a DSCP: set the DSCP",
     )
-    await refused(limits.set(Kind.PORT, "nope", slow), NotFound, "there is no port 'nope'")
-    await refused(limits.unset(Kind.FLOATING, "nope"), NotFound, "there is no floating IP 'nope'")
+    await refused(limits.set(QosTarget.PORT, "nope", slow), NotFound, "there is no port 'nope'")
+    await refused(limits.unset(QosTarget.FLOATING, "nope"), NotFound, "there is no floating IP 'nope'")
     for wrong in ((0, None), (1, 0), (MAX_KBIT_S + 1, None)):
         await refused(
-            limits.set(Kind.PORT, "b", QosChange(egress=wrong)), Invalid, "is out of range: choose 1"
+            limits.set(QosTarget.PORT, "b", QosChange(egress=wrong)), Invalid, "is out of range: choose 1"
         )
-    await refused(limits.set(Kind.PORT, "b", QosChange(dscp=64)), Invalid, "DSCP 64 is out of range")
+    await refused(limits.set(QosTarget.PORT, "b", QosChange(dscp=64)), Invalid, "DSCP 64 is out of range")
     assert QosChange().of(None) is None
     assert QosChange().of(Qos(dscp=1)) == Qos(dscp=1)

@@ -3,7 +3,7 @@ import asyncio
 import pytest
 
 from plait.intent import Intent, InUse, NotFound, PortSpec, audit
-from plait.intent.policy.connections import Connection, Pair
+from plait.intent.policy.connections import Connection, PairPolicy
 from plait.model.checks import Invalid
 from plait.model.policy import MAX_PRIORITY, Action, Direction
 from plait.store import keys
@@ -45,7 +45,7 @@ async def test_two_groups_are_connected_cut_and_connected_again(
     nothing = (await store.snapshot("")).items
     await intent.connections.connect("web", "db")
     assert (await policy_of(intent, "web"), await policy_of(intent, "db")) == (let_in("db"), let_in("web"))
-    assert await intent.connections.list() == [Connection("db", "web", Pair.CONNECT)]
+    assert await intent.connections.list() == [Connection("db", "web", PairPolicy.CONNECT)]
     connected = await store.snapshot("")
     await intent.connections.connect("db", "web")
     assert (await store.snapshot("")).revision == connected.revision
@@ -53,7 +53,7 @@ async def test_two_groups_are_connected_cut_and_connected_again(
     assert (await store.snapshot("")).items == nothing
     await intent.connections.disconnect("web", "db")
     assert (await policy_of(intent, "web"), await policy_of(intent, "db")) == (cut_off("db"), cut_off("web"))
-    assert await intent.connections.list() == [Connection("db", "web", Pair.DISCONNECT)]
+    assert await intent.connections.list() == [Connection("db", "web", PairPolicy.DISCONNECT)]
     await intent.connections.disconnect("web", "db")
     assert await policy_of(intent, "web") == cut_off("db")
     await intent.connections.connect("web", "db")
@@ -94,8 +94,8 @@ async def test_ports_take_part_by_groups_of_their_own_that_come_and_go(
     assert [group.name for group in await intent.groups.list()] == ["db", "web"]
     await intent.connections.connect("p", "web")
     assert await intent.connections.list() == [
-        Connection("p", "q", Pair.DISCONNECT),
-        Connection("p", "web", Pair.CONNECT),
+        Connection("p", "q", PairPolicy.DISCONNECT),
+        Connection("p", "web", PairPolicy.CONNECT),
     ]
     assert await policy_of(intent, "web") == let_in("p")
     await intent.connections.connect("q", "p")

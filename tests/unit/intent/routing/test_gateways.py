@@ -4,11 +4,11 @@ import pytest
 from tests.unit.intent.outside import routed_out
 
 from plait.intent import Clash, Full, Intent, IntentError, InUse, NotFound, PortSpec, Taken, audit
-from plait.intent.external.claiming import claim_exit
+from plait.intent.external.snat_addresses import claim_exit
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Ipv6Mode, Network
-from plait.model.external import V6Way
+from plait.model.external import V6Egress
 from plait.store import keys
 from plait.store.memory import MemoryStore
 
@@ -98,9 +98,9 @@ async def test_a_router_leads_out_once(intent: Intent, store: MemoryStore, refus
     assert (await intent.gateways.unset("edge")).gateway is None
     assert (await store.snapshot(keys.GATEWAYS)).items == {}
     await refused(intent.gateways.unset("edge"), NotFound, "router 'edge' has no gateway")
-    changed = await intent.gateways.set("edge", "ext", snat=False, v6=V6Way.NAT66)
+    changed = await intent.gateways.set("edge", "ext", snat=False, v6=V6Egress.NAT66)
     assert changed.gateway is not None
-    assert (changed.gateway.snat, changed.gateway.v6) == (False, V6Way.NAT66)
+    assert (changed.gateway.snat, changed.gateway.v6) == (False, V6Egress.NAT66)
 
 
 async def test_gateway_hosts_translate_with_addresses_of_the_routers_own(

@@ -3,7 +3,7 @@
 from plait.features.blackholes.records import OF_NETWORK, Blackhole
 
 from plait.features import FeatureKey
-from plait.model.view.extension import ViewExtension, ViewKind
+from plait.model.view.kinds import ViewExtension, ViewKind
 from plait.model.view.records import Key
 
 EXTENSION = ViewExtension(

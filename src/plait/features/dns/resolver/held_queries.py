@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.model.asking import Question
+from plait.model.lookups import Question
 
 FRESH_S = 1.0
 """How long the agent's answer to a question holds."""

@@ -38,7 +38,7 @@ from plait.features.dns.resolver.entries import (
     NamedService,
 )
 from plait.features.dns.resolver.network_names import NOTHING, TASKS, NameRecords, NameTable
-from plait.model.asking import About, Question
+from plait.model.lookups import LookupKind, Question
 from plait.wire.dns import Labels, labels_of
 
 PLAIN_NAME = re.compile(r"[a-z0-9_.-]{1,253}")
@@ -117,13 +117,13 @@ class Scope:
         """Return the questions for all unknown endpoints that `find` might return for a name."""
         if (address := address_of(name)) is not None:
             asked = (seen for seen in self._all if seen.is_asked and seen.domain_of(address) is not None)
-            return {Question(seen.id, About.ADDRESS, str(ip_address(address))) for seen in asked}
+            return {Question(seen.id, LookupKind.ADDRESS, str(ip_address(address))) for seen in asked}
         ends = (self._zone, *(domain for domain, _ in self._domains))
         relative = {name[: -len(end)] for end in ends if name[-len(end) :] == end}
         if name[-len(self._zone) :] != self._zone:
             relative.add(name)
         return {
-            Question(seen.id, About.NAME, text)
+            Question(seen.id, LookupKind.NAME, text)
             for seen in self._all
             # The backends of a service may be in other networks.
             if seen.is_asked or name[:1] == (TASKS,)

@@ -29,7 +29,7 @@ class FirstHop(msgspec.Struct, frozen=True):
     note: str = ""
 
 
-class Way(msgspec.Struct, frozen=True, kw_only=True):
+class PacketPath(msgspec.Struct, frozen=True, kw_only=True):
     """The path of a packet. `hops`: (network, address of the next hop there); several: any of them.
 
     `router` and `route` are None where none is needed. `is_answered`: the router itself is the target;
@@ -127,7 +127,7 @@ def way(
     learned: Iterable[RemotePrefix] = (),
     *,
     subnets: Iterable[Subnet] = (),
-) -> Way:
+) -> PacketPath:
     """Return the path of a packet to `target` that the endpoint at `port` sends to `gateway` (None:
     directly).
 
@@ -135,15 +135,15 @@ def way(
     router's external network.
     """
     if gateway is None:
-        return Way(hops=((port.network, target),))
+        return PacketPath(hops=((port.network, target),))
     router = topology.routers.get(gateway.router)
     if router is None:
-        return Way(reason=f"router {gateway.router} is not known")
+        return PacketPath(reason=f"router {gateway.router} is not known")
     if any(each.address == target for each in topology.answers_for(router.id)):
-        return Way(router=router, is_answered=True)
+        return PacketPath(router=router, is_answered=True)
     wanted = span(target)
     if any(span(prefix).covers(wanted) for prefix in _NOT_ROUTED):
-        return Way(router=router, reason=f"{target} is not routed: it is valid only on its own link")
+        return PacketPath(router=router, reason=f"{target} is not routed: it is valid only on its own link")
     known = [each for each in topology.routes(router.id) if span(each.prefix).covers(wanted)]
     longest = max((each.bits for each in known), default=-1)
     outward = (each for each in _outward(router, subnets) if span(each).covers(wanted))
@@ -152,18 +152,18 @@ def way(
     elsewhere = max(reaching, key=lambda each: span(each.prefix).bits, default=None)
     # An equal route of its own comes first, and so does its gateway before a default route.
     if elsewhere is not None and span(elsewhere.prefix).bits > max(longest, outside):
-        return Way(router=router, elsewhere=elsewhere)
+        return PacketPath(router=router, elsewhere=elsewhere)
     if outside > longest:
-        return Way(router=router, is_outside=True)
+        return PacketPath(router=router, is_outside=True)
     if not known:
-        return Way(router=router, reason=_no_route(topology, router, target))
+        return PacketPath(router=router, reason=_no_route(topology, router, target))
     route = max(known, key=lambda each: each.bits)
     hops = tuple(
         (hop.interface.network, hop.address or target) for hop in route.hops if _is_known(hop, networks)
     )
     if not hops:
-        return Way(router=router, route=route, reason=_dead_end(topology, router, route))
-    return Way(router=router, route=route, hops=hops)
+        return PacketPath(router=router, route=route, reason=_dead_end(topology, router, route))
+    return PacketPath(router=router, route=route, hops=hops)
 
 
 def external_routes(router: Router, subnets: Iterable[Subnet]) -> Iterator[StaticRoute]:

@@ -9,14 +9,14 @@ from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.routers import Router, RouterInterface
 from plait.model.services import Service
 from plait.model.topology import span
-from plait.model.view.way import no_router_on
+from plait.model.view.packet_path import no_router_on
 from plait.store import keys
 from plait.store.api import Compare, Store
 from plait.store.reads import Items, as_read, below, decode_all, read_all, read_below
 
 
 @dataclass(frozen=True, slots=True)
-class WayOut:
+class EgressRouters:
     """The routers on the network of a port or a service, by id, and their gateways."""
 
     thing: Port | Service
@@ -87,14 +87,16 @@ class WayOut:
         )
 
 
-async def read_way_out(store: Store, thing: Port | Service, external: Network) -> WayOut:
+async def read_egress_routers(store: Store, thing: Port | Service, external: Network) -> EgressRouters:
     """Read the current state, in two requests."""
     interfaces = await read_below(store, RouterInterface, keys.router_on_network.prefix(thing.network))
     own = keys.network(thing.network)
     items = await read_all(store, [own, *{keys.router(each.router) for each in interfaces}])
     routers = {each.id: each for each in decode_all(Router, below(items, keys.ROUTERS))}
     inside = decode(Network, items[own].value) if own in items else None
-    return WayOut(thing, external, inside, sorted(interfaces, key=lambda each: each.router), routers, items)
+    return EgressRouters(
+        thing, external, inside, sorted(interfaces, key=lambda each: each.router), routers, items
+    )
 
 
 async def shared_address(store: Store, port: Port, inside: str) -> FixedAddress:

@@ -5,7 +5,7 @@ from enum import StrEnum
 import msgspec
 
 
-class About(StrEnum):
+class LookupKind(StrEnum):
     """The kind of a question's subject."""
 
     ADDRESS = "address"
@@ -24,7 +24,7 @@ class Question(msgspec.Struct, frozen=True, gc=False):
     """
 
     network: str
-    about: About
+    about: LookupKind
     subject: str = ""
 
     @property
@@ -32,7 +32,7 @@ class Question(msgspec.Struct, frozen=True, gc=False):
         return f"{self.network}/{self.about}/{self.subject}"
 
 
-class Asking(msgspec.Struct, frozen=True, gc=False):
+class OnDemandNetwork(msgspec.Struct, frozen=True, gc=False):
     """The record of a network with on-demand lookup: the view has only the endpoints that were looked up."""
 
     network: str
