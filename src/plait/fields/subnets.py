@@ -6,8 +6,7 @@ from typing import TypedDict
 
 from plait.fields import table
 from plait.fields.table import REQUIRED, Flag, Notation, option, row_of
-from plait.intent.networks.subnet_options import parse_pool, parse_route
-from plait.intent.networks.subnets import FIRST_ADDRESS
+from plait.intent.networks.subnet_options import FIRST_ADDRESS, parse_pool, parse_route
 from plait.intent.ports.dhcp_options import option_text, parse_option
 from plait.model import spelling
 from plait.model.entities import Ipv6Mode, Subnet

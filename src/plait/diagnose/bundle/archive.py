@@ -20,7 +20,6 @@ from typing import Any, NoReturn, TypeVar
 
 import msgspec
 
-from plait.diagnose.bundle import archive
 from plait.store.api import Compare, Revision, Store, StoreError, Write
 from plait.store.memory import MemoryStore
 
@@ -113,22 +112,22 @@ class Recording:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.header = archive.read_header(path)
+        self.header = read_header(path)
 
     def store(self) -> Store:
         """Return the store as it was; it takes no writes."""
-        stored = archive.read(self.path, archive.STORE, StoreCopy)
+        stored = read(self.path, STORE, StoreCopy)
         if stored is None:
-            raise StoreError(self._lack(archive.STORE))
+            raise StoreError(self._lack(STORE))
         return _RecordedStore(stored)
 
     def answer(self, call: str) -> dict[str, Any] | None:
         """Return the agent's answer to a call; None if the bundle has none."""
-        return archive.read(self.path, archive.of_agent(call), dict[str, Any])
+        return read(self.path, of_agent(call), dict[str, Any])
 
     def lack_of_answer(self, call: str) -> str:
         """Return why the bundle has no answer to a call."""
-        return self._lack(archive.of_agent(call))
+        return self._lack(of_agent(call))
 
     def _lack(self, member: str) -> str:
         reason = self.header.missing.get(member)

@@ -15,7 +15,8 @@ from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.physical_networks import refuse_gateways_on, refuse_lost_place, refuse_taken_segments
 from plait.intent.lookup.uses import uses_of
-from plait.intent.networks.subnets import FIRST_ADDRESS, Subnets, check_overlap, make_subnet
+from plait.intent.networks.subnet_options import FIRST_ADDRESS
+from plait.intent.networks.subnets import Subnets, check_overlap, make_subnet
 from plait.intent.objects import NamedObjects
 from plait.intent.ports.ports import Ports
 from plait.intent.services.services import delete_service

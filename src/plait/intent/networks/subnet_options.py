@@ -12,6 +12,8 @@ MAX_SERVERS = 8
 MAX_SEARCH = 16
 MAX_ROUTES = 24
 """So that all of it fits into a packet."""
+FIRST_ADDRESS = "first"
+"""As a gateway: the first address of the prefix, where it is large enough to spare one."""
 
 
 class EndpointSettings(TypedDict, total=False):

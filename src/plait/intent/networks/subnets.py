@@ -18,7 +18,7 @@ from plait.intent.external.snat_addresses import is_exit, leave_subnet, leaving
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.network_view import NetworkView, load, load_subnet, touched
 from plait.intent.lookup.physical_networks import check_place, default_settings, refuse_host_uplink
-from plait.intent.networks.subnet_options import EndpointSettings, fields
+from plait.intent.networks.subnet_options import FIRST_ADDRESS, EndpointSettings, fields
 from plait.intent.networks.subnet_options import check as check_settings
 from plait.intent.objects import NamedObjects, given
 from plait.intent.ports.address_pairs import refuse_covered
@@ -33,9 +33,6 @@ from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Put, Store, Write
 from plait.store.kinds import records_of
 from plait.store.reads import read_below
-
-FIRST_ADDRESS = "first"
-"""As a gateway: the first address of the prefix, where it is large enough to spare one."""
 
 
 class Subnets(NamedObjects[Subnet]):
