@@ -25,8 +25,8 @@ from plait.apps.observing import concerned, taps_wanted
 from plait.apps.taps import Tap, tapped
 from plait.flows.clauses import together
 from plait.flows.flow import Flow, Group, Meter, MeterKey
-from plait.model.view.lens import Lens
 from plait.model.view.indexes import Readers
+from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key, Observed
 from plait.model.view.view import View
 

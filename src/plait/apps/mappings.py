@@ -28,8 +28,8 @@ from plait.model.external import Exit, FloatingAddress, Publication
 from plait.model.policy import Protocol
 from plait.model.routers import Router, RouterInterface
 from plait.model.services import Backend, Service, ServicePort
-from plait.model.view.lens import Lens
 from plait.model.view.indexes import Readers
+from plait.model.view.lens import Lens
 from plait.model.view.records import Key, KeyKind
 from plait.model.view.view import View
 from plait.wire.internet import PROTO_SCTP, PROTO_TCP, PROTO_UDP

@@ -32,8 +32,8 @@ from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.policy import Action, Direction, Protocol, Rule
 from plait.model.services import Service
-from plait.model.view.records import Key
 from plait.model.view.packet_path import FirstHop, PacketPath
+from plait.model.view.records import Key
 from plait.wire.internet import ETH_IPV6
 from plait.wire.openflow.decode import decode_instructions
 from plait.wire.openflow.match_text import match_text

@@ -6,8 +6,8 @@ from typing import TypedDict
 
 from plait.fields import table
 from plait.fields.table import Flag, option, row_of
-from plait.intent.routing.peerings import Peer
 from plait.intent.lookup.names import qualified_name
+from plait.intent.routing.peerings import Peer
 from plait.model.external import RouterGateway
 from plait.model.routers import Router, RouterInterface, StaticRoute
 
@@ -154,4 +154,8 @@ def interface_row(interface: RouterInterface, networks: Mapping[str, str]) -> In
 
 def peer_row(peer: Peer, project: str) -> PeerRow:
     """A peered or requested router, under the name that `project` uses for it."""
-    return {"name": qualified_name(peer.router, project=project), "id": peer.router.id, "state": str(peer.state)}
+    return {
+        "name": qualified_name(peer.router, project=project),
+        "id": peer.router.id,
+        "state": str(peer.state),
+    }

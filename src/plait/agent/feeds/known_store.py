@@ -57,8 +57,8 @@ from plait.store.api import (
     WrittenSince,
 )
 from plait.store.identity import (
-    StoreDifference,
     FollowedStore,
+    StoreDifference,
     StoreIdentity,
     difference,
     fence,

@@ -23,9 +23,9 @@ from plait.doctor import firewall
 from plait.doctor.facts import Facts, Finding, Results, advice, error, opened_store, warning
 from plait.input_file import load_key_pair, read_key_pair
 from plait.intent import audit
+from plait.intent.commit.allocation import address_usage
 from plait.intent.errors import counted, some
 from plait.intent.lookup import listing
-from plait.intent.commit.allocation import address_usage
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
 from plait.store.open import without_password

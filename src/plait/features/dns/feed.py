@@ -27,13 +27,13 @@ from plait.features.dns.resolver.held_queries import Ask
 from plait.features.dns.resolver.name_index import PLAIN_NAME
 from plait.features.dns.resolver.network_names import TASKS
 from plait.features.on_demand.inquiries import Inquiries
-from plait.model.lookups import LookupKind, Question
 from plait.model.dns_names import names_of_service
 from plait.model.entities import OtherNames
+from plait.model.lookups import LookupKind, Question
 from plait.model.services import Backend, Service
 from plait.model.view.autoconfiguration import named
-from plait.model.view.lens import Lens
 from plait.model.view.indexes import Readers
+from plait.model.view.lens import Lens
 from plait.model.view.records import Key, KeyKind
 from plait.protocols.token_buckets import TokenBuckets
 

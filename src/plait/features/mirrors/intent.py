@@ -11,6 +11,7 @@ from msgspec import UNSET, UnsetType
 
 from plait.features.mirrors.model import MIRRORS, Mirror, MirrorDirection, MirrorEnd
 from plait.features.mirrors.records import MIRROR
+from plait.intent.commit.allocation import VniChoice
 from plait.intent.commit.transactions import (
     Failed,
     Plan,
@@ -19,7 +20,6 @@ from plait.intent.commit.transactions import (
     plan_creation,
     plan_deletion,
 )
-from plait.intent.commit.allocation import VniChoice
 from plait.intent.errors import Full
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import refuse_older_agents

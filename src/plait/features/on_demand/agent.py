@@ -34,8 +34,8 @@ from plait.features.on_demand.waiting import Hints, WaitingPackets
 from plait.flows.flow import flow_key
 from plait.flows.pipeline import Table
 from plait.flows.registers import ASKED, NETWORK
-from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.entities import ASKS, Endpoint, Network
+from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.services import Service
 from plait.model.view.records import Change, Key
 from plait.net.openflow import OpenFlowConnection
@@ -234,5 +234,7 @@ class IdleExpiry(Part):
 def _owner_of(question: Question) -> Key:
     """Return the owner of the flows that count a question's packets."""
     return (
-        Key("service", question.subject) if question.about is LookupKind.SERVICE else Key("question", question.id)
+        Key("service", question.subject)
+        if question.about is LookupKind.SERVICE
+        else Key("question", question.id)
     )

@@ -31,8 +31,8 @@ from plait.agent.part import Part
 from plait.apps.l2 import ways
 from plait.apps.resolve import answers
 from plait.features.on_demand.lookups import lookup_of
-from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.entities import Endpoint, LiveHost, Network, Port
+from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.view.records import Change, Key
 from plait.reach.api import Place
 from plait.reach.records import rank_of
@@ -82,11 +82,15 @@ class Locations:
 
     def owns(self, network: str) -> bool:
         """Whether the view's endpoints of a network come from here, and not from the reach planes."""
-        return self._engine.view.get(OnDemandNetwork, network) is not None and not self._reach.follows(network)
+        return self._engine.view.get(OnDemandNetwork, network) is not None and not self._reach.follows(
+            network
+        )
 
     def use(self, places: Iterable[Place]) -> frozenset[Place]:
         """Watch those ports that are in networks with on-demand lookup, and return them."""
-        asked = frozenset(place for place in places if self._engine.view.get(OnDemandNetwork, place[0]) is not None)
+        asked = frozenset(
+            place for place in places if self._engine.view.get(OnDemandNetwork, place[0]) is not None
+        )
         for place in asked:
             self.used_at[place] = monotonic()
             if place not in self._followed:
@@ -304,7 +308,9 @@ class Inquiries(Part):
         network, flows = self._engine.view.get(Network, question.network), self._engine.compiler.flows
         if network is None or question.about not in (LookupKind.ADDRESS, LookupKind.MAC):
             return []
-        of_subject = (answers if question.about is LookupKind.ADDRESS else ways)(network.vni, question.subject)
+        of_subject = (answers if question.about is LookupKind.ADDRESS else ways)(
+            network.vni, question.subject
+        )
         return [flows[key].owner for key in of_subject if key in flows and flows[key].owner.kind == "station"]
 
     def _ask_for_heir(self, network: str, address: str) -> None:

@@ -1,7 +1,7 @@
 """The handover of networks between reach planes and on-demand lookup, and what they need without a packet.
 
-Rule 1: a network gets its record `OnDemandNetwork` in the turn in which it enters the view, so rules are never applied
-to its packets without a lookup.
+Rule 1: a network gets its record `OnDemandNetwork` in the turn in which it enters the view, so rules are
+never applied to its packets without a lookup.
 Rule 2: a network is handed over only once the new side has all that it needs.
 Rule 3: the endpoints of the last view are followed again, so a restart changes no flow.
 """
@@ -14,9 +14,9 @@ from plait.agent.feeds.intent import reach_of
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.part import Part
 from plait.features.on_demand.inquiries import Inquiries, PinnedLookups
-from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.entities import Endpoint, Network, Port, ReachMode
 from plait.model.external import Publication
+from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.routers import Router
 from plait.model.services import Service
 from plait.model.view.kinds import view_kinds
@@ -129,12 +129,18 @@ def asked_networks(view: View) -> frozenset[str]:
 
 def standing(view: View) -> PinnedLookups:
     """Return own ports, targets of features and of published ports, next hops, and rivals."""
-    asked = {each.network for each in view.all(OnDemandNetwork) if view.get(Network, each.network) is not None}
+    asked = {
+        each.network for each in view.all(OnDemandNetwork) if view.get(Network, each.network) is not None
+    }
     if not asked:
         return PinnedLookups()
     questions = {
         *(Question(network, LookupKind.COMMON) for network in asked),
-        *(Question(network, LookupKind.ADDRESS, each) for network, each in _addresses(view) if network in asked),
+        *(
+            Question(network, LookupKind.ADDRESS, each)
+            for network, each in _addresses(view)
+            if network in asked
+        ),
         *(Question(service.network, LookupKind.SERVICE, service.id) for service in _published_services(view)),
     }
     return PinnedLookups(frozenset(each for each in _ports(view) if each[0] in asked), frozenset(questions))

@@ -11,7 +11,7 @@ from plait.fields.subnets import NO_GATEWAY, SubnetFields
 from plait.fields.table import REQUIRED, option, settings_of
 from plait.intent import Intent
 from plait.intent.networks.qos import QosTarget
-from plait.intent.networks.subnets import FIRST_ADDRESS
+from plait.intent.networks.subnet_options import FIRST_ADDRESS
 from plait.intent.ports.dhcp_options import check_options, option_text, parse_option
 from plait.manifest.kinds.objects import (
     Entities,
