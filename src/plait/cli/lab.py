@@ -3,9 +3,7 @@
 import os
 import shlex
 import sys
-from collections.abc import Callable
-from functools import wraps
-from typing import Concatenate, ParamSpec, TypeVar
+from contextlib import closing
 
 import click
 
@@ -23,9 +21,6 @@ from plait.lab.settings import STORES
 from plait.operations.operation import examples
 from plait.operations.results import Columns, tabulated
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
 LAB_VARIABLE = "PLAIT_LAB"
 
 _which = click.option(
@@ -40,21 +35,10 @@ _new_name = click.option(
 )
 
 
-def _with_lab(command: Callable[Concatenate[Lab, P], R]) -> Callable[P, R]:
-    """Give the command the lab that `--name` chose, and close it afterwards."""
-
-    @wraps(command)
-    def run(*args: P.args, **kwargs: P.kwargs) -> R:
-        require()
-        name = kwargs.pop("name", None)
-        assert name is None or isinstance(name, str)
-        lab = Lab.open(name)
-        try:
-            return command(lab, *args, **kwargs)
-        finally:
-            lab.close()
-
-    return run
+def _opened(name: str | None) -> Lab:
+    """Return the lab that `--name` chose. It is closed when the command ends."""
+    require()
+    return click.get_current_context().with_resource(closing(Lab.open(name)))
 
 
 def _printer() -> Printer:
@@ -236,12 +220,12 @@ def list_labs() -> None:
 @_which
 @click.argument("where")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
-@_with_lab
-def exec_(lab: Lab, where: str, command: tuple[str, ...]) -> None:
+def exec_(name: str | None, where: str, command: tuple[str, ...]) -> None:
     """Run COMMAND in WHERE: the name of a host or an endpoint, or 'far' for the machine outside.
 
     On a host the ovs-* tools talk to that host's switch, and plait to the lab's store.
     """
+    lab = _opened(name)
     namespace, env = lab.namespace_of(where)
     lab.close()
     inside = ["ip", "netns", "exec", namespace, *command]
@@ -252,9 +236,9 @@ def exec_(lab: Lab, where: str, command: tuple[str, ...]) -> None:
 @lab.command(epilog=examples("plait lab env --name lab2"))
 @output_options
 @_which
-@_with_lab
-def env(lab: Lab) -> None:
+def env(name: str | None) -> None:
     """Print the variables that point plait at the lab's store and h1's agent: eval $(plait lab env)."""
+    lab = _opened(name)
     variables = {
         LAB_VARIABLE: lab.name,
         "PLAIT_STORE": lab.settings.store_url,
@@ -288,11 +272,16 @@ def endpoint() -> None:
 @click.option(
     "--multicast", multiple=True, metavar="GROUP", help="A multicast group to subscribe to; repeatable."
 )
-@_with_lab
 def add(
-    lab: Lab, endpoint: str, network: str, host: str, addresses: tuple[str, ...], multicast: tuple[str, ...]
+    name: str | None,
+    endpoint: str,
+    network: str,
+    host: str,
+    addresses: tuple[str, ...],
+    multicast: tuple[str, ...],
 ) -> None:
     """Start a container with a port in a network, and wait until it is up."""
+    lab = _opened(name)
     made = lab.endpoint(endpoint, network=network, host=host, addresses=addresses, multicast=multicast)
     mtu = made.plug.mtu_bytes
     row = {"name": made.name, "addresses": list(made.addresses), "host": host, "mac": made.mac, "mtu": mtu}
@@ -303,12 +292,11 @@ def add(
 @output_options
 @_which
 @click.argument("endpoints", nargs=-1, required=True)
-@_with_lab
-def remove(lab: Lab, endpoints: tuple[str, ...]) -> None:
+def remove(name: str | None, endpoints: tuple[str, ...]) -> None:
     """Stop containers and delete their ports."""
-    for each in [lab.find_endpoint(name) for name in endpoints]:
+    for each in list(map(_opened(name).find_endpoint, endpoints)):
         each.delete()
-    _printer().answer([{"name": name} for name in endpoints], ())
+    _printer().answer([{"name": each} for each in endpoints], ())
 
 
 @endpoint.command("move", epilog=examples("plait lab endpoint move a --host h2"))
@@ -316,8 +304,7 @@ def remove(lab: Lab, endpoints: tuple[str, ...]) -> None:
 @_which
 @click.argument("endpoint")
 @click.option("--host", required=True, metavar="HOST", help="Host to move to.")
-@_with_lab
-def move(lab: Lab, endpoint: str, host: str) -> None:
+def move(name: str | None, endpoint: str, host: str) -> None:
     """Move a container to another host. It keeps its MAC and IP addresses."""
-    lab.find_endpoint(endpoint).move(host)
+    _opened(name).find_endpoint(endpoint).move(host)
     _printer().answer({"name": endpoint, "host": host}, ())

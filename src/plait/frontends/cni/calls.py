@@ -89,7 +89,7 @@ class Cni(Part):
             case "STATUS":
                 await self._check_ready(request.config)
             case "VERSION":
-                return versions(request)
+                return {"cniVersion": request.config.cni_version, "supportedVersions": VERSIONS}
         return None
 
     async def _with_external(self, wanted: AttachmentSpec) -> AttachmentSpec:
@@ -165,11 +165,6 @@ def added(request: CniRequest, attached: Attached) -> Document:
 
 def _of_family(address: str, gateways: Iterable[str]) -> Document:
     return next(({"gateway": each} for each in gateways if (":" in each) == (":" in address)), {})
-
-
-def versions(request: CniRequest) -> Document:
-    """The result of VERSION."""
-    return {"cniVersion": request.config.cni_version, "supportedVersions": VERSIONS}
 
 
 def failed(error: CniError, version: str) -> Document:
