@@ -23,7 +23,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.frontends.docker import networks, swarm
+from plait.frontends.docker import networks
 from plait.frontends.docker.engine import Container
 from plait.frontends.docker.networks import OF_SWARM, GivenPool
 from plait.frontends.docker.protocol import NetworkRequest, PoolRequest
@@ -231,7 +231,7 @@ async def note_service(site: Site, docker: DockerNetwork, service: Service) -> N
     """Have the service removed when the swarm releases its address. Raises StoreError."""
     of = {pool.subnet: pool.prefix for pool in docker.pools}
     for fixed in service.addresses:
-        await swarm.note(site.store, of[fixed.subnet], fixed.address, service)
+        await note(site.store, of[fixed.subnet], fixed.address, service)
 
 
 async def service_for(site: Site, docker: DockerNetwork, port: Port, settings: ContainerSettings) -> Service:
@@ -249,7 +249,7 @@ async def service_for(site: Site, docker: DockerNetwork, port: Port, settings: C
     finally:
         service = await serving.find_service(intent, port, settings.service or "")
         if service is not None and address in service.ips:
-            await swarm.note(site.store, prefix, address, service)
+            await note(site.store, prefix, address, service)
         else:
             # A task on another host was faster, or it can't be.
             await given.release(OF_SWARM + prefix, address)
