@@ -136,8 +136,10 @@ def output(*command: str, lines: str = "", may_fail: bool = False) -> str:
         done = subprocess.run(
             command, input=lines, text=True, capture_output=True, check=False, timeout=_TIMEOUT_S
         )
-    except (OSError, subprocess.TimeoutExpired) as error:
+    except OSError as error:
         raise NamespaceUnusable(f"{' '.join(command)}: {error}") from None
+    except subprocess.TimeoutExpired:
+        raise NamespaceUnusable(f"{' '.join(command)}: timed out after {_TIMEOUT_S:g} seconds") from None
     if done.returncode and not may_fail:
         raise NamespaceUnusable(f"{' '.join(command)}: {done.stderr.strip() or done.returncode}")
     return done.stdout

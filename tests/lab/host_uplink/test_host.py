@@ -141,6 +141,27 @@ def test_a_runtime_publishes_by_cni_without_naming_an_external_network(servers: 
 
 
 @pytest.mark.slow
+def test_a_container_starts_although_another_firewall_can_t_be_opened(servers: Servers, container) -> None:
+    """As when firewall-cmd is slow during a boot. Docker starts a container only once, then."""
+    path, h1 = container(), servers.h1
+    mappings = [{"hostPort": 8090, "containerPort": 80}]
+    config = {"network": servers.network, "runtimeConfig": {"portMappings": mappings}}
+    h1.run("nft", "table inet firewalld { chain routed { type filter hook forward priority 10; }; }")
+    try:
+        wait_until(lambda: "firewall-cmd" in state(h1), "the agent reports the firewall")
+        code, answer = cni(h1.agent_socket, "ADD", path, **config)
+        assert not code, answer
+        assert "firewall-cmd" in state(h1)
+        with serving(path, "pod", 80):
+            assert ask(servers.far, h1.address, 8090) == ("pod", FAR_V4)
+    finally:
+        h1.run("nft", "delete table inet firewalld")
+    wait_until(lambda: state(h1) == "ok", "the agent has no problem")
+    assert not cni(h1.agent_socket, "DEL", path, **config)[0]
+    wait_until(lambda: is_free(h1.namespace, 8090), "the port is free again")
+
+
+@pytest.mark.slow
 def test_queries_that_can_t_reach_the_resolver_go_to_docker_s_next_server(
     servers: Servers, container
 ) -> None:

@@ -5,6 +5,7 @@
 
 Rule 1: nothing is removed before the view is complete, or when the agent stops.
 Rule 2: a host of a cluster without the host uplink is not touched.
+Rule 3: a firewall that can't be opened delays a container, but does not stop it: at boot, Docker tries once.
 """
 
 import asyncio
@@ -99,6 +100,8 @@ class HostUplink(Part):
         self._vswitch: Vswitch | None = None
         self._is_linked: bool | None = None
         self._applied: DesiredUplink | None = None
+        self._translated: DesiredUplink | None = None
+        """The last state that Plait's own rules got. It becomes `_applied` once other firewalls are open."""
         self._state = self._fault = ""
         self._suspects = {"link", "rules"}
         self._wake = asyncio.Event()
@@ -119,18 +122,18 @@ class HostUplink(Part):
         """Return once clients reach these published ports (ids) here. Raises Taken, NotUp."""
         try:
             async with asyncio.timeout(IN_FORCE_WITHIN_S):
-                while not self._are_in_force(publications):
+                while not self._are_in_force(publications, self._applied):
                     await self._progress.wait()
         except TimeoutError:
-            raise NotUp(
-                "the host uplink of this host is not ready", self._fault or "see 'plait status'"
-            ) from None
+            if not self._are_in_force(publications, self._translated):
+                remedy = self._fault or "see 'plait status'"
+                raise NotUp("the host uplink of this host is not ready", remedy) from None
 
-    def _are_in_force(self, publications: Collection[str]) -> bool:
+    def _are_in_force(self, publications: Collection[str], state: DesiredUplink | None) -> bool:
         for id in publications:
             if id in self._ports.refused:
                 raise Taken(*self._ports.refused[id])
-        applied = set() if self._applied is None else {each.publication for each in self._applied.ports}
+        applied = set() if state is None else {each.publication for each in state.ports}
         return self._has_port and all(
             id in applied and self._engine.is_in_force(Key("publication", id)) for id in publications
         )
@@ -209,6 +212,9 @@ class HostUplink(Part):
                 self._kernel.ensure_rules, wanted, self._ports.held, is_suspect="rules" in suspects
             )
             await to_its_end(rules)
+            self._translated = wanted
+            if "rules" in suspects:
+                await to_its_end(firewalls.open_all)
         else:
             await to_its_end(firewalls.open_legacy)
 
@@ -323,8 +329,6 @@ class KernelUplink:
         if not is_intact or before is None or _udp(before) != _udp(ruleset):
             conntrack.delete_of_host(partial(ruleset.is_stale, own=link.own_addresses()))
         self._ruleset = ruleset
-        if is_suspect or before is None:
-            firewalls.open_all()
 
 
 def remove_from_kernel(owner: str) -> None:
