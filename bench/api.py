@@ -1,12 +1,13 @@
-"""The CPU time of creating a port by REST, beside that by `Intent`.
+"""The cost of creating a port by REST, beside that by `Intent`.
 
     bench/run api [--ports 200] [--rounds 5]
 
-Claim: REST costs at most 1.5 times as much as `Intent`.
+Claim: REST costs at most 1.5 times as much as `Intent`, in CPU time.
 
-Both create ports one by one, in turns, each in its own SQLite store. The time of REST is that of the whole
-server: HTTP on its unix socket, the audit log and the answer. A request that does nothing shows the part of
-HTTP. The last rounds have a client of the topology, for which the server follows all changes.
+Both create ports one by one, in turns, each in its own network of one store. The CPU time of REST is that of
+the whole server: HTTP on its unix socket, the audit log and the answer. That of etcd is left out on both
+sides. The delay is what the caller waits for a port. A request that does nothing shows the part of HTTP. The
+last rounds have a client of the topology, for which the server follows all changes.
 """
 
 import argparse
@@ -16,11 +17,11 @@ import socket
 import time
 from collections import defaultdict
 from collections.abc import Callable
+from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
-from statistics import median
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, NamedTuple
 
 from tests.support.daemons.api import ApiServer, api_server
 
@@ -29,10 +30,19 @@ from frame.meters import cpu_s
 from frame.record import Record
 from plait.intent import Intent, PortSpec
 from plait.store.open import open_store
+from store import etcd, sqlite
 
 RATIO = 1.5
 PREFIX = "10.0.0.0/16"
+ENGINES = {"SQLite": lambda folder: sqlite(folder, "full"), "etcd": etcd}
 NOTHING = "nothing"
+
+
+class Cost(NamedTuple):
+    """The cost of one port or request."""
+
+    cpu_ms: float
+    delay_ms: float
 
 
 def post(connection: HTTPConnection, path: str, **fields: Any) -> None:
@@ -53,12 +63,21 @@ def connected(server: ApiServer) -> HTTPConnection:
     return connection
 
 
-def server_ms(server: ApiServer, names: list[str], send: Callable[[HTTPConnection, str], None]) -> float:
-    """Return the server's milliseconds for one request, of which there is one for each name."""
-    connection, began = connected(server), cpu_s(server.process.pid)
+def of_server(server: ApiServer, names: list[str], send: Callable[[HTTPConnection, str], None]) -> Cost:
+    """Return the cost of one request, of which there is one for each name."""
+    connection, began_cpu_s, began = connected(server), cpu_s(server.process.pid), time.monotonic()
     for name in names:
         send(connection, name)
-    return (cpu_s(server.process.pid) - began) * 1000 / len(names)
+    took_s = cpu_s(server.process.pid) - began_cpu_s, time.monotonic() - began
+    return Cost(*(each * 1000 / len(names) for each in took_s))
+
+
+async def of_intent(intent: Intent, names: list[str]) -> Cost:
+    began_cpu_s, began = time.process_time(), time.monotonic()
+    for name in names:
+        await intent.ports.create(PortSpec(name=name, network="web"))
+    took_s = time.process_time() - began_cpu_s, time.monotonic() - began
+    return Cost(*(each * 1000 / len(names) for each in took_s))
 
 
 def create_port(connection: HTTPConnection, name: str) -> None:
@@ -69,26 +88,43 @@ def do_nothing(connection: HTTPConnection, name: str) -> None:
     request(connection, "GET", "session")
 
 
-async def measure(server: ApiServer, ports: int, rounds: int) -> dict[str, list[float]]:
-    """Return the milliseconds for a port in each round, by what has created it."""
-    store = open_store(f"sqlite://{server.folder}/intent.db")
-    intent, took = Intent(store), defaultdict[str, list[float]](list)
+async def measure(url: str, server: ApiServer, ports: int, rounds: int) -> dict[str, list[Cost]]:
+    """Return the cost of a port in each round, by what has created it."""
+    store = open_store(url)
+    intent, took = Intent(store, project="library"), defaultdict[str, list[Cost]](list)
     await intent.networks.create("web", subnets=[PREFIX])
     post(connected(server), "networks", name="web", subnets=[PREFIX])
     for turn in range(rounds):
         names = [f"p-{turn}-{number}" for number in range(ports)]
-        began = time.process_time()
-        for name in names:
-            await intent.ports.create(PortSpec(name=name, network="web"))
-        took["Intent"].append((time.process_time() - began) * 1000 / ports)
-        took["REST"].append(server_ms(server, names, create_port))
-        took[NOTHING].append(server_ms(server, names, do_nothing))
+        took["Intent"].append(await of_intent(intent, names))
+        took["REST"].append(of_server(server, names, create_port))
+        took[NOTHING].append(of_server(server, names, do_nothing))
     await store.close()
     request(connected(server), "GET", "topology")
     for turn in range(rounds):
         names = [f"q-{turn}-{number}" for number in range(ports)]
-        took["REST, with the web UI open"].append(server_ms(server, names, create_port))
+        took["REST, with the web UI open"].append(of_server(server, names, create_port))
     return took
+
+
+async def compare(ports: int, rounds: int) -> None:
+    record = Record("api")
+    for engine, start in ENGINES.items():
+        with TemporaryDirectory() as folder:
+            async with start(Path(folder)) as url:
+                with api_server(url, Path(folder)) as server:
+                    took = await measure(url, server, ports, rounds)
+        add = partial(record.add, at=f"{ports} ports a round, {engine}")
+        idle = [each.cpu_ms for each in took.pop(NOTHING)]
+        add("CPU for a request that does nothing", idle, who="REST", unit="ms")
+        for index, what in enumerate(("CPU for a new port", "delay of a new port")):
+            values = {who: [each[index] for each in costs] for who, costs in took.items()}
+            for who, each in values.items():
+                add(what, each, who=who, unit="ms")
+            ratios = [rest / own for rest, own in zip(values["REST"], values["Intent"], strict=True)]
+            add(
+                f"{what}: REST / Intent", ratios, who="Plait", unit="", goal=None if index else at_most(RATIO)
+            )
 
 
 def main() -> None:
@@ -98,14 +134,7 @@ def main() -> None:
     parser.add_argument("--ports", type=int, default=200)
     parser.add_argument("--rounds", type=int, default=5)
     options = parser.parse_args()
-    record, at = Record("api"), f"{options.ports} ports a round, SQLite"
-    with TemporaryDirectory() as folder, api_server(f"sqlite://{folder}/api.db", Path(folder)) as server:
-        took = asyncio.run(measure(server, options.ports, options.rounds))
-    record.add("CPU for a request that does nothing", took.pop(NOTHING), who="REST", at=at, unit="ms")
-    for who, values in took.items():
-        record.add("CPU for a new port", values, who=who, at=at, unit="ms")
-    ratio = median(took["REST"]) / median(took["Intent"])
-    record.add("CPU for a new port: REST / Intent", [ratio], who="Plait", at=at, unit="", goal=at_most(RATIO))
+    asyncio.run(compare(options.ports, options.rounds))
 
 
 if __name__ == "__main__":
