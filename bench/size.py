@@ -36,7 +36,7 @@ from plait.lab.outside import SUBNET_V4
 from plait.lab.waiting import wait_until
 from plait.model import codec
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Transport
-from plait.model.external import Exit, Publication, RouterGateway
+from plait.model.external import HostSnatAddresses, Publication, RouterGateway
 from plait.model.policy import Direction, Group, Protocol, Rule
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.announced import endpoint_of
@@ -70,10 +70,10 @@ def base() -> Iterator[Change]:
     for number in (1, 2):
         yield Change(LiveHost, f"h{number}", LiveHost(name=f"h{number}", vtep=f"172.16.0.{number}"))
     yield Change(Network, "ext", Network(id="ext", name="ext", vni=900, physical="wan"))
-    exit = Exit(
+    exit = HostSnatAddresses(
         host="h1", network="ext", mac="02:ee:00:00:00:01", addresses=(FixedAddress("e", "192.0.2.1"),)
     )
-    yield Change(Exit, exit.id, exit)
+    yield Change(HostSnatAddresses, exit.id, exit)
     yield Change(Group, "g", Group(id="g", name="g"))
     yield Change(Network, "n", Network(id="n", name="n", vni=1000))
     yield Change(Router, "r", Router(id="r", name="r", vni=901, gateway=RouterGateway(network="ext")))

@@ -14,10 +14,10 @@ from itertools import count
 from pathlib import Path
 
 from plait.agent.agent import Agent
-from plait.agent.last_view_journal import DiskView
 from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping
 from plait.agent.report.snat_addresses import SnatAddresses
+from plait.agent.state_cache_journal import DiskView
 from plait.agent.switch import database, tunnel_ports
 from plait.agent.switch.underlay import Vtep
 from plait.features import PARTS

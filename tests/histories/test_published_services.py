@@ -9,7 +9,7 @@ from tests.trace.test_published_services import PUBLISHED, SHOP, backend
 
 from plait.compile import Compiler, compile_all
 from plait.model.entities import FixedAddress, LiveHost, Network
-from plait.model.external import Exit, RouterGateway
+from plait.model.external import HostSnatAddresses, RouterGateway
 from plait.model.routers import Router
 from plait.model.services import BackendHealth
 from plait.model.view.numbering import renumber
@@ -17,11 +17,11 @@ from plait.model.view.records import Change, Number, Uplinks, ViewRecord
 from plait.model.view.view import SHARED_ZONE
 
 
-def exit_of(host: str) -> Exit:
+def exit_of(host: str) -> HostSnatAddresses:
     addresses = tuple(
         FixedAddress(f"wan{version}", each) for version, each in zip((4, 6), EXITS[host], strict=True)
     )
-    return Exit(host=host, network="wan", mac=EXIT_MAC[host], addresses=addresses)
+    return HostSnatAddresses(host=host, network="wan", mac=EXIT_MAC[host], addresses=addresses)
 
 
 def of(*choices: ViewRecord) -> list[Change]:

@@ -13,7 +13,7 @@ from plait.agent.engine import Engine
 from plait.agent.feeds.intent import IntentFeed
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.store_acceptance import StoreAcceptance
-from plait.agent.last_view import from_disk, known_from_disk, known_to_disk, records_of, to_disk
+from plait.agent.state_cache import from_disk, known_from_disk, known_to_disk, records_of, to_disk
 from plait.intent.cluster.acceptance import accept
 from plait.model.codec import encode
 from plait.model.entities import Network, Port

@@ -18,8 +18,8 @@ from tests.pinned.views import views
 from tests.pinned.world import World
 from tests.releases.answers import READING
 
-from plait.agent.last_view import is_own, to_disk
-from plait.agent.last_view_journal import encode
+from plait.agent.state_cache import is_own, to_disk
+from plait.agent.state_cache_journal import encode
 from plait.apps.catalogue import APP_NAMES
 from plait.cli.document import commands
 from plait.cli.main import cli

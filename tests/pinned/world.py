@@ -23,7 +23,7 @@ from plait.model import host_uplink
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.entities import FixedAddress, Health, LiveHost, PortState, PortStatus
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.model.mesh import MeshHost
 from plait.model.pool import AgentlessHost, Controller
 from plait.model.routers import ROUTES_MULTICAST
@@ -156,7 +156,9 @@ async def _report(store: Store) -> None:
     for number, host in enumerate(HOSTS, 1):
         for each, address in ((pool, f"203.0.113.19{number}"), (of_host, f"198.19.64.1{number}")):
             mac, addresses = f"02:00:00:00:ee:0{number}", (FixedAddress(each.id, address),)
-            written |= records_of(Exit(host=host, network=each.network, mac=mac, addresses=addresses))
+            written |= records_of(
+                HostSnatAddresses(host=host, network=each.network, mac=mac, addresses=addresses)
+            )
     pools = (DockerPool("pool", subnet.id, subnet.prefix),)
     written |= records_of(DockerNetwork(host="h1", id="d0" * 32, network=subnet.network, pools=pools))
     written |= records_of(MeshHost(name="h3", address="100.64.0.3", public_key="A" * 43 + "="))

@@ -13,8 +13,8 @@ from tests.releases.surface import surface
 from tests.unit.cli.conftest import Cli
 
 from plait.agent.engine import Engine
-from plait.agent.last_view import from_disk
-from plait.agent.last_view_journal import DiskView
+from plait.agent.state_cache import from_disk
+from plait.agent.state_cache_journal import DiskView
 from plait.api.resources import RESOURCES
 from plait.compile import compile_all
 from plait.model.entities import Port

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from plait.agent.health.echoes import ROUND_S
 from plait.agent.options.cluster import ClusterOptions
 from plait.model.entities import LiveHost
-from plait.model.losses import Losses
+from plait.model.reachability import HostReachability
 from plait.protocols.host_probes import Silences, next_on_ring
 
 ROUNDS = ceil(ClusterOptions.host_silence_s / ROUND_S)
@@ -22,7 +22,7 @@ class ProbingHosts:
     """The hosts of `records`, which have all answered each other once."""
 
     def __init__(self, records: Iterable[LiveHost]) -> None:
-        self._losses = Losses(records)
+        self._losses = HostReachability(records)
         self._unread: set[str] = set()
         self._silences = {name: Silences(name, rounds=ROUNDS) for name in self._losses.records}
         for name, silences in self._silences.items():

@@ -11,7 +11,7 @@ from plait.intent.commit.transactions import born
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.codec import encode
 from plait.model.entities import FixedAddress, Health, LiveHost, Port, PortState, PortStatus
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.model.policy import Action, Direction, Protocol
 from plait.model.services import ServicePort
 from plait.store import keys
@@ -47,7 +47,7 @@ async def build(store: Store, *, hosts: int, endpoints: int) -> list[Port]:
             ]
             ports += await intent.ports.create_many(specs)
     address = FixedAddress(outside.id, "203.0.113.2")
-    way_out = Exit(
+    way_out = HostSnatAddresses(
         host=str(ports[0].host), network=outside.network, mac="02:00:00:00:00:02", addresses=(address,)
     )
     await store.commit(*born(records_of(way_out)))

@@ -34,8 +34,8 @@ from plait.flows.tracker import Tracker
 from plait.model.entities import AddressPair, Endpoint, LiveHost, Network, Port, Subnet
 from plait.model.external import (
     FIRST_SHARED_PORT,
-    Exit,
     FloatingAddress,
+    HostSnatAddresses,
     Publication,
     RouterGateway,
     V6Egress,
@@ -136,7 +136,7 @@ def test_an_address_with_two_floating_ips_uses_that_of_the_router_it_sends_to() 
         Neighbour("wan2", "192.0.2.1", GATEWAY_MAC),
         Router(id="r3", name="r3", vni=1003, gateway=RouterGateway(network="wan2")),
         RouterInterface(router="r3", mac=router_mac, **on_web),
-        Exit(host="h1", network="wan2", mac="02:ee:00:00:00:21"),
+        HostSnatAddresses(host="h1", network="wan2", mac="02:ee:00:00:00:21"),
         FloatingAddress(id="g", name="g", port="c", port_network="web", inside=C.ip, **place),
     )
     uplinks = Change(Uplinks, "", Uplinks((("wan", UPLINK), ("wan2", uplink))))
@@ -423,7 +423,7 @@ def test_frames_for_others_and_for_nobody_do_not_come_in(version: int) -> None:
 
 @both
 def test_the_sender_gets_no_route_when_there_is_no_uplink(version: int) -> None:
-    for gone in (Change(Uplinks, "", None), Change(Exit, "wan/h1", None)):
+    for gone in (Change(Uplinks, "", None), Change(HostSnatAddresses, "wan/h1", None)):
         hosts = Hosts({"h1": (gone,)})
         packet = from_inside(A, tcp(address(A, version), 1, of(version, CLIENT), 80))
         assert reason_of(hosts.sent("h1", 1, packet)[1]) is Punt.NO_ROUTE
@@ -523,7 +523,7 @@ def test_packet_from_outside_is_punted_when_it_does_not_fit_into_a_tunnel(versio
 def test_flows_return_to_their_state_when_a_record_is_removed_and_added_again() -> None:
     records = (
         Uplinks,
-        Exit,
+        HostSnatAddresses,
         FloatingAddress,
         Publication,
         Network,

@@ -12,8 +12,8 @@ from neutron.common import config as neutron_config
 from oslo_config import cfg
 
 from plait.store.api import StoreError
+from plait.store.frozen import UnlessFrozen
 from plait.store.open import open_store
-from plait.store.seal import Unsealed
 from plait_neutron import sync
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.neutron import Neutron
@@ -54,7 +54,7 @@ def sync_command(*, check: bool, files: tuple[Path, ...]) -> None:
 
 async def _sync(*, check: bool) -> int:
     """Return how many objects differ in the end."""
-    store = Unsealed(open_store(cfg.CONF.plait.store))
+    store = UnlessFrozen(open_store(cfg.CONF.plait.store))
     with ThreadPoolExecutor(4) as executor:
         settler = sync.worker.settler(store, Neutron(executor))
         audit = Audit(settler)

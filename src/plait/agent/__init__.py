@@ -2,7 +2,7 @@
 
 feeds/   store, reach planes --+                            +--> switch/       flows, bridge, ports, tunnels
                                +--> engine.py: the view, ---+--> report/       status, reach, the host itself
-switch/  OVSDB: ports, peers --+    compiled into flows     +--> last_view.py  the state cache
+switch/  OVSDB: ports, peers --+    compiled into flows     +--> state_cache.py
 
 agent.py  the process, with the parts that need the host's own machine
 driver.py the parts that work from anywhere, joined; part.py has their interface

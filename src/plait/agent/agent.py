@@ -14,11 +14,11 @@ from plait.agent.faults import STARTING
 from plait.agent.health.checks import HealthChecks
 from plait.agent.health.published import PublishedListeners
 from plait.agent.host_uplink.uplink import HostUplink
-from plait.agent.last_view_journal import DiskView
 from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.agent.planes import host_is_shutting_down
 from plait.agent.report.small_mtus import SmallMtus
+from plait.agent.state_cache_journal import DiskView
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.datapath import CachedFlows, KernelPackets, SwitchSockets
 from plait.agent.switch.host_services import HostServicesPlace

@@ -22,7 +22,6 @@ from plait.agent.frontend import Site
 from plait.agent.health.hosts import FollowedHosts
 from plait.agent.health.paths import GatewayProbes, PathProbes, UnheardHosts
 from plait.agent.host_uplink.uplink import HostUplink
-from plait.agent.last_view import LastView, RecalledView
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts, Task
 from plait.agent.planes import ReachPlanes
@@ -30,8 +29,9 @@ from plait.agent.punts.wiring import PacketServices
 from plait.agent.report.barriers import BarrierReport
 from plait.agent.report.hosts import HostFailures, HostRecord
 from plait.agent.report.ports import Reporting
-from plait.agent.report.presence import NAME, Presence, Tenure
+from plait.agent.report.presence import NAME, HostClaim, Presence
 from plait.agent.report.snat_addresses import SnatAddresses
+from plait.agent.state_cache import RecalledView, StateCache
 from plait.agent.switch.access import SwitchAccess, SwitchLink
 from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SOURCE as PORTS
@@ -82,10 +82,10 @@ class Driver:
         *,
         vtep: Vtep,
         access: SwitchAccess,
-        last_view: LastView,
+        last_view: StateCache,
         boot: str,
         extensions: Iterable[Extension] = (),
-        tenure: Tenure | None = None,
+        tenure: HostClaim | None = None,
     ) -> None:
         self.config = config
         self.vtep = vtep
@@ -113,7 +113,7 @@ class Driver:
         self.engine.on_dirty(self._on_dirty, endpoints=False)
         self.engine.components.set("view", "waiting for " + ", ".join(sorted(self.engine.gate.awaited)))
 
-    def _wire_view(self, store: Store, last_view: LastView, *, boot: str, tenure: Tenure | None) -> None:
+    def _wire_view(self, store: Store, last_view: StateCache, *, boot: str, tenure: HostClaim | None) -> None:
         """The view, the store that it comes from, and the host's presence there."""
         config, claim = self.config, None if tenure is None else tenure.claim
         view = RecalledView(config, store, last_view, boot=boot, claim=claim, on_closed=self._store_state)
@@ -134,7 +134,7 @@ class Driver:
         self._has_last_view = view.recall()
         self.parts.add(Task(self.engine.run), view)
 
-    def _wire_feeds(self, tenure: Tenure | None) -> None:
+    def _wire_feeds(self, tenure: HostClaim | None) -> None:
         """The sources of the view: hosts, reach planes, then intent, which decides what planes follow."""
         self._hosts, interest = FollowedHosts(self, may_probe=tenure is None), Interest()
         planes = ReachPlanes(

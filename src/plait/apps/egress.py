@@ -22,7 +22,7 @@ from plait.flows.matches import ECHO_REQUESTS, IP_TYPES, NEW, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
 from plait.model.entities import Network
-from plait.model.external import Exit, uplink_mtu_bytes
+from plait.model.external import HostSnatAddresses, uplink_mtu_bytes
 from plait.model.routers import Router, StaticRoute
 from plait.model.topology import span
 from plait.model.view.lens import Lens
@@ -39,7 +39,7 @@ class ExternalHere(msgspec.Struct, frozen=True):
 
     network: Network
     uplink: int
-    exit: Exit
+    exit: HostSnatAddresses
 
 
 def next_hops(lens: Lens, id: str) -> Iterator[Flow]:

@@ -24,7 +24,7 @@ from plait.apps.balance import is_living
 from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
 from plait.flows.zones import nat_zone
 from plait.model.entities import Port
-from plait.model.external import Exit, FloatingAddress, Publication
+from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
 from plait.model.policy import Protocol
 from plait.model.routers import Router, RouterInterface
 from plait.model.services import Backend, Service, ServicePort
@@ -87,7 +87,7 @@ def owners(view: View) -> set[Key]:
     """All things that may translate."""
     found: set[Key] = {Key("floating", each.id) for each in view.all(FloatingAddress)}
     found |= {Key("publication", each.id) for each in view.all(Publication)}
-    found |= {Key("exit", each.id) for each in view.all(Exit)}
+    found |= {Key("exit", each.id) for each in view.all(HostSnatAddresses)}
     found |= {Key("router", each.id) for each in view.all(Router)}
     return found | {Key("port", each.id) for each in view.all(Port)}
 

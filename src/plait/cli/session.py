@@ -147,10 +147,10 @@ class Session(Context):
         return shown(lambda: self.activity)
 
     def open_store(self) -> "Store":
+        from plait.store.frozen import UnlessFrozen
         from plait.store.open import open_store
-        from plait.store.seal import Unsealed
 
-        return Unsealed(open_store(self.store_url) if self.bundle is None else self.bundle.store())
+        return UnlessFrozen(open_store(self.store_url) if self.bundle is None else self.bundle.store())
 
     def run(self, work: "Callable[[Intent], Awaitable[R]]") -> R:
         """Do `work` with the store open. Raises IntentError, Invalid, StoreError."""

@@ -18,7 +18,7 @@ from plait.intent.errors import IntentError, InUse, NotFound, Taken
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
-from plait.model.membership import Admission, ClusterSettings, Permit
+from plait.model.membership import Admission, ClusterSettings, StoredJoinToken
 from plait.store import keys
 from plait.store.api import ABSENT, Delete, Item, KeyAt, Put, Store, Write
 
@@ -51,7 +51,7 @@ async def settings(store: Store) -> ClusterSettings:
 async def permit(store: Store, *, expires_at: float, uses: int | None, for_managers: bool) -> str:
     """Record a new join token, and return its secret."""
     secret = certificates.base32(secrets.token_bytes(16))
-    written = Permit(expires_at=expires_at, uses=uses, for_managers=for_managers)
+    written = StoredJoinToken(expires_at=expires_at, uses=uses, for_managers=for_managers)
     await store.commit([], [Put(keys.permit(tokens.digest(secret)), encode(written))])
     return secret
 
@@ -63,7 +63,9 @@ async def withdraw(store: Store) -> int:
     return len(found)
 
 
-async def admit(store: Store, asked: AskToJoin, address: str, *, signed_by: str, now: float) -> Permit:
+async def admit(
+    store: Store, asked: AskToJoin, address: str, *, signed_by: str, now: float
+) -> StoredJoinToken:
     """Admit a host to the cluster, and return its token's record. Raises NotPermitted, Taken, Invalid."""
     check_name(asked.host)
     if not asked.is_limited or (not asked.takes_mesh and (await settings(store)).mesh_network):
@@ -82,7 +84,7 @@ async def admit(store: Store, asked: AskToJoin, address: str, *, signed_by: str,
     )
     place, own, health = keys.permit(digest), keys.admitted(asked.host), keys.health(asked.host)
 
-    async def make(failed: Failed) -> Plan[Permit]:
+    async def make(failed: Failed) -> Plan[StoredJoinToken]:
         found = (await store.get([place, own, health])).items
         known = decode(Admission, found[own].value) if own in found else None
         came_before = known is not None and (known.permit, known.address) == (digest, address)
@@ -185,7 +187,7 @@ async def joined_as_manager(store: Store, host: str, secret: str) -> bool:
     place = keys.permit(tokens.digest(secret))
     found = (await store.get([place, keys.admitted(host)])).items
     is_same = keys.permit(_member(found, host).permit) == place
-    return is_same and place in found and decode(Permit, found[place].value).for_managers
+    return is_same and place in found and decode(StoredJoinToken, found[place].value).for_managers
 
 
 async def delete(store: Store, host: str, *, asked_by: str) -> None:
@@ -214,7 +216,7 @@ async def forget(store: Store, host: str) -> None:
         await store.commit([], [Delete(keys.admitted(host))])
 
 
-def _used(key: str, permit: Permit) -> tuple[Write, ...]:
+def _used(key: str, permit: StoredJoinToken) -> tuple[Write, ...]:
     """Return the writes that count one use of a token. Raises NotPermitted if it is used up."""
     if permit.uses is None:
         return ()
@@ -223,8 +225,8 @@ def _used(key: str, permit: Permit) -> tuple[Write, ...]:
     return (Put(key, encode(msgspec.structs.replace(permit, uses=permit.uses - 1))),)
 
 
-def _valid(item: Item | None, now: float) -> Permit:
-    permit = None if item is None else decode(Permit, item.value)
+def _valid(item: Item | None, now: float) -> StoredJoinToken:
+    permit = None if item is None else decode(StoredJoinToken, item.value)
     if permit is None or permit.expires_at < now:
         raise _invalid()
     return permit

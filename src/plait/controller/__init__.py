@@ -5,7 +5,7 @@
                                +--------lines--------> driven_host.py: a `Driver` for each claim
 
 controller.py      the process
-authority.py       the pool's CA and certificates; enrolment.py gives one to a host
+certificates.py    the pool's CA and certificates; enrolment.py gives one to a host
 remote_switch.py  a driver's access to its switch: roles and locks, and the host's state cache in OVSDB
 docker/            Docker, by a relay on the host
 """

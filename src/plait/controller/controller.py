@@ -8,8 +8,8 @@ import time
 import structlog
 
 from plait import __version__
-from plait.agent.report.presence import Tenure
-from plait.controller.authority import PoolCA
+from plait.agent.report.presence import HostClaim
+from plait.controller.certificates import PoolCA
 from plait.controller.driven_host import DrivenHost
 from plait.controller.membership import ClaimedHosts, Membership
 from plait.controller.options import ControllerOptions
@@ -43,7 +43,7 @@ class ControllerProcess:
         )
         self._held: ClaimedHosts = {}
         self._has_changed = asyncio.Event()
-        self._drivers: dict[str, tuple[Tenure, asyncio.Task[None]]] = {}
+        self._drivers: dict[str, tuple[HostClaim, asyncio.Task[None]]] = {}
 
     async def run(self, stop: asyncio.Event) -> None:
         """Run until `stop`, after which the switches keep forwarding.

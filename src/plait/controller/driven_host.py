@@ -12,7 +12,7 @@ from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping, Datapath
 from plait.agent.part import Part, Turn
-from plait.agent.report.presence import Tenure
+from plait.agent.report.presence import HostClaim
 from plait.agent.switch import flows
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.database import SwitchTrouble
@@ -64,7 +64,7 @@ class DrivenHost:
         self,
         host: AgentlessHost,
         line: HostConnections,
-        tenure: Tenure,
+        tenure: HostClaim,
         *,
         store: Store,
         options: ControllerOptions,

@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from plait.cluster import certificates, files
-from plait.controller.authority import PoolCA
+from plait.controller.certificates import PoolCA
 from plait.controller.driven_host import config_of
 from plait.intent.cluster.host_states import read_pool
 from plait.intent.cluster.hosts import add_host

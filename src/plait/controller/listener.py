@@ -18,7 +18,7 @@ from typing import Any, cast
 
 import structlog
 
-from plait.controller.authority import caller_of
+from plait.controller.certificates import caller_of
 from plait.controller.docker.channel import PROTOCOL, Channel
 from plait.model.mesh import endpoint_text
 from plait.model.pool import AgentlessHost

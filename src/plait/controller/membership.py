@@ -17,7 +17,7 @@ from contextlib import aclosing, suppress
 import structlog
 from msgspec.structs import replace
 
-from plait.agent.report.presence import Tenure
+from plait.agent.report.presence import HostClaim
 from plait.controller.assignment import assign_hosts
 from plait.controller.listener import HostListener
 from plait.intent.cluster.host_states import Pool, read_pool
@@ -48,7 +48,7 @@ PARTING_TIMEOUT_S = 3.0
 _AT_ONCE = MAX_COMMIT_OPS // 2
 """Claims in one commit; each takes two compares and two writes."""
 
-ClaimedHosts = Mapping[str, tuple[AgentlessHost, Tenure]]
+ClaimedHosts = Mapping[str, tuple[AgentlessHost, HostClaim]]
 """The hosts that a controller has claimed, by name."""
 
 
@@ -73,7 +73,7 @@ class Membership:
         self._lease = LeaseKeeper(store, lease_ttl_s, renewals=3)
         self._written: KeyAt | None = None
         self._rival: Controller | None = None
-        self._held: dict[str, tuple[AgentlessHost, Tenure]] = {}
+        self._held: dict[str, tuple[AgentlessHost, HostClaim]] = {}
         self._dead_at: dict[str, float | None] = {}
         """When each disconnected host counts as dead; None once its record is removed."""
 
@@ -172,7 +172,7 @@ class Membership:
             for host in hosts:
                 self._held[host] = (
                     pool.hosts[host],
-                    Tenure(KeyAt(keys.claim(host), outcome.revision), lease),
+                    HostClaim(KeyAt(keys.claim(host), outcome.revision), lease),
                 )
             self._on_held(self._held)
 

@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import asynccontextmanager
 from typing import ClassVar
 
-from plait.agent.last_view import is_own
+from plait.agent.state_cache import is_own
 from plait.agent.switch.access import SwitchAccess
 from plait.agent.switch.database import SwitchTrouble
 from plait.controller.listener import HostConnections
@@ -125,7 +125,7 @@ class RemoteSwitch:
 
 
 class SwitchMemory:
-    """The part of the state cache (`LastView`) that the store does not have, kept in the host's own OVSDB.
+    """The part of the state cache that the store does not have, kept in the host's own OVSDB.
 
     Call `read` before `load`; `run` writes.
 

@@ -39,7 +39,7 @@ from plait.model.routers import Router
 from plait.model.topology import span
 from plait.model.verdict import Attempt
 from plait.store import keys
-from plait.store.view_loader import ExitsSource, NetworkSource, RouterSource
+from plait.store.view_loader import NetworkSource, RouterSource, SnatAddressesSource
 
 
 class OnLink(NamedTuple):
@@ -180,7 +180,7 @@ class _IngressCheck:
         """An address that a host has claimed on an external network."""
         entering = self._entering
         entering.host, entering.leads_to = host, f"the address of host {host!r}"
-        await self._records.reading.objects(ExitsSource, [host])
+        await self._records.reading.objects(SnatAddressesSource, [host])
         if host not in self._stored.hosts:
             return f"host {host!r} is not alive: start its agent"
         if entering.protocol is Protocol.ICMP:
@@ -200,7 +200,7 @@ class _IngressCheck:
         listening = (each for each in here if any(map(asked.overlaps, each.listeners)))
         if (publication := next((each for each in listening if each.network == uplink.id), None)) is None:
             return f"nothing is published at {asked} of host {host!r}: the host itself gets it"
-        await self._records.reading.objects(ExitsSource, [host])
+        await self._records.reading.objects(SnatAddressesSource, [host])
         if publication.service is not None:
             await self._records.service(publication.service)
         service = stored.services.get(publication.service or "")

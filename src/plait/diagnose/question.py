@@ -24,7 +24,7 @@ from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_all, read_item, readable
-from plait.store.view_loader import ExitsSource, flow_sources
+from plait.store.view_loader import SnatAddressesSource, flow_sources
 
 E = TypeVar("E", bound=Entity)
 
@@ -138,7 +138,7 @@ class QuestionRecords:
         await self.reading.hosts()
         hosts = {port.host for port in self._ports.values() if port.host is not None}
         await self.reading.objects(
-            ExitsSource, hosts.union(*map(gateway_hosts, self.stored.routers.values()))
+            SnatAddressesSource, hosts.union(*map(gateway_hosts, self.stored.routers.values()))
         )
 
     async def is_ours_outside(self, address: str) -> bool:

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any, Literal, TypeVar
 
 from plait.agent.api.calls import CallFailed, call
-from plait.agent.last_view_journal import CorruptView, replay
 from plait.agent.options.config import Config
+from plait.agent.state_cache_journal import CorruptView, replay
 from plait.agent.switch.underlay import underlay_address
 from plait.diagnose.status import Overview, settled_overview
 from plait.doctor.probes import ProbedPath
@@ -29,8 +29,8 @@ from plait.net.stream import Unreachable
 from plait.net.vswitch.index import MONITORED, SwitchIndex
 from plait.net.vswitch.types import USERSPACE, BridgeInfo
 from plait.store.api import Store, StoreError
+from plait.store.frozen import UnlessFrozen
 from plait.store.open import open_store, refuse_missing
-from plait.store.seal import Unsealed
 from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 from plait.wire.ovsdb.replica import RowChange
@@ -192,7 +192,7 @@ async def gather_local(config: Config, living: Iterable[LiveHost]) -> Facts:
 def opened_store(config: Config) -> AbstractAsyncContextManager[Store]:
     """Lend the store. Raises StoreError, also for a file that does not exist: opening would create it."""
     refuse_missing(config.store)
-    return closed_after(Unsealed(open_store(config.store)))
+    return closed_after(UnlessFrozen(open_store(config.store)))
 
 
 async def _answer(question: Awaitable[T]) -> T | Exception:

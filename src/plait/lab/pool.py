@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from plait.controller.assignment import assign_hosts
-from plait.controller.authority import PoolCA
+from plait.controller.certificates import PoolCA
 from plait.controller.enrolment import commands, enrol
 from plait.intent.cluster.host_states import Pool, read_pool
 from plait.lab.errors import LabError

@@ -512,10 +512,10 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     "" if nothing does. `other_vtep`: of a host that migrates into the mesh, first its address there, then its
     former one. `direct`: its addresses for the transport `direct`. `misses`: the hosts whose switches stopped
     answering its probes; `denies`: the hosts that report it as unreachable, although its agent runs
-    (`losses.py`). `budgets`: whether per-port rate limits apply to its ports' frames: "on", "off", or either
-    with the reason why they don't apply to all. `addresses`: those at which clients reach its published
-    ports, if it has the host uplink. `is_unattended`, only in views: its lease has ended, and its switch
-    still forwards with its last flows (`agent/health/unattended.py`).
+    (`reachability.py`). `budgets`: whether per-port rate limits apply to its ports' frames: "on", "off", or
+    either with the reason why they don't apply to all. `addresses`: those at which clients reach its
+    published ports, if it has the host uplink. `is_unattended`, only in views: its lease has ended, and its
+    switch still forwards with its last flows (`agent/health/unattended.py`).
     """
 
     kind: ClassVar[str] = "live host"

@@ -6,7 +6,7 @@ RouterGateway      a router's external gateway: the external network, and the so
 FloatingAddress    a floating IP: an external address mapped one-to-one to an endpoint, on whichever host
 Publication        a published port: DNAT from a port of every host's external address, or of a floating IP,
                    to an endpoint or a service
-Exit               a host's SNAT address on an external network: published ports are at this address, and
+HostSnatAddresses  a host's SNAT address on an external network: published ports are at this address, and
                    endpoints without an external address of their own send from it
 """
 
@@ -221,7 +221,7 @@ class Publication(ProjectObject, frozen=True, kw_only=True, gc=False):
         return self.host if self.floating is None else f"{AT_FLOATING}{self.floating}"
 
 
-class Exit(Entity, frozen=True, kw_only=True, gc=False):
+class HostSnatAddresses(Entity, frozen=True, kw_only=True, gc=False):
     """The SNAT addresses of `host` on the external network `network`, at most one for each IP version."""
 
     kind: ClassVar[str] = "exit"

@@ -1,9 +1,9 @@
 """The host uplink: an external network that is each host itself, behind the host's own NAT.
 
     endpoint -- switch ==== private link ==== the host's kernel -- the host's routes and addresses
-                the host's Exit               GATEWAY
+                the host's SNAT address       GATEWAY
 
-The switch treats it as any external network. The kernel translates between the host's `Exit` on the private
+The switch treats it as any external network. The kernel translates between the host's address on the private
 link and the host's own addresses, so no address of the link appears on a wire.
 """
 

@@ -6,7 +6,7 @@ from plait.model import checks
 from plait.model.entities import Entity
 
 
-class Permit(Entity, frozen=True, kw_only=True, gc=False):
+class StoredJoinToken(Entity, frozen=True, kw_only=True, gc=False):
     """A join token as the store knows it: until when it admits hosts (seconds since 1970), and how many more.
 
     `uses` None: any number. `for_managers`: it also admits managers, which get the CA's key.

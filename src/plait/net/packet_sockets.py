@@ -9,7 +9,7 @@ options once pidfd_getfd(2) has lent it the socket. Two are worth it: see docs/d
 
 Where packets come from other hosts, a filter leaves out those that go past the switch (see fastpath/): the
 programs behind it deliver them, and bring those back that they can't. At an endpoint's device, a filter
-leaves out floods (fastpath/guard.py).
+leaves out floods (fastpath/bpf/guard.py).
 
 Source: packet(7), socket(7), unix(7).
 """

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Set
 from zlib import crc32
 
 from plait.model.entities import LiveHost
-from plait.model.losses import PROBED, PROBES_HOSTS
+from plait.model.reachability import PROBED, PROBES_HOSTS
 
 
 def next_on_ring(here: str, hosts: Iterable[LiveHost], *, ability: str = PROBES_HOSTS) -> dict[str, LiveHost]:

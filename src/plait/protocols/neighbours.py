@@ -44,7 +44,7 @@ class Where(NamedTuple):
     address: str
 
 
-class Ask(msgspec.Struct, frozen=True):
+class SendQuery(msgspec.Struct, frozen=True):
     """Send a query for the address, as `sender`: to all, or only to `mac`."""
 
     where: Where
@@ -80,7 +80,7 @@ class Unreachable(msgspec.Struct, frozen=True):
     frame: bytes
 
 
-Output = Ask | Learned | Forgotten | Pass | Unreachable
+Output = SendQuery | Learned | Forgotten | Pass | Unreachable
 
 
 class _State(Enum):
@@ -134,7 +134,7 @@ class Neighbours:
             found = self._known[where] = _Neighbour(
                 _State.ASKED, now + ASK_EVERY_S, now, sender=sender, asks=1
             )
-            self._output.append(Ask(where, sender, None))
+            self._output.append(SendQuery(where, sender, None))
         found.sender = sender
         if found.mac is not None:
             self._output.append(Pass(where, found.mac, frame))
@@ -199,7 +199,7 @@ class Neighbours:
             if found.asks < ASKS:
                 found.asks += 1
                 found.deadline = now + ASK_EVERY_S
-                self._output.append(Ask(where, found.sender, found.mac))
+                self._output.append(SendQuery(where, found.sender, found.mac))
                 continue
             del self._known[where]
             if found.mac is not None:
@@ -217,7 +217,7 @@ class Neighbours:
 
     def _probe(self, where: Where, found: _Neighbour, now: float) -> None:
         found.state, found.asks, found.deadline = _State.PROBED, 1, now + ASK_EVERY_S
-        self._output.append(Ask(where, found.sender, found.mac))
+        self._output.append(SendQuery(where, found.sender, found.mac))
 
     def _hold(self, found: _Neighbour, frame: bytes) -> None:
         if self._held_bytes + len(frame) > HELD_BYTES:

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.model.entities import LiveHost
-from plait.model.losses import Losses
+from plait.model.reachability import HostReachability
 from plait.reach.liveness import Liveness
 from plait.reach.refusals import Refusals
 from plait.retry import Retry
@@ -49,7 +49,7 @@ count, and to the agent, for tunnels. All use the same function (`opening.py`). 
 than leases have, or knows them sooner, wraps the function that it gets.
 """
 
-OnLosses = Callable[[Losses, Set[str]], None]
+OnLosses = Callable[[HostReachability, Set[str]], None]
 """Gets the records of all hosts, also of unreachable ones, and the hosts whose verdict may have changed."""
 
 
@@ -103,7 +103,7 @@ class LeasedHosts:
         self.liveness = liveness
         self._on_losses = on_losses
         self._refusals = refusals
-        self._losses = Losses()
+        self._losses = HostReachability()
 
     def assume_alive(self, records: Iterable[LiveHost], now: float) -> list[HostEvent]:
         return [event for record in records for event in _events(self.liveness.assume_alive(record, now))]
@@ -113,7 +113,7 @@ class LeasedHosts:
             case Full():
                 self._refusals.forget_all(keys.HOSTS)
                 records = dict(_records(change, self._refusals))
-                self._losses = Losses(filter(None, records.values()))
+                self._losses = HostReachability(filter(None, records.values()))
                 self._on_losses(self._losses, records.keys())
                 absent = sorted(self.liveness.alive - records.keys())
                 return [*self._judge([*absent, *records], now), HostsKnown()]

@@ -8,7 +8,7 @@ reads.py                    reading any number of records, and decoding them
 identity.py                 how a host recognises its store
 follow.py, lease.py         a prefix followed through outages; a lease that is renewed
 view_loader.py              the prefixes that a host needs, and how their records enter its view
-seal.py, moving/            backups, and the move to another database
+frozen.py, moving/          backups, and the move to another database
 memory.py, sqlite/, etcd/   drivers that implement the contract directly
 remote/                     the contract over one connection at a time: `redis/`, `postgresql/`
 ordered/                    such a connection over an ordered list: `ovsdb/`, `zookeeper/`, `nats/`

@@ -24,7 +24,7 @@ from plait.store.api import ABSENT, Snapshot, StoreError
 class StoreIdentity(Entity, frozen=True, kw_only=True, gc=False):
     """A store's name for programs. `restored` is the id that it had before it was restored from a backup.
 
-    `seal`: why it is frozen and accepts no writes, with the remedy (`seal.py`).
+    `seal`: why it is frozen and accepts no writes, with the remedy (`frozen.py`).
     """
 
     kind: ClassVar[str] = "store identity"

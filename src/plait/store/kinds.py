@@ -15,7 +15,7 @@ from plait import features
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
-from plait.model.external import Exit, FloatingAddress, Publication
+from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
 from plait.model.mesh import MeshHost
 from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
 from plait.model.pool import AgentlessHost, Controller
@@ -178,7 +178,7 @@ _CORE = (
                needs=refers_to(keys.inventory("{name}"))),
     RecordKind(keys.controller.pattern, OBJECT | LOCAL | BUNDLED, Controller),
     RecordKind(keys.mesh_host.pattern, OBJECT | BUNDLED, MeshHost, derived=relations.of_mesh_host),
-    RecordKind(keys.exit.pattern, OBJECT | BUNDLED, Exit,
+    RecordKind(keys.exit.pattern, OBJECT | BUNDLED, HostSnatAddresses,
                derived=relations.of_exit, needs=relations.exit_needs, view_id="{network}/{host}"),
 
     # -- Copies below the prefixes that agents follow

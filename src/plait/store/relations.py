@@ -11,7 +11,7 @@ import msgspec
 from plait.model.dns_names import names_of_port, names_of_service
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, FixedAddress, Network, Port
-from plait.model.external import Exit, FloatingAddress, Publication
+from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
 from plait.model.mesh import MeshHost
 from plait.model.policy import PERSONAL, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
@@ -196,12 +196,12 @@ def publication_needs(published: Publication) -> Iterator[str]:
         yield keys.floating(published.floating)
 
 
-def of_exit(exit: Exit) -> Derived:
+def of_exit(exit: HostSnatAddresses) -> Derived:
     """The host's MAC and SNAT addresses. Its agent claims them while the network is as it was read."""
     return _claims_in(exit.network, exit.mac, exit.addresses, exit.id)
 
 
-def exit_needs(exit: Exit) -> Iterator[str]:
+def exit_needs(exit: HostSnatAddresses) -> Iterator[str]:
     return _subnets_in(exit.network, exit.addresses)
 
 

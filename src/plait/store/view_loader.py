@@ -285,7 +285,7 @@ class UplinkSource(Source):
         return () if loader.view.get(Uplinks, "") is None else (loader.view.host,)
 
 
-class ExitsSource(UplinkSource):
+class SnatAddressesSource(UplinkSource):
     """A host's SNAT addresses on external networks."""
 
     kind = "exits of host"
@@ -311,7 +311,7 @@ _CORE: tuple[type[Source], ...] = (
     ServiceSource,
     GroupSource,
     AddressesSource,
-    ExitsSource,
+    SnatAddressesSource,
     GatewaysSource,
 )
 

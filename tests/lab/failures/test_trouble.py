@@ -9,7 +9,7 @@ import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.failures.test_unknown_store import held, plait
 
-from plait.agent.last_view_journal import replay
+from plait.agent.state_cache_journal import replay
 from plait.intent import audit
 from plait.intent.cluster.silent_hosts import Silent, silent_among
 from plait.lab.lab import Lab

@@ -12,7 +12,7 @@ from plait.lab.lab import Lab
 from plait.lab.outside import BRIDGE as OUTSIDE
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.external import Exit, FloatingAddress
+from plait.model.external import FloatingAddress, HostSnatAddresses
 from plait.wire.announcement import Announcement, encode_announcement
 
 pytestmark = pytest.mark.slow
@@ -26,7 +26,7 @@ def a(inside: Inside) -> Endpoint:
     return end
 
 
-def has_exit(lab: Lab, host: str, network: Network) -> Exit:
+def has_exit(lab: Lab, host: str, network: Network) -> HostSnatAddresses:
     """Wait until the host has addresses outside, and return them."""
     wait_until(lambda: exit_of(lab, host, network) is not None, f"{host} has addresses outside")
     found = exit_of(lab, host, network)

@@ -14,7 +14,7 @@ from plait.lab.outside import FAR_V4, FAR_V6, SUBNET_V4, SUBNET_V6
 from plait.lab.waiting import wait_until
 from plait.model.codec import decode
 from plait.model.entities import Network
-from plait.model.external import Exit, V6Egress
+from plait.model.external import HostSnatAddresses, V6Egress
 from plait.model.routers import Router
 from plait.store import keys
 
@@ -95,12 +95,12 @@ def wait_leads_out(end: Endpoint) -> None:
         wait_until(lambda address=address: end.ping(address, count=1).lost == 0, f"{address} answers")
 
 
-def exit_of(lab: Lab, host: str, network: Network) -> Exit | None:
+def exit_of(lab: Lab, host: str, network: Network) -> HostSnatAddresses | None:
     """Return the host's addresses outside, as they are in the store."""
     key = keys.exit(host, network.id)
 
-    async def read(intent: Intent) -> Exit | None:
+    async def read(intent: Intent) -> HostSnatAddresses | None:
         item = (await intent.store.get([key])).items.get(key)
-        return None if item is None else decode(Exit, item.value)
+        return None if item is None else decode(HostSnatAddresses, item.value)
 
     return lab.frontend.run(read)

@@ -19,7 +19,7 @@ from plait.flows.packet import Packet
 from plait.flows.trace import End, Sent, Switch, Trace
 from plait.flows.tracker import Tracker
 from plait.model.entities import FixedAddress, LiveHost, Network, Subnet, Transport
-from plait.model.external import Exit, FloatingAddress, Publication, RouterGateway, V6Egress
+from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, RouterGateway, V6Egress
 from plait.model.policy import Protocol
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.numbering import renumber
@@ -73,13 +73,13 @@ def of(version: int, both: tuple[str, str]) -> str:
 
 def _external(host: str) -> list[Change]:
     changes = [Change(Uplinks, "", Uplinks((("wan", UPLINK),)))]
-    exit = Exit(
+    exit = HostSnatAddresses(
         host=host,
         network="wan",
         mac=EXIT_MAC[host],
         addresses=tuple(FixedAddress(f"wan{v}", of(v, EXITS[host])) for v in (4, 6)),
     )
-    changes.append(Change(Exit, exit.id, exit))
+    changes.append(Change(HostSnatAddresses, exit.id, exit))
     for version in (4, 6):
         floating = FloatingAddress(
             id=f"f{version}",

@@ -7,7 +7,7 @@ from tests.support.stores import FaultyStore
 
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import IntentFeed
-from plait.agent.last_view import from_disk, to_disk
+from plait.agent.state_cache import from_disk, to_disk
 from plait.model import codec
 from plait.model.entities import LiveHost, Network, Port, Subnet
 from plait.model.policy import AddressEntry, Direction, Group, Rule

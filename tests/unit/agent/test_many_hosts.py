@@ -7,11 +7,11 @@ from pathlib import Path
 
 from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running, until
-from tests.unit.reach.test_losses import host
+from tests.unit.reach.test_reachability import host
 
 from plait.agent.driver import Driver
-from plait.agent.last_view_journal import DiskView
 from plait.agent.options.config import Config
+from plait.agent.state_cache_journal import DiskView
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
 from plait.model import codec

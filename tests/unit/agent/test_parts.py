@@ -10,10 +10,10 @@ from tests.unit.agent.scene import running
 from plait.agent.agent import Agent
 from plait.agent.api.calls import Handler
 from plait.agent.driver import Driver
-from plait.agent.last_view_journal import DiskView
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts
 from plait.agent.punts.dispatch import PuntService
+from plait.agent.state_cache_journal import DiskView
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
 from plait.features import PARTS

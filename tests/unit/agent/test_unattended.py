@@ -16,7 +16,7 @@ from plait.agent.switch.access import SwitchLink
 from plait.intent import Intent
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.entities import LiveHost
-from plait.model.losses import PROBES_HOSTS
+from plait.model.reachability import PROBES_HOSTS
 from plait.model.view.view import View
 from plait.reach.hosts import HostDown, HostEvent, HostUp
 from plait.store import keys

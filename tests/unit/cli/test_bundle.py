@@ -16,7 +16,7 @@ from plait.diagnose.bundle import archive
 from plait.features.metadata.records import METADATA
 from plait.model.codec import encode
 from plait.model.entities import Health
-from plait.model.membership import Admission, Permit
+from plait.model.membership import Admission, StoredJoinToken
 from plait.reach.gossip.key_ring import KeyRing
 from plait.store import keys
 from plait.store.api import Put
@@ -91,7 +91,7 @@ def test_no_planted_secret_is_in_the_archive(world: Cli, tmp_path: Path, monkeyp
     )
     world.put(
         Put(keys.GOSSIP_KEYS, encode(KeyRing(keys=(gossip_key,)))),
-        Put(keys.permit(permit), encode(Permit(expires_at=1))),
+        Put(keys.permit(permit), encode(StoredJoinToken(expires_at=1))),
         Put(keys.admitted("h1"), encode(admission)),
         Put(keys.health("h1"), encode(health)),
         Put(keys.observed("h1", "x"), secret("packet").encode()),

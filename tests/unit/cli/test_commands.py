@@ -13,7 +13,7 @@ from plait.cli.main import run
 from plait.cli.output import table
 from plait.model.codec import encode
 from plait.model.entities import Contact, FixedAddress, Health, Host, LiveHost, PortState, PortStatus
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.operations.diagnose import status
 from plait.store import keys
 from plait.store.api import Delete, Put
@@ -199,7 +199,7 @@ def test_tables_of_hosts_fit_a_terminal_of_80_characters(plait) -> None:
         live(plait, host, health="no connection")
         plait.ok("host", "set", host, "--label", "rack=a")
         addresses = (FixedAddress("four", "198.51.100.101"), FixedAddress("six", "2001:db8::101"))
-        exit = Exit(host=host, network=wan, mac="02:00:00:00:00:01", addresses=addresses)
+        exit = HostSnatAddresses(host=host, network=wan, mac="02:00:00:00:00:01", addresses=addresses)
         plait.put(Put(keys.exit(host, wan), encode(exit)))
     plait.put(Delete(keys.host("worker-3")), Delete(keys.health("worker-3")))
     hosts = plait.ok("host", "list").out.splitlines()

@@ -25,7 +25,7 @@ from plait.model.entities import (
     Problem,
     ProblemReport,
 )
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.model.services import BackendHealth
 from plait.store import keys
 from plait.store.api import Delete, Put, Write
@@ -90,7 +90,7 @@ def publish(plait) -> Sequence[Write]:
     network = plait.ok("network", "show", "ext", "-o", "json").json["id"]
     (subnet,) = plait.ok("subnet", "list", "--network", "ext", "-o", "json").json
     addresses = (FixedAddress(subnet["id"], "203.0.113.9"),)
-    way_out = Exit(host="h1", network=network, mac="02:00:00:00:00:01", addresses=addresses)
+    way_out = HostSnatAddresses(host="h1", network=network, mac="02:00:00:00:00:01", addresses=addresses)
     return born(records_of(way_out))[1]
 
 

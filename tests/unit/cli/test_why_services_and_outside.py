@@ -9,7 +9,7 @@ from plait.diagnose.question import AgentKnowledge
 from plait.diagnose.why import Question, WhyVerdict, why
 from plait.model.codec import encode
 from plait.model.entities import FixedAddress, LiveHost
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.model.policy import Protocol
 from plait.model.services import BackendHealth
 from plait.model.view.records import PeerStates
@@ -80,7 +80,7 @@ def put_exit(plait, host: str, number: int) -> None:
         FixedAddress(id_of(plait, "subnet", "wan4"), f"203.0.113.10{number}"),
         FixedAddress(id_of(plait, "subnet", "wan6"), f"2001:db8::10{number}"),
     )
-    exit = Exit(host=host, network=wan, mac=f"02:00:00:00:0e:0{number}", addresses=addresses)
+    exit = HostSnatAddresses(host=host, network=wan, mac=f"02:00:00:00:0e:0{number}", addresses=addresses)
     plait.put(*(Put(key, value) for key, value in records_of(exit).items()))
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from plait.cluster import certificates
 from plait.cluster.files import Paths
-from plait.controller.authority import PoolCA
+from plait.controller.certificates import PoolCA
 from plait.controller.membership import ClaimedHosts, Membership
 from plait.intent.cluster.hosts import add_host
 from plait.model.pool import AgentlessHost, Controller

@@ -9,7 +9,7 @@ import pytest
 from tests.unit.controller.conftest import Member, Scene, until
 
 from plait.cluster import certificates
-from plait.controller.authority import PoolCA
+from plait.controller.certificates import PoolCA
 from plait.intent import Intent
 from plait.net.stream import TlsFiles, Unreachable, dial
 

@@ -182,3 +182,20 @@ def _resolve(words: list[str]) -> tuple[click.Command, list[str]]:
             return command, []
         command = named
     return command, []
+
+
+def test_the_source_names_only_files_that_exist() -> None:
+    """A docstring or comment names a file by the end of its path."""
+    code = [
+        path for folder in ("src", "tests", "bench", "openstack") for path in ROOT.glob(f"{folder}/**/*.py")
+    ]
+    endings = {"/".join(path.parts[index:]) for path in code for index in range(len(path.parts))}
+    # Files of cloud-init and of Nova.
+    of_others = {"DataSourceEc2.py", "helpers/openstack.py", "nova/api/metadata/handler.py"}
+    missing = {
+        f"{path.relative_to(ROOT)}: {name}"
+        for path in ROOT.glob("src/**/*.py")
+        for name in re.findall(r"(?<![\w/.*{}<>-])\w[\w/]*\.py\b", path.read_text())
+        if name not in endings and name not in of_others
+    }
+    assert not missing, "\n".join(sorted(missing))

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from plait.model.entities import LiveHost
-from plait.model.losses import PROBES_HOSTS
+from plait.model.reachability import PROBES_HOSTS
 from plait.protocols.host_probes import Silences, next_on_ring
 
 ROUNDS = 3

@@ -12,12 +12,12 @@ from plait.protocols.neighbours import (
     MAX_NEIGHBOURS,
     REACHABLE_S,
     UNUSED_S,
-    Ask,
     Forgotten,
     Learned,
     Neighbours,
     Output,
     Pass,
+    SendQuery,
     Unreachable,
     Where,
 )
@@ -62,7 +62,7 @@ class Simulation:
             self.machine.tick(due)
             wanted = self.machine.take_output()
             seen += wanted
-            if answers and any(isinstance(each, Ask) and each.mac for each in wanted):
+            if answers and any(isinstance(each, SendQuery) and each.mac for each in wanted):
                 assert self.receive_answer(answer_of(None)) == [], "it is still there, and where it was"
         self.now = now
         return seen
@@ -74,7 +74,7 @@ def neighbours() -> Simulation:
 
 
 def test_the_first_packet_asks_and_waits_and_goes_on_with_the_answer(neighbours: Simulation) -> None:
-    assert neighbours.missing(b"one") == [Ask(GATEWAY, ME, None)]
+    assert neighbours.missing(b"one") == [SendQuery(GATEWAY, ME, None)]
     assert neighbours.missing(b"two") == []
 
     assert neighbours.receive_answer(answer_of()) == [
@@ -88,10 +88,10 @@ def test_senders_are_informed_when_a_neighbour_does_not_answer(neighbours: Simul
 
     seen = neighbours.until(ASKS * ASK_EVERY_S)
 
-    assert seen == [*[Ask(GATEWAY, ME, None)] * (ASKS - 1), Unreachable(GATEWAY, b"one")]
+    assert seen == [*[SendQuery(GATEWAY, ME, None)] * (ASKS - 1), Unreachable(GATEWAY, b"one")]
     assert GATEWAY not in neighbours.machine
     assert neighbours.machine.next_deadline() is None
-    assert neighbours.missing(b"again") == [Ask(GATEWAY, ME, None)]
+    assert neighbours.missing(b"again") == [SendQuery(GATEWAY, ME, None)]
 
 
 def test_only_the_last_packets_wait_for_a_neighbour(neighbours: Simulation) -> None:
@@ -125,7 +125,7 @@ def test_no_more_neighbours_than_there_is_room_for_are_asked_for(neighbours: Sim
 
     assert neighbours.missing() == []
     neighbours.until(ASKS * ASK_EVERY_S)
-    assert neighbours.missing() == [Ask(GATEWAY, ME, None)]
+    assert neighbours.missing() == [SendQuery(GATEWAY, ME, None)]
 
 
 def test_unrequested_answer_adds_no_neighbour(neighbours: Simulation) -> None:
@@ -151,7 +151,7 @@ def test_a_word_that_must_not_override_makes_us_ask_the_one_that_is_known(
     neighbours.missing()
     neighbours.receive_answer(answer_of())
 
-    assert neighbours.receive_answer(answer_of(OTHER, is_override=False)) == [Ask(GATEWAY, ME, MAC)]
+    assert neighbours.receive_answer(answer_of(OTHER, is_override=False)) == [SendQuery(GATEWAY, ME, MAC)]
     assert neighbours.machine.mac(GATEWAY) == MAC
 
 
@@ -161,7 +161,7 @@ def test_one_in_use_is_asked_again_and_again_and_stays(neighbours: Simulation) -
 
     for count in range(5):
         seen = neighbours.until(neighbours.now + LATEST, {GATEWAY: count}, answers=True)
-        assert set(seen) == {Ask(GATEWAY, ME, MAC)}
+        assert set(seen) == {SendQuery(GATEWAY, ME, MAC)}
     assert neighbours.machine.mac(GATEWAY) == MAC
 
 
@@ -173,7 +173,7 @@ def test_one_in_use_that_does_not_answer_is_forgotten_after_a_few_probes(
 
     seen = neighbours.until(LATEST + ASKS * ASK_EVERY_S, {GATEWAY: 1})
 
-    assert seen == [*[Ask(GATEWAY, ME, MAC)] * ASKS, Forgotten(GATEWAY)]
+    assert seen == [*[SendQuery(GATEWAY, ME, MAC)] * ASKS, Forgotten(GATEWAY)]
     assert neighbours.machine.next_deadline() is None
 
 
@@ -184,7 +184,7 @@ def test_one_that_nobody_uses_is_left_in_peace_and_forgotten_in_the_end(
     neighbours.receive_answer(answer_of())
     counts = {GATEWAY: 7}
     used_since = neighbours.until(LATEST, counts, answers=True)
-    assert used_since == [Ask(GATEWAY, ME, MAC)]
+    assert used_since == [SendQuery(GATEWAY, ME, MAC)]
 
     assert neighbours.until(neighbours.now + UNUSED_S - 2 * REACHABLE_S, counts) == []
     assert neighbours.until(neighbours.now + 4 * REACHABLE_S, counts) == [Forgotten(GATEWAY)]
@@ -194,7 +194,7 @@ def test_without_counters_everybody_counts_as_used(neighbours: Simulation) -> No
     neighbours.missing()
     neighbours.receive_answer(answer_of())
 
-    assert neighbours.until(LATEST)[0] == Ask(GATEWAY, ME, MAC)
+    assert neighbours.until(LATEST)[0] == SendQuery(GATEWAY, ME, MAC)
 
 
 def test_those_known_before_a_restart_are_confirmed_before_long_and_not_at_once(
@@ -205,8 +205,8 @@ def test_those_known_before_a_restart_are_confirmed_before_long_and_not_at_once(
         neighbours.machine.recall(place, MAC, 0.0)
     assert neighbours.missing(b"p", places[0]) == [Pass(places[0], MAC, b"p")]
 
-    early = {each.where for each in neighbours.until(REACHABLE_S / 2) if isinstance(each, Ask)}
-    late = {each.where for each in neighbours.until(REACHABLE_S) if isinstance(each, Ask)}
+    early = {each.where for each in neighbours.until(REACHABLE_S / 2) if isinstance(each, SendQuery)}
+    late = {each.where for each in neighbours.until(REACHABLE_S) if isinstance(each, SendQuery)}
 
     assert early < {*places}
     assert early | late == {*places}

@@ -13,11 +13,11 @@ from plait.model.codec import encode
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreError, StoreUnavailable
 from plait.store.contract.engine import put
+from plait.store.frozen import UnlessFrozen
 from plait.store.identity import HeldHost
 from plait.store.memory import MemoryStore
 from plait.store.moving import dump_file
 from plait.store.moving.transfer import copy, dump, load
-from plait.store.seal import Unsealed
 
 
 async def cluster():
@@ -34,7 +34,7 @@ def move(source, target):
 
 
 async def is_open(store):
-    return not await Unsealed(store).problems()
+    return not await UnlessFrozen(store).problems()
 
 
 async def test_each_acknowledged_write_arrives_and_later_ones_are_refused():
@@ -44,7 +44,7 @@ async def test_each_acknowledged_write_arrives_and_later_ones_are_refused():
     with suppress(StoreUnavailable):
         for number in range(100):
             writes = [Put(keys.network(f"new{number}"), b""), Delete(keys.network(str(number)))]
-            await Unsealed(source).commit([], writes)
+            await UnlessFrozen(source).commit([], writes)
             acknowledged.append(writes[0].key)
     await moving
     assert 3 < len(acknowledged) < 100

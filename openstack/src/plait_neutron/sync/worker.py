@@ -15,8 +15,8 @@ from oslo_config import cfg
 from plait.intent import Intent
 from plait.retry import Retry
 from plait.store.api import Store, StoreError
+from plait.store.frozen import UnlessFrozen
 from plait.store.open import open_store
-from plait.store.seal import Unsealed
 from plait_neutron.sync import vnis
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.election import Election
@@ -90,7 +90,9 @@ class Worker:
 
     def _run_thread(self, loop: asyncio.AbstractEventLoop) -> None:
         with ThreadPoolExecutor(_CALLS_AT_ONCE, "plait-neutron") as executor:
-            loop.run_until_complete(self.run(Unsealed(open_store(cfg.CONF.plait.store)), Neutron(executor)))
+            loop.run_until_complete(
+                self.run(UnlessFrozen(open_store(cfg.CONF.plait.store)), Neutron(executor))
+            )
 
     def _add(self, refs: Iterable[Ref]) -> None:
         self._queue.add(refs, asyncio.get_running_loop().time())

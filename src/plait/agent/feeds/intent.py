@@ -21,7 +21,14 @@ from plait.reach.api import Interest
 from plait.reach.hosts import HostDown, HostsKnown, HostUp, Living, living_hosts
 from plait.store.api import Store
 from plait.store.follow import Available, Unavailable
-from plait.store.view_loader import ExitsSource, GatewaysSource, GroupSource, Source, SourceId, ViewLoader
+from plait.store.view_loader import (
+    GatewaysSource,
+    GroupSource,
+    SnatAddressesSource,
+    Source,
+    SourceId,
+    ViewLoader,
+)
 
 HOSTS = "hosts"
 
@@ -68,7 +75,7 @@ class IntentFeed(Part):
         )
         here = engine.view.host
         self._of_uplinks: tuple[SourceId, ...] = (
-            (ExitsSource, here),
+            (SnatAddressesSource, here),
             (ExternalSource, ""),
             (GatewaysSource, here),
         )

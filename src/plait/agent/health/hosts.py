@@ -1,7 +1,7 @@
 """Probes of other hosts' switches, so that an unreachable host is withdrawn before its lease expires.
 
 `echoes.py` sends them, `protocols/host_probes.py` chooses the hosts and counts their silence, and
-`model/losses.py` has the verdict. Nothing is written while all answer.
+`model/reachability.py` has the verdict. Nothing is written while all answer.
 
 This host objects whenever another host reports it unreachable, so its lease decides as long as its agent
 reaches the store.
@@ -19,7 +19,7 @@ from plait.agent.health.echoes import REST_S, ROUND_S, Echoes
 from plait.agent.health.unattended import UnattendedHosts
 from plait.agent.part import Part, Task
 from plait.model.entities import LiveHost
-from plait.model.losses import PROBES_HOSTS, Losses
+from plait.model.reachability import PROBES_HOSTS, HostReachability
 from plait.protocols.host_probes import Silences, next_on_ring
 from plait.reach.hosts import SharedHosts, living_hosts
 
@@ -57,7 +57,7 @@ class FollowedHosts(Part):
             )
         )
         self.subparts = Task(self.living.run), echoes
-        self._losses = Losses()
+        self._losses = HostReachability()
         self._probes: HostProbes | None = None
         if not may_probe or not config.host_silence_s:
             return
@@ -78,7 +78,7 @@ class FollowedHosts(Part):
         """Return the hosts that have a record in the store, and are not unreachable."""
         return [each for name, each in self._losses.records.items() if not self._losses.lost_by(name)]
 
-    def _note_losses(self, losses: Losses, touched: Set[str]) -> None:
+    def _note_losses(self, losses: HostReachability, touched: Set[str]) -> None:
         self._losses = losses
         if self._probes is not None:
             self._probes.note_losses(losses, touched)
@@ -94,12 +94,12 @@ class HostProbes(Part):
         self._reaches = reaches
         self._testify = testify
         self._silences = Silences(echoes.here, rounds=ceil(silence_s / ROUND_S))
-        self._losses = Losses()
+        self._losses = HostReachability()
         self._is_ring_stale = False
         self._testimony: tuple[tuple[str, ...], tuple[str, ...]] = (), ()
         self._lost: set[str] = set()
 
-    def note_losses(self, losses: Losses, touched: Set[str]) -> None:
+    def note_losses(self, losses: HostReachability, touched: Set[str]) -> None:
         """Take the hosts' records (`OnLosses`), because the view lacks unreachable hosts and reports."""
         self._losses = losses
         self._is_ring_stale = True

@@ -20,7 +20,7 @@ from plait.agent.switch.access import SwitchLink
 from plait.apps.transport import way_to
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Network, Port, Problem, Subnet, Transport
-from plait.model.external import Exit, silent_gateway
+from plait.model.external import HostSnatAddresses, silent_gateway
 from plait.model.host_uplink import is_host_uplink
 from plait.model.tunnels import RETURNS_ECHOES
 from plait.model.view.lens import Lens
@@ -232,7 +232,7 @@ class GatewayProbes(Part):
     def _wanted(self) -> Iterator[tuple[_Gateway, _GatewayProbe]]:
         view = self._engine.view
         lens = Lens(view)
-        for exit in (each for each in view.all(Exit) if each.host == view.host):
+        for exit in (each for each in view.all(HostSnatAddresses) if each.host == view.host):
             network = lens.network(exit.network)
             if network is None or is_host_uplink(network) or not network.enabled:
                 continue

@@ -29,7 +29,7 @@ from plait.agent.health.echoes import REST_S, ROUND_S, Echoes
 from plait.agent.part import Part
 from plait.intent.cluster.silent_hosts import has_ended_on_purpose
 from plait.model.entities import LiveHost
-from plait.model.losses import PROBES_HOSTS
+from plait.model.reachability import PROBES_HOSTS
 from plait.reach.hosts import HostDown, HostEvent, HostUp
 from plait.store.api import Reader, StoreError
 

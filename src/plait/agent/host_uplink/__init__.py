@@ -2,6 +2,5 @@
 
 desired  the view --> what the host is to have
 ports    published ports --> the process that holds them
-kernel   what the host is to have --> its link, forwarding, nftables and firewalls
-uplink   the task that joins these, and follows the view and other programs' changes
+uplink   the task that gives the kernel all this, and follows the view and other programs' changes
 """

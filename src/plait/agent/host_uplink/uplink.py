@@ -1,6 +1,6 @@
 """Keep this host's end of the host uplink as the view demands, whatever other programs change.
 
-    the view, notices of the kernel --> link --> the switch's port --> the host's Exit is claimed
+    the view, notices of the kernel --> link --> the switch's port --> the host's SNAT address is claimed
                                     --> held ports --> nftables, forwarding, other firewalls
 
 Rule 1: nothing is removed before the view is complete, or when the agent stops.

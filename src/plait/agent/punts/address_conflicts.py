@@ -31,7 +31,7 @@ from plait.flows.punt import Punt
 from plait.model import host_uplink
 from plait.model.addresses import mac_of
 from plait.model.entities import Network
-from plait.model.external import Exit, FloatingAddress
+from plait.model.external import FloatingAddress, HostSnatAddresses
 from plait.model.routers import Router
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
@@ -127,7 +127,7 @@ class AddressConflicts(Part):
     def _begin(self) -> None:
         view = self._engine.view
         owners = [
-            *(Key("exit", each.id) for each in view.all(Exit)),
+            *(Key("exit", each.id) for each in view.all(HostSnatAddresses)),
             *(Key("floating", each.id) for each in view.all(FloatingAddress)),
             *(Key("router", each.id) for each in view.all(Router)),
             *(Key("station", each.port) for each in view.all(Attachment)),

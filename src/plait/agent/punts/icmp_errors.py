@@ -17,7 +17,7 @@ from plait.flows.address_numbers import ipv4_number, mac_number
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, ROUTER
 from plait.model.entities import Network, Port, Transport
-from plait.model.external import Exit, FloatingAddress, uplink_mtu_bytes
+from plait.model.external import FloatingAddress, HostSnatAddresses, uplink_mtu_bytes
 from plait.model.routers import Router, RouterInterface, segment_between
 from plait.model.services import Service
 from plait.model.topology import span
@@ -157,7 +157,7 @@ def error_to_outside(view: View, error: IcmpError, punted: Punted) -> bytes | On
     if about is None or external is None:
         return None
     version = 4 if len(about.source) == 4 else 6
-    exit = view.get(Exit, f"{external.id}/{view.host}")
+    exit = view.get(HostSnatAddresses, f"{external.id}/{view.host}")
     own = None if exit is None else exit.address(version)
     frame = icmp_error(
         error,
@@ -179,7 +179,10 @@ def _external(view: View, punted: Punted, about: Offender) -> Network | None:
     if punted.ofport == CAME_BACK_IN:
         # It has the MAC that it would have had outside.
         mac = about.source_mac.hex(":")
-        owners: tuple[Exit | FloatingAddress, ...] = (*view.all(Exit), *view.all(FloatingAddress))
+        owners: tuple[HostSnatAddresses | FloatingAddress, ...] = (
+            *view.all(HostSnatAddresses),
+            *view.all(FloatingAddress),
+        )
         id = next((each.network for each in owners if each.mac == mac), "")
         return view.get(Network, id)
     segment = _segment(view, punted.ofport)

@@ -32,7 +32,7 @@ from plait.flows.registers import (
 )
 from plait.flows.zones import LAST_PORT, nat_zone
 from plait.model.entities import LiveHost, Network
-from plait.model.external import Exit, Publication
+from plait.model.external import HostSnatAddresses, Publication
 from plait.model.policy import Protocol
 from plait.model.routers import Router
 from plait.model.view.indexes import number_outside
@@ -196,7 +196,7 @@ class Pings:
             own = (each.address for each in router.gateway.addresses)
             return view.get(Number, f"{SHARED_ZONE}/router/{router.id}"), own
         network = next((each for each in view.all(Network) if each.vni == punted.vni), None)
-        exit = None if network is None else view.get(Exit, f"{network.id}/{view.host}")
+        exit = None if network is None else view.get(HostSnatAddresses, f"{network.id}/{view.host}")
         if network is None or exit is None:
             return None, ()
         return view.get(Number, f"{SHARED_ZONE}/exit/{network.id}"), (each.address for each in exit.addresses)

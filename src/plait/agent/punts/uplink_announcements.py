@@ -24,7 +24,7 @@ from plait.apps.floating_ips import floating_here, has_it
 from plait.apps.gateway_hosts import answers
 from plait.apps.ingress import inside
 from plait.model.entities import Network
-from plait.model.external import Exit, FloatingAddress, V6Egress
+from plait.model.external import FloatingAddress, HostSnatAddresses, V6Egress
 from plait.model.routers import Router
 from plait.model.topology import span
 from plait.model.view.indexes import Readers
@@ -84,7 +84,7 @@ class UplinkAnnouncements(Part):
         """Run for ever."""
         await self._ready()
         view = self._engine.view
-        self._dirty.update((Key("exit", each.id), None) for each in view.all(Exit))
+        self._dirty.update((Key("exit", each.id), None) for each in view.all(HostSnatAddresses))
         self._dirty.update((Key("floating", each.id), None) for each in view.all(FloatingAddress))
         self._dirty.update((Key("router", each.id), None) for each in view.all(Router))
         self._dirty.update((Key("station", each.port), None) for each in view.all(Attachment))

@@ -32,10 +32,10 @@ from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
 from plait.model.addresses import mac_of
 from plait.model.entities import Network, Subnet
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.model.view.records import Change, Key, Neighbour, WithheldAddress
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
-from plait.protocols.neighbours import Ask, Forgotten, Learned, Neighbours, Pass, Unreachable, Where
+from plait.protocols.neighbours import Forgotten, Learned, Neighbours, Pass, SendQuery, Unreachable, Where
 from plait.tasks import wait_until
 from plait.wire.errors import MalformedMessage
 from plait.wire.icmp import IcmpError, icmp_error
@@ -140,14 +140,14 @@ class UplinkNeighbours(Part):
             if count % PORTION == PORTION - 1:
                 await asyncio.sleep(0)
             match each:
-                case Ask():
+                case SendQuery():
                     await self._ask(each)
                 case Pass(where, mac, frame):
                     await self._put_out(where.network, frame, to=mac)
                 case Unreachable(where, frame):
                     await self._send_unreachable(where, frame)
 
-    async def _ask(self, asked: Ask) -> None:
+    async def _ask(self, asked: SendQuery) -> None:
         version = ip_address(asked.where.address).version
         # Confirm from the host's own address: the endpoint whose packet asked first may be gone.
         own = self._own(asked.where.network, version) if asked.mac is not None else None
@@ -198,7 +198,7 @@ class UplinkNeighbours(Part):
 
     def _own(self, network: str, version: int) -> Sender | None:
         """This host's own address on an external network."""
-        exit = self._engine.view.get(Exit, f"{network}/{self._engine.view.host}")
+        exit = self._engine.view.get(HostSnatAddresses, f"{network}/{self._engine.view.host}")
         address = exit.address(version) if exit is not None else None
         return None if exit is None or address is None else Sender(exit.mac, address)
 

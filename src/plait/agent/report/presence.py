@@ -49,7 +49,7 @@ PARTING_TIMEOUT_S = 3.0
 NAME = "host name"
 
 
-class Tenure(NamedTuple):
+class HostClaim(NamedTuple):
     """A controller's hold on a host: the `claim` as it wrote it, and the controller's `lease`."""
 
     claim: KeyAt
@@ -82,7 +82,7 @@ class Presence(Part):
         stopped_ttl_s: float,
         components: Components | None = None,
         on_name: Callable[[bool], None] = lambda is_ours: None,
-        tenure: Tenure | None = None,
+        tenure: HostClaim | None = None,
     ) -> None:
         self._store = store
         self._host = host

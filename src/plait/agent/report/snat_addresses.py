@@ -1,6 +1,6 @@
 """This host's SNAT addresses (exits) on external networks, which it claims and releases in the store.
 
-    uplinks, routers' gateways, published ports --> wanted networks --> claims in the store --> Exit
+    uplinks, routers' gateways, published ports --> wanted networks --> claims in the store
 
 Rule 1: an exit is wanted where this host has an uplink and a router has its gateway, or a port is published.
 It needs no address if all routers there use gateway hosts for egress, with addresses of their own, and none
@@ -24,7 +24,7 @@ from plait.intent.errors import IntentError
 from plait.intent.external.snat_addresses import VERSIONS, claim_exit, exits_of_host, give_back_exit
 from plait.model.checks import Invalid
 from plait.model.entities import Network
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.model.host_uplink import PHYSICAL, is_host_uplink
 from plait.model.routers import Router
 from plait.model.segments import physical_of
@@ -170,7 +170,7 @@ def _conflicts(view: View) -> list[WithheldAddress]:
 
 
 def _is_of_exit(view: View, conflict: WithheldAddress) -> bool:
-    exit = view.get(Exit, f"{conflict.network}/{view.host}")
+    exit = view.get(HostSnatAddresses, f"{conflict.network}/{view.host}")
     return exit is not None and any(each.address == conflict.address for each in exit.addresses)
 
 

@@ -163,7 +163,7 @@ def init(session: Session, authority: Path) -> None:
 
     Copy its folder to every machine that runs a controller.
     """
-    from plait.controller.authority import PoolCA
+    from plait.controller.certificates import PoolCA
 
     made = PoolCA.create(authority, time.time())
     session.printer.answer(
@@ -241,7 +241,7 @@ def add(
     **given: Any,
 ) -> None:
     """Add a host without an agent, and print the commands that connect its switch to the controllers."""
-    from plait.controller.authority import PoolCA
+    from plait.controller.certificates import PoolCA
     from plait.controller.enrolment import ON_HOST, commands, enrol
 
     address = str(checks.ip(underlay_address, "underlay address"))

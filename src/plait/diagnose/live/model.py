@@ -17,7 +17,7 @@ from plait.diagnose.live.summaries import CORE_SUMMARIES, RecordLens, Summary, k
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import ANNEX_FLAGS, Entity, LiveHost, PortAnnex
-from plait.model.losses import Losses
+from plait.model.reachability import HostReachability
 from plait.store import keys
 from plait.store.api import Change
 from plait.store.identity import HeldHost
@@ -91,7 +91,7 @@ class LiveCluster:
         self.revision = revision
         self.rows: dict[str, Summary] = {}
         self._records: dict[str, Entity] = {}
-        self._losses = Losses()
+        self._losses = HostReachability()
         self._reads: dict[str, tuple[str, ...]] = {}
         self._readers: dict[str, set[str]] = {}
         self.apply(revision, (Change(key, value) for key, value in items.items()))

@@ -11,8 +11,8 @@ import msgspec
 from plait.intent.lookup import names
 from plait.intent.ports.port_status import not_ready
 from plait.model.entities import Entity, LiveHost, Port, PortStatus, ProjectObject
-from plait.model.losses import Losses
 from plait.model.qos import Qos
+from plait.model.reachability import HostReachability
 from plait.store import keys
 
 HostCondition = Literal["ok", "degraded", "held", "dead"]
@@ -210,7 +210,7 @@ def port_key(id: str) -> str:
 class RecordLens:
     """Access to records that notes the keys that were `read`, also absent ones."""
 
-    def __init__(self, records: Mapping[str, Entity], losses: Losses) -> None:
+    def __init__(self, records: Mapping[str, Entity], losses: HostReachability) -> None:
         self._records = records
         self._losses = losses
         self.read: set[str] = set()
@@ -228,7 +228,7 @@ class RecordLens:
         return record.name if record.project == project else f"{record.project}/{record.name}"
 
     def lost_by(self, host: str) -> tuple[str, ...]:
-        """See `Losses.lost_by`; the verdict counts as a part of the host's record."""
+        """See `HostReachability.lost_by`; the verdict counts as a part of the host's record."""
         self.read.add(keys.host(host))
         return self._losses.lost_by(host)
 

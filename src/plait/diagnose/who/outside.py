@@ -13,7 +13,7 @@ from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.lookup.uses import uses_of
 from plait.model.entities import LiveHost, Port
-from plait.model.external import Exit, FloatingAddress
+from plait.model.external import FloatingAddress, HostSnatAddresses
 from plait.model.host_uplink import covers
 from plait.model.policy import Protocol
 from plait.model.topology import span
@@ -94,7 +94,7 @@ async def _entrances(store: Store, stored: Stored, port: Port) -> AsyncIterator[
     published = list(uses.publications)
     for backend in uses.backends:
         published += (await uses_of(store, backend.service)).publications
-    exits = list(readable(Exit, (await store.snapshot(keys.EXITS)).items)) if published else []
+    exits = list(readable(HostSnatAddresses, (await store.snapshot(keys.EXITS)).items)) if published else []
     uplink = await find_host_uplink(store) if published else None
     uplinks = () if uplink is None else (uplink.id,)
     living = list(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items)) if uplinks else []

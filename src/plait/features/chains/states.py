@@ -10,7 +10,7 @@ from plait.features.chains.model import Chain, Function, Member, MemberHealth, O
 from plait.features.chains.records import CHAIN, FUNCTION, function_healths, port_keys
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import LiveHost, Port
-from plait.model.losses import not_lost
+from plait.model.reachability import not_lost
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_all, readable

@@ -36,7 +36,7 @@ from plait.net.host_services import digest_of
 from plait.net.threads import to_its_end
 from plait.retry import Retry
 from plait.store.api import Store, StoreError
-from plait.store.seal import Unsealed
+from plait.store.frozen import UnlessFrozen
 
 log = structlog.get_logger("plait.mesh")
 
@@ -202,8 +202,8 @@ async def choose_vtep(config: Config, store: Store, plain: Vtep) -> Vtep:
         digest=digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host),
     )
     if config.encryption is not Encryption.OFF:
-        return await enter(Unsealed(store), config.host, settings)
-    await _leave(Unsealed(store), config, settings)
+        return await enter(UnlessFrozen(store), config.host, settings)
+    await _leave(UnlessFrozen(store), config, settings)
     return plain
 
 

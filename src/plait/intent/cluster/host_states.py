@@ -9,9 +9,9 @@ from plait.intent.errors import NotFound, SoughtName
 from plait.model import checks
 from plait.model.codec import decode
 from plait.model.entities import Health, Host, LiveHost
-from plait.model.external import Exit
-from plait.model.losses import Losses
+from plait.model.external import HostSnatAddresses
 from plait.model.pool import AgentlessHost, Controller
+from plait.model.reachability import HostReachability
 from plait.store import keys
 from plait.store.api import ABSENT, Item, KeyAt, Reader, Revision, Snapshot
 from plait.store.reads import as_read, below, readable
@@ -60,7 +60,7 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
     host: Host
     live: LiveHost | None = None
     health: Health | None = None
-    exits: tuple[Exit, ...] = ()
+    exits: tuple[HostSnatAddresses, ...] = ()
     agentless: AgentlessHost | None = None
     controller: str | None = None
     lost_by: tuple[str, ...] = ()
@@ -91,7 +91,7 @@ async def host_states(store: Reader) -> list[HostState]:
         _state(name, inventory.get(name), live.get(name), health.get(name), exits_of.get(name, ()), pool)
         for name in sorted({*inventory, *live})
     ]
-    losses = Losses(each.live for each in states if each.live is not None)
+    losses = HostReachability(each.live for each in states if each.live is not None)
     return [replace(each, lost_by=losses.lost_by(each.host.name)) for each in states]
 
 
@@ -112,7 +112,7 @@ async def read_hosts(store: Reader, names: Sequence[str]) -> list[tuple[HostStat
     states = [each for name in names if (each := await _read(store, name)) is not None]
     # Another host has noted its withdrawal, or its agent is stopped: only all records have the verdict.
     if any(each.live is not None and each.host.silent_since is not None for each, _ in states):
-        losses = Losses(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
+        losses = HostReachability(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
         return [(replace(each, lost_by=losses.lost_by(each.host.name)), at) for each, at in states]
     return states
 
@@ -141,7 +141,7 @@ def _state(
         host=Host(name=name) if inventory is None else decode(Host, inventory),
         live=None if live is None else decode(LiveHost, live),
         health=None if health is None else decode(Health, health),
-        exits=tuple(decode(Exit, each) for each in exits),
+        exits=tuple(decode(HostSnatAddresses, each) for each in exits),
         agentless=pool.hosts.get(name),
         controller=pool.claims.get(name),
     )

@@ -24,7 +24,7 @@ from plait.intent.commit.transactions import (
 from plait.intent.errors import InUse, NotFound, Taken, counted
 from plait.model.codec import encode
 from plait.model.entities import Host
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.model.mesh import MeshHost
 from plait.model.pool import AgentlessHost
 from plait.store import keys
@@ -118,7 +118,7 @@ class Hosts:
             removed = [*records_of(state.host), keys.host(name), keys.accepted(name), keys.rekey(name)]
             if state.agentless is not None:
                 removed.extend(_of_pool(name))
-            removed.extend(records_of_all(filter(None, (part, *decode_all(Exit, exits.items)))))
+            removed.extend(records_of_all(filter(None, (part, *decode_all(HostSnatAddresses, exits.items)))))
             return Plan(state.host, compares, (*gone(removed), last_write))
 
         # Without it an agent that is started again would take this store for an older backup.

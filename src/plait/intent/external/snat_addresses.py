@@ -21,7 +21,7 @@ from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup.network_view import NetworkView, load
 from plait.model import addresses
 from plait.model.entities import FixedAddress, Network, Subnet
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.store import keys
 from plait.store.api import Compare, Revision, Store, Write
 from plait.store.kinds import records_of
@@ -36,13 +36,13 @@ _AT_ONCE = 20
 class SnatClaim:
     """The host's SNAT addresses, or None. `problem`: why an address is missing, with the remedy, or ""."""
 
-    exit: Exit | None
+    exit: HostSnatAddresses | None
     problem: str = ""
 
 
-async def exits_of_host(store: Store, host: str) -> list[Exit]:
+async def exits_of_host(store: Store, host: str) -> list[HostSnatAddresses]:
     """Return the host's SNAT addresses on all external networks."""
-    return await read_below(store, Exit, keys.exit.prefix(host))
+    return await read_below(store, HostSnatAddresses, keys.exit.prefix(host))
 
 
 async def claim_exit(
@@ -57,13 +57,13 @@ async def claim_exit(
     is none of these, a MAC alone. `foreign`: addresses that other machines have. Raises Stale."""
     choices = {version: AddressChoice(store, version, avoided=foreign) for version in versions}
     attempt = 0
-    last: Exit | None = None
+    last: HostSnatAddresses | None = None
 
     async def make(failed: Failed) -> Plan[SnatClaim]:
         nonlocal attempt, last
         if last is not None:
             attempt += keys.mac(network, last.mac) in failed
-        standing, same = await read_object(store, Exit, keys.exit(host, network))
+        standing, same = await read_object(store, HostSnatAddresses, keys.exit(host, network))
         view = await _load(store, network)
         if view is None:
             return Plan(SnatClaim(None))
@@ -72,7 +72,7 @@ async def claim_exit(
         if not own and not kept and versions and (problem or not view.subnets):
             return Plan(SnatClaim(standing, problem))
         mac = addresses.mac_of(f"{host}/{network}", attempt) if standing is None else standing.mac
-        last = wanted = Exit(host=host, network=network, mac=mac, addresses=own)
+        last = wanted = HostSnatAddresses(host=host, network=network, mac=mac, addresses=own)
         if wanted == standing:
             return Plan(SnatClaim(wanted, problem))
         before = {} if standing is None else records_of(standing)
@@ -85,7 +85,9 @@ async def claim_exit(
 
 async def give_back_exit(store: Store, host: str, network: str) -> None:
     """Release the host's SNAT addresses on an external network (an id). Raises Stale."""
-    await remove_object(store, Exit, keys.exit(host, network), f"external addresses of host {host!r}")
+    await remove_object(
+        store, HostSnatAddresses, keys.exit(host, network), f"external addresses of host {host!r}"
+    )
 
 
 async def _load(store: Store, network: str) -> NetworkView | None:
@@ -130,10 +132,12 @@ def is_exit(owner: bytes) -> bool:
     return b"/" in owner
 
 
-async def exits_of(store: Store, network: str) -> list[tuple[Exit, Revision]]:
+async def exits_of(store: Store, network: str) -> list[tuple[HostSnatAddresses, Revision]]:
     """Return the hosts' SNAT addresses on an external network (an id), with their revisions."""
     found = (await store.snapshot(keys.EXITS)).items
-    return with_revisions(Exit, {key: item for key, item in found.items() if key.endswith(f"/{network}")})
+    return with_revisions(
+        HostSnatAddresses, {key: item for key, item in found.items() if key.endswith(f"/{network}")}
+    )
 
 
 class SnatRelease(msgspec.Struct, frozen=True):
@@ -146,7 +150,7 @@ class SnatRelease(msgspec.Struct, frozen=True):
 
 async def leaving(store: Store, subnet: Subnet) -> SnatRelease:
     """Take the subnet's addresses from as many hosts as fit into one commit besides the subnet. A host that
-    has no other address loses its `Exit` record."""
+    has no other address loses its `HostSnatAddresses` record."""
     there = [
         (exit, revision)
         for exit, revision in await exits_of(store, subnet.network)

@@ -16,8 +16,8 @@ from plait.model.entities import (
     PortState,
     PortStatus,
 )
-from plait.model.losses import not_lost
 from plait.model.policy import PERSONAL, AddressGroup, Group
+from plait.model.reachability import not_lost
 from plait.model.services import Service
 from plait.model.topology import span
 from plait.model.view.announced import endpoint_of

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.model.entities import Endpoint, Entity, LiveHost, Network, Port, Subnet, Titled, Transport
-from plait.model.external import Exit, FloatingAddress, Publication
+from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
 from plait.model.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
@@ -89,7 +89,7 @@ class Stored:
         self.entries = self.of(AddressEntry).values()
         self.backends = self.of(Backend).values()
         self.healths = self.of(BackendHealth).values()
-        self.exits = self.of(Exit).values()
+        self.exits = self.of(HostSnatAddresses).values()
         self.neighbours: tuple[Neighbour, ...] = ()
         """SNAT addresses with placeholders for their MACs, which hosts resolve themselves."""
         self.learned: tuple[RemotePrefix, ...] = ()
@@ -277,7 +277,7 @@ class Stored:
 
 def host_needs(loader: ViewLoader) -> Needs:
     """Return what a host needs, if its external networks are those where it has a SNAT address."""
-    return loader.needs(each.network for each in loader.view.all(Exit))
+    return loader.needs(each.network for each in loader.view.all(HostSnatAddresses))
 
 
 def _folder(key: str) -> str:

@@ -6,7 +6,7 @@ import msgspec
 
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import LiveHost, Port
-from plait.model.losses import not_lost
+from plait.model.reachability import not_lost
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.api import Store

@@ -8,7 +8,7 @@ from plait import features
 from plait.model.collectors import Collector
 from plait.model.direct import DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Subnet
-from plait.model.external import FIRST_SHARED_PORT, Exit, FloatingAddress, Publication
+from plait.model.external import FIRST_SHARED_PORT, FloatingAddress, HostSnatAddresses, Publication
 from plait.model.lookups import OnDemandNetwork, Question
 from plait.model.numbers import Space
 from plait.model.policy import AddressEntry, Group, Rule
@@ -207,7 +207,7 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     RouterInterface: ViewKind("interface", "interface", _of_interface, owns_flows=True),
     Rule: ViewKind("rule", "rule", _of_rule, owns_flows=True),
     Service: ViewKind("service", "service", _of_service, owns_flows=True),
-    Exit: ViewKind("exit", "exit", owns_flows=True),
+    HostSnatAddresses: ViewKind("exit", "exit", owns_flows=True),
     Neighbour: ViewKind("neighbour", "neighbour", owns_flows=True, is_own=True),
     WithheldAddress: ViewKind("withheld", "withheld", owns_flows=True, is_own=True),
     RemotePrefix: ViewKind("remote prefix", "remote-prefix", owns_flows=True),

@@ -7,7 +7,7 @@ from typing import NamedTuple, TypeVar, cast
 from plait.model.collectors import Collector
 from plait.model.direct import DirectConnection
 from plait.model.entities import LiveHost, Network, Port, Subnet, Transport
-from plait.model.external import Exit, FloatingAddress, Publication, snat_ports
+from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, snat_ports
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Router, RouterInterface
@@ -392,9 +392,9 @@ class Lens:
         """The routers whose gateway is on that external network, sorted by id."""
         return self._sorted(Router, Key("gateways to", network))
 
-    def exit(self, network: str) -> Exit | None:
+    def exit(self, network: str) -> HostSnatAddresses | None:
         """This host's SNAT addresses on an external network."""
-        return self.get(Exit, f"{network}/{self._view.host}")
+        return self.get(HostSnatAddresses, f"{network}/{self._view.host}")
 
     def floating(self, id: str) -> FloatingAddress | None:
         """A floating IP of a port whose network this host knows."""

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 
 from plait import features
 from plait.model.entities import Network
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.model.numbers import Space, assign
 from plait.model.policy import Group
 from plait.model.routers import Router
@@ -117,7 +117,7 @@ def _logs_wanted(view: View) -> Iterator[str]:
 
 def _shared_zones_wanted(view: View) -> Iterator[str]:
     """Yield the owners of shared zones: SNAT addresses, published services, and gateway routers."""
-    for each in view.all(Exit):
+    for each in view.all(HostSnatAddresses):
         yield f"exit/{each.network}"
         yield f"published/{each.network}"
     for router in view.all(Router):

@@ -9,7 +9,7 @@ back.
 Rule 3: a GoBGP that has just started has no routes. Networks are in sync only when all its neighbours have
 sent theirs (`neighbours.py`).
 Rule 4: routes to live hosts of this cluster stay, even if GoBGP lost them with a neighbour
-(`stale_routes.py`).
+(`neighbours.py`).
 """
 
 import asyncio

@@ -27,7 +27,7 @@ from plait.reach.gossip.log import LIVES, Change, nothing
 from plait.reach.gossip.members import AT, RESTS, TAKES_PART, topics_of
 from plait.reach.gossip.options import Timing
 from plait.reach.gossip.outbox import MOST_DATAGRAMS, Outbox, Outgoing, Rumours
-from plait.reach.gossip.unreachable import Lost
+from plait.reach.gossip.unreachable import UnreachableHosts
 from plait.wire.errors import MalformedMessage
 from plait.wire.gossip.messages import (
     Accusation,
@@ -84,7 +84,7 @@ class Node:
         self._exchange = Exchange(self.know, self._out, random, self.timing, now)
         members = self.know.members
         self._detector = Detector(host, members.others, members.find, self._out, random, self.timing)
-        self._lost = Lost(self.know, self._exchange, self._out, random, self.timing, now)
+        self._lost = UnreachableHosts(self.know, self._exchange, self._out, random, self.timing, now)
         self._inherited: set[str] = set()
         self._is_in = False
         self._has_parted = False

@@ -17,7 +17,7 @@ from plait.wire.gossip.messages import Accusation, Ping, encode
 _AT_ONCE = 5
 
 
-class Lost:
+class UnreachableHosts:
     """Hosts that this host can't reach; `due`: when `tick` tries some of them again."""
 
     def __init__(

@@ -11,7 +11,7 @@ from tests.unit.agent.scene import port, running, until
 from plait.agent.engine import Engine, Gate
 from plait.agent.feeds.intent import HOSTS, IntentFeed, reach_of
 from plait.agent.feeds.reach import ReachFeed
-from plait.agent.last_view import from_disk, to_disk
+from plait.agent.state_cache import from_disk, to_disk
 from plait.model import codec
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.external import RouterGateway

@@ -15,10 +15,10 @@ from plait.agent.punts.uplink_announcements import UplinkAnnouncements
 from plait.agent.punts.uplink_neighbours import UplinkNeighbours
 from plait.flows.punt import Punt
 from plait.model.entities import FixedAddress, Network, Port, Subnet
-from plait.model.external import Exit, FloatingAddress, RouterGateway, V6Egress
+from plait.model.external import FloatingAddress, HostSnatAddresses, RouterGateway, V6Egress
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.records import Attachment, Change, Neighbour, PeerStates, Uplinks
-from plait.protocols.neighbours import Ask, Where
+from plait.protocols.neighbours import SendQuery, Where
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow.actions import output, set_field
@@ -35,7 +35,7 @@ SUBNETS = (
     Subnet(id="r4", name="r4", network="red", prefix="10.0.0.0/24", gateway="10.0.0.1"),
     Subnet(id="r6", name="r6", network="red", prefix="2001:db8:1::/64", gateway="2001:db8:1::1"),
 )
-EXIT = Exit(
+EXIT = HostSnatAddresses(
     host="h1",
     network="ext",
     mac="02:00:00:00:0e:01",
@@ -136,7 +136,7 @@ async def test_outside_address_is_announced_once_when_it_arrives() -> None:
     switch, engine = Switch(), opened(*HERE)
     announcements = UplinkAnnouncements(engine, switch.put_out, clock=Clock())
     async with running(announcements.run()):
-        engine.change([Change(Exit, EXIT.id, EXIT)])
+        engine.change([Change(HostSnatAddresses, EXIT.id, EXIT)])
         await announced(switch, OF_EXIT | OF_ROUTED)
         engine.change([Change(FloatingAddress, "f", FLOATING)])
         await announced(switch, OF_FLOATING)
@@ -158,7 +158,7 @@ async def test_outside_address_is_announced_once_when_it_arrives() -> None:
 
 async def test_all_addresses_are_announced_after_a_start_and_again_a_second_later() -> None:
     switch, clock = Switch(), Clock()
-    engine = opened(*HERE, Change(Exit, EXIT.id, EXIT), Change(FloatingAddress, "f", FLOATING))
+    engine = opened(*HERE, Change(HostSnatAddresses, EXIT.id, EXIT), Change(FloatingAddress, "f", FLOATING))
     announcements = UplinkAnnouncements(engine, switch.put_out, clock=clock)
     everything = OF_EXIT | OF_FLOATING | OF_ROUTED
     async with running(announcements.run()):
@@ -222,7 +222,7 @@ def answer(version: int = 4, mac: str = GATEWAY_MAC) -> Punted:
 async def test_a_packet_waits_for_the_answer_and_goes_on_and_the_neighbour_becomes_a_record(
     version: int,
 ) -> None:
-    switch, engine = Switch(), opened(Change(Exit, EXIT.id, EXIT))
+    switch, engine = Switch(), opened(Change(HostSnatAddresses, EXIT.id, EXIT))
     neighbours = UplinkNeighbours(engine, switch.put_out, switch.packets)
     gateway = SUBNETS[0 if version == 4 else 1].gateway
     async with running(neighbours.run()):
@@ -239,7 +239,7 @@ async def test_a_packet_waits_for_the_answer_and_goes_on_and_the_neighbour_becom
 
 
 async def test_neighbour_request_comes_from_the_host_when_the_sender_has_no_address_there() -> None:
-    switch, engine = Switch(), opened(Change(Exit, EXIT.id, EXIT))
+    switch, engine = Switch(), opened(Change(HostSnatAddresses, EXIT.id, EXIT))
     neighbours = UplinkNeighbours(engine, switch.put_out, switch.packets)
     async with running(neighbours.run()):
         neighbours.missing(missing(6, frame=packet(6, source="2001:db8:1::5")))
@@ -249,11 +249,13 @@ async def test_neighbour_request_comes_from_the_host_when_the_sender_has_no_addr
 
 async def test_probes_come_from_the_hosts_own_address_because_others_may_go_elsewhere() -> None:
     switch, where = Switch(), Where("ext", "203.0.113.1")
-    neighbours = UplinkNeighbours(opened(Change(Exit, EXIT.id, EXIT)), switch.put_out, switch.packets)
+    neighbours = UplinkNeighbours(
+        opened(Change(HostSnatAddresses, EXIT.id, EXIT)), switch.put_out, switch.packets
+    )
     floating = Sender(FLOATING.mac, FLOATING.address)
 
-    await neighbours._ask(Ask(where, floating, None))
-    await neighbours._ask(Ask(where, floating, GATEWAY_MAC))
+    await neighbours._ask(SendQuery(where, floating, None))
+    await neighbours._ask(SendQuery(where, floating, GATEWAY_MAC))
 
     own = Sender(EXIT.mac, "203.0.113.20")
     assert switch.frames() == [
@@ -312,7 +314,7 @@ async def test_every_broken_packet_is_refused_or_harmless() -> None:
         async def packet_out(self, data: bytes, actions: bytes) -> None:
             raise AssertionError("nobody is answered")
 
-    switch, engine = Switch(), opened(Change(Exit, EXIT.id, EXIT))
+    switch, engine = Switch(), opened(Change(HostSnatAddresses, EXIT.id, EXIT))
     neighbours = UplinkNeighbours(engine, switch.put_out, switch.packets)
     punts = Punts({Punt.UPLINK: neighbours.missing, Punt.NEIGHBOUR: neighbours.receive_answer})
     generator = random.Random(3)

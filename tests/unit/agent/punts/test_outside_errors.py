@@ -22,7 +22,7 @@ from plait.apps.external import CAME_BACK_IN
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.model.entities import Network
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.model.view.records import Change
 from plait.model.view.view import View
 from plait.wire.icmp import IcmpError
@@ -65,7 +65,7 @@ def test_it_tells_what_fits_where_the_packet_was_about_to_go(version: int) -> No
 
 
 def test_without_an_own_address_the_one_speaks_that_it_was_for() -> None:
-    tell = partial(answer_with, view(Change(Exit, "wan/h1", None)), IcmpError.TIME_EXCEEDED)
+    tell = partial(answer_with, view(Change(HostSnatAddresses, "wan/h1", None)), IcmpError.TIME_EXCEEDED)
     assert heads(tell(Punted(UPLINK, WEB, frame(4, FLOATING[0])))) == (NOBODY, NOBODY, FLOATING[0], CLIENT[0])
 
 

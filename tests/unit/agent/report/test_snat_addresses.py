@@ -13,7 +13,7 @@ from plait.agent.report.snat_addresses import MAX_CONFLICTS, SnatAddresses
 from plait.intent import Intent, audit
 from plait.intent.external.snat_addresses import claim_exit, exits_of_host
 from plait.model.entities import Network
-from plait.model.external import Exit, Publication, RouterGateway
+from plait.model.external import HostSnatAddresses, Publication, RouterGateway
 from plait.model.policy import Protocol
 from plait.model.routers import Router
 from plait.model.view.records import Change, Uplinks, WithheldAddress
@@ -207,7 +207,9 @@ async def test_an_exit_stops_exchanging_addresses_when_a_proxy_answers_for_all(
             (exit,) = await exits_of_host(store, "h1")
             conflict = WithheldAddress(outside.id, address, "02:00:00:00:00:99")
             states = len(host.states)
-            host.engine.change([Change(Exit, exit.id, exit), Change(WithheldAddress, conflict.id, conflict)])
+            host.engine.change(
+                [Change(HostSnatAddresses, exit.id, exit), Change(WithheldAddress, conflict.id, conflict)]
+            )
             await settled(host, states=states + 1)
     assert len(tried) == MAX_CONFLICTS + 1
     assert f"address {tried[-1]} of network 'ext' is not used" in host.states[-1]

@@ -8,7 +8,7 @@ from tests.trace.test_published_services import PUBLISHED, SHOP, backend
 
 from plait.apps.mappings import Mapping, Translations, mapping_of, owners, text_of
 from plait.model.entities import Port
-from plait.model.external import Exit, FloatingAddress, Publication, RouterGateway
+from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, RouterGateway
 from plait.model.routers import Router, RouterInterface
 from plait.model.services import Backend
 from plait.model.view.records import Attachment, Change, Number
@@ -84,7 +84,7 @@ def test_a_published_service_takes_what_came_in_by_it_here_and_at_its_backends_h
 
 def test_an_exit_that_changes_takes_all_that_left_with_it() -> None:
     view = view_of("h1")
-    zones = {each.zone for each in gone(Change(Exit, "wan/h1", None))}
+    zones = {each.zone for each in gone(Change(HostSnatAddresses, "wan/h1", None))}
     assert len(zones & _shared(view)) == 1
 
 
@@ -114,7 +114,17 @@ def test_incremental_translations_equal_a_full_computation() -> None:
     view = view_of("h1", *(Change(type(each), each.id, each) for each in (SHOP, PUBLISHED, backend(A, 0))))
     kept, now = Translations(view), set(mappings(view))
     assert kept.update(owners(view)) == now
-    kinds = (Attachment, Backend, Exit, FloatingAddress, Number, Port, Publication, Router, RouterInterface)
+    kinds = (
+        Attachment,
+        Backend,
+        HostSnatAddresses,
+        FloatingAddress,
+        Number,
+        Port,
+        Publication,
+        Router,
+        RouterInterface,
+    )
     records = [(kind, each) for kind in kinds for each in view.all(kind)]
     for kind, each in records:
         id = each.port if isinstance(each, Attachment) else each.id

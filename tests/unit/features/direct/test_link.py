@@ -3,9 +3,9 @@
 import pytest
 
 from plait.agent.engine import Engine
-from plait.agent.last_view import from_disk, to_disk
 from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError
+from plait.agent.state_cache import from_disk, to_disk
 from plait.features.direct.agent import LinkPresence
 from plait.model.view.records import Change, DirectHere
 

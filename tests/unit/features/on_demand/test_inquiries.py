@@ -15,10 +15,10 @@ from plait.agent.engine import Engine
 from plait.agent.feeds.intent import IntentFeed
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.reach import ReachFeed
-from plait.agent.last_view import from_disk, to_disk
 from plait.agent.options.cluster import ClusterOptions
 from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.learning import Learning
+from plait.agent.state_cache import from_disk, to_disk
 from plait.agent.switch.access import SwitchLink
 from plait.features.dns.feed import NameLookups
 from plait.features.dns.resolver.held_queries import Ask as AskOfResolver

@@ -4,7 +4,7 @@ import pytest
 from tests.trace.declared import check
 
 from plait.agent.engine import Engine
-from plait.agent.last_view import from_disk, to_disk
+from plait.agent.state_cache import from_disk, to_disk
 from plait.compile import compile_all
 from plait.features.dns.resolver.resolver import ClientLimits
 from plait.features.port_limits.fairness import TenantPort, crowded

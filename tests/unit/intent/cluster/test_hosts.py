@@ -2,7 +2,7 @@ from plait.intent import Intent, InUse, NotFound, PortSpec, Taken
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, FixedAddress, Health, LiveHost, Port, PortState, PortStatus
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.reach.watch import WatchReach
 from plait.store import keys
 from plait.store.api import Delete, Put
@@ -56,7 +56,7 @@ async def test_a_host_is_shown_with_its_own_addresses_outside(store: MemoryStore
     wan = await intent.networks.create("wan", subnets=("203.0.113.0/24",), physical="out")
     (subnet,) = await intent.subnets.list("wan")
     addresses = (FixedAddress(subnet.id, "203.0.113.5"),)
-    outside = Exit(host="h2", network=wan.id, mac="02:00:00:00:00:01", addresses=addresses)
+    outside = HostSnatAddresses(host="h2", network=wan.id, mac="02:00:00:00:00:01", addresses=addresses)
     await store.commit((), tuple(Put(key, value) for key, value in records_of(outside).items()))
     assert [each.exits for each in await intent.hosts.list()] == [(), (outside,)]
     assert (await intent.hosts.get("h1")).exits == ()

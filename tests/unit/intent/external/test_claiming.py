@@ -9,7 +9,7 @@ from plait.intent import Full, Intent, PortSpec, audit
 from plait.intent.errors import Taken
 from plait.intent.external.snat_addresses import claim_exit, exits_of_host, give_back_exit
 from plait.model.entities import Network
-from plait.model.external import Exit
+from plait.model.external import HostSnatAddresses
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait.store.memory import MemoryStore
@@ -26,7 +26,7 @@ async def outside(intent: Intent) -> Network:
     return made
 
 
-async def claim(store: MemoryStore, host: str, network: Network) -> Exit:
+async def claim(store: MemoryStore, host: str, network: Network) -> HostSnatAddresses:
     claimed = await claim_exit(store, host, network.id)
     assert claimed.exit is not None, claimed.problem
     return claimed.exit

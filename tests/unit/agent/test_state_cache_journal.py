@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from structlog.testing import capture_logs
 from tests.support.tiers import sized
 
-from plait.agent import last_view_journal
-from plait.agent.last_view_journal import HEADER, CorruptView, DiskView, encode, replay
+from plait.agent import state_cache_journal
+from plait.agent.state_cache_journal import HEADER, CorruptView, DiskView, encode, replay
 from plait.lab.waiting import wait_until
 
 
@@ -151,7 +151,7 @@ def test_a_journal_of_any_changes_is_read_back(batches: list[dict[str, bytes | N
 def test_a_journal_of_mostly_old_values_is_rewritten_and_nothing_is_lost(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(last_view_journal, "SPARE_BYTES", 10_000)
+    monkeypatch.setattr(state_cache_journal, "SPARE_BYTES", 10_000)
     disk = DiskView(path)
     disk.load()
     wanted: dict[str, bytes] = {}
@@ -178,9 +178,9 @@ def test_a_journal_of_mostly_old_values_is_rewritten_and_nothing_is_lost(
 def test_record_saved_during_a_rewrite_of_the_journal_is_kept(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(last_view_journal, "SPARE_BYTES", 1000)
+    monkeypatch.setattr(state_cache_journal, "SPARE_BYTES", 1000)
     may_go_on = threading.Event()
-    monkeypatch.setattr(last_view_journal.os, "fsync", lambda file: may_go_on.wait())
+    monkeypatch.setattr(state_cache_journal.os, "fsync", lambda file: may_go_on.wait())
     disk = DiskView(path)
     disk.load()
     disk.save([("large", bytes(2000))])
@@ -226,9 +226,9 @@ def test_a_full_disk_does_not_stop_anything(path: Path, monkeypatch: pytest.Monk
 
 WRITER = """
 import os, sys
-from plait.agent import last_view_journal
-last_view_journal.SPARE_BYTES = 20_000
-disk = last_view_journal.DiskView(sys.argv[1])
+from plait.agent import state_cache_journal
+state_cache_journal.SPARE_BYTES = 20_000
+disk = state_cache_journal.DiskView(sys.argv[1])
 disk.load()
 number = 0
 while True:

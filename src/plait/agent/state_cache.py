@@ -1,4 +1,4 @@
-"""The state cache (the last view): the records on disk, and the view that continues from them.
+"""The state cache: the records on disk, and the view that continues from them.
 
 It has intent and reach, the identity of their store, this host's numbers, and the records learned from its
 endpoints. It lacks the state of the switch, which is always read again.
@@ -96,7 +96,7 @@ def _decode(kind: type[ViewRecord], data: bytes) -> ViewRecord:
     return msgspec.json.decode(data, type=kind)
 
 
-class LastView(Protocol):
+class StateCache(Protocol):
     """The state cache, in which a view's records outlive the process."""
 
     @property
@@ -120,7 +120,7 @@ class RecalledView(Part):
         self,
         config: Config,
         store: Store,
-        last_view: LastView,
+        last_view: StateCache,
         *,
         boot: str,
         claim: KeyAt | None,

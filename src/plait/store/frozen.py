@@ -12,7 +12,7 @@ from plait.store.api import ABSENT, Committed, Compare, Conflict, KeyAt, Store, 
 _NO_SEAL = KeyAt(keys.SEALED, ABSENT)
 
 
-class Unsealed:
+class UnlessFrozen:
     """`store` for a frontend: commits raise StoreUnavailable while it is frozen."""
 
     def __init__(self, store: Store) -> None:

@@ -21,7 +21,7 @@ from plait.intent.cluster.host_states import host_states, read_host
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model import codec
 from plait.model.entities import LiveHost
-from plait.model.losses import PROBED, PROBES_HOSTS, Losses, not_lost
+from plait.model.reachability import PROBED, PROBES_HOSTS, HostReachability, not_lost
 from plait.reach.hosts import HostDown, HostsKnown, HostUp, LeasedHosts, living_hosts
 from plait.reach.liveness import HEARING_S, Liveness
 from plait.reach.refusals import Refusals
@@ -50,17 +50,17 @@ def host(name: str, misses: Iterable[str] = "", denies: Iterable[str] = "") -> L
     ],
 )
 def test_a_host_is_lost_by_two_others_that_it_does_not_deny(records: list[LiveHost], lost_by: str) -> None:
-    assert Losses(records).lost_by("x") == tuple(lost_by)
+    assert HostReachability(records).lost_by("x") == tuple(lost_by)
     assert ("x" in not_lost(records)) == (not lost_by)
 
 
 def test_verdicts_depend_on_the_records_alone_and_every_change_is_named() -> None:
-    chance, names, losses = random.Random(1), "abcd", Losses()
+    chance, names, losses = random.Random(1), "abcd", HostReachability()
     for _ in range(2000):
         before = {each: losses.lost_by(each) for each in names}
         name, misses, denies = (chance.sample(names, count) for count in (1, 2, chance.randrange(2)))
         touched = losses.note(name[0], chance.choice([None, host(name[0], misses, denies)]))
-        anew = Losses(losses.records.values())
+        anew = HostReachability(losses.records.values())
         assert all(losses.lost_by(each) == anew.lost_by(each) for each in names)
         assert {each for each in names if losses.lost_by(each) != before[each]} <= touched
 
@@ -122,7 +122,7 @@ async def test_a_read_of_one_host_reads_the_others_only_once_its_withdrawal_is_n
 
 
 def test_a_record_concerns_no_hosts_but_those_that_it_names_anew() -> None:
-    losses = Losses(host(f"h{number}", chr(ord("a") + number)) for number in range(20))
+    losses = HostReachability(host(f"h{number}", chr(ord("a") + number)) for number in range(20))
     assert losses.note("h0", host("h0", "ax")) == {"h0", "x"}
     assert losses.note("h0", None) == {"h0", "a", "x"}
 

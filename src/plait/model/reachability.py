@@ -20,7 +20,7 @@ PROBED = 3
 QUORUM = 2
 
 
-class Losses:
+class HostReachability:
     """The leased `records` by name, and the verdicts that follow from them."""
 
     def __init__(self, records: Iterable[LiveHost] = ()) -> None:
@@ -30,7 +30,7 @@ class Losses:
             self.note(record.name, record)
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Losses) and vars(self) == vars(other)
+        return isinstance(other, HostReachability) and vars(self) == vars(other)
 
     def note(self, name: str, record: LiveHost | None) -> set[str]:
         """Take a host's record, or its removal; return the hosts whose verdict may have changed."""
@@ -68,7 +68,7 @@ class Losses:
 
 def not_lost(records: Iterable[LiveHost]) -> dict[str, LiveHost]:
     """Return the reachable hosts by name; `records` are those of all hosts."""
-    losses = Losses(records)
+    losses = HostReachability(records)
     return {name: record for name, record in losses.records.items() if not losses.lost_by(name)}
 
 
