@@ -194,7 +194,8 @@ async def test_ten_thousand_ports_that_come_and_go_leave_nothing_behind() -> Non
     engine = world(count=10)
     engine.open_gate()
     compiler = engine.compiler
-    held = (engine.received_at, compiler._made, compiler._reads, compiler._readers, compiler._rivals)
+    reads = compiler._readers
+    held = (engine.received_at, compiler._made, reads._reads, reads._readers, compiler._rivals)
     before = [len(each) for each in held]
     for number in range(10_000):
         id = f"n{number}"

@@ -14,7 +14,7 @@ from plait.model.entities import DISABLES, LiveHost, Port
 from plait.model.policy import Protocol
 from plait.model.view.announced import endpoint_of
 from plait.store import keys, kinds
-from plait.store.api import Delete, Put, Snapshot, Store
+from plait.store.api import Delete, Put, Reader, Snapshot, Store
 from plait.store.open import open_store
 
 from .living import port_of, say_up
@@ -333,16 +333,16 @@ def test_a_trace_outside_ends_at_the_next_hop(world) -> None:
 # -- in a moment
 
 
-class Counting:
+class Counting(Reader):
     """A store that counts what it is asked for."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self.items = 0
 
-    async def snapshot(self, prefix: str) -> Snapshot:
-        found = await self._store.snapshot(prefix)
-        self.items += len(found.items)
+    async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
+        found = await self._store.snapshots(prefixes)
+        self.items += sum(len(each.items) for each in found)
         return found
 
     async def get(self, keys: Sequence[str]) -> Snapshot:
