@@ -64,7 +64,8 @@ END
 describe_host() { # Print all that a purge has to restore.
     on "$1" <<'END'
 set +e
-ip -o link | cut -d ' ' -f 2
+# The purge names the devices of the kernel's GRE module, which can't be deleted.
+ip -o link | cut -d ' ' -f 2 | grep -vE '^(gre|gretap|erspan)0@'
 ip netns list
 ip route show table all | grep -vE 'ens3|docker0| lo '
 ip rule

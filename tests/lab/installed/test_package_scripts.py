@@ -35,11 +35,11 @@ def test_an_install_after_a_removal_starts_the_enabled_units_even_if_one_fails(h
 
 def test_a_purge_removes_links_state_and_plugins_and_names_what_stays(host: Machine) -> None:
     host.shell("""
-        mkdir -p /opt/cni/bin /etc/cni/net.d /var/lib/plait-api
-        touch /opt/cni/bin/plait-cni /etc/default/plait-api
+        mkdir -p /opt/cni/bin /etc/cni/net.d /var/lib/plait-api /run/docker/plugins
+        touch /opt/cni/bin/plait-cni /etc/default/plait-api /run/docker/plugins/plait.sock.lock
         echo '{"type": "plait-cni"}' >/etc/cni/net.d/10-web.conflist
     """)
     said = host.shell(f"{REMOVE}; sh {SCRIPTS}/postrm purge")
-    assert host.shell("find /etc/systemd /opt/cni /var/lib -maxdepth 3 -name 'plait*'") == ""
+    assert host.shell("find /etc/systemd /opt/cni /var/lib /run/docker -maxdepth 3 -name 'plait*'") == ""
     assert "/etc/default/plait-api stays" in said
     assert "/etc/cni/net.d/10-web.conflist stays" in said
