@@ -7,6 +7,7 @@ from itertools import count
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.lab.docker.containers import says
 from tests.lab.outside.ways import external
 
 from plait.intent import audit
@@ -86,13 +87,16 @@ def network(engines: Engines) -> MakeNetwork:
     return make
 
 
-@pytest.fixture
-def manager(engines: Engines) -> Iterator[Engine]:
-    """The first of three engines that are a swarm, each with the plugin."""
+@pytest.fixture(scope="module")
+def manager(all_engines: Engines) -> Iterator[Engine]:
+    """The first of three engines that are a swarm, each with the plugin.
+
+    Only one module may use it: in a second swarm of the same daemons, Docker's gossip finds no peers.
+    """
     with ThreadPoolExecutor() as pool:
         # A host says which plugins it has when it joins, and then not for a while.
-        list(pool.map(_install, engines.values()))
-    first, *others = engines.values()
+        list(pool.map(_install, all_engines.values()))
+    first, *others = all_engines.values()
     address = first.host.address
     first.docker("swarm", "init", "--advertise-addr", address, "--listen-addr", f"{address}:2377")
     token = first.docker("swarm", "join-token", "--quiet", "worker")
@@ -103,6 +107,7 @@ def manager(engines: Engines) -> Iterator[Engine]:
 
     with ThreadPoolExecutor() as pool:
         list(pool.map(join, others))
+        wait_until(lambda: all(map(_has_ingress, all_engines.values())), "Docker has its ingress devices")
         yield first
         list(pool.map(_leave, (*others, first)))
 
@@ -113,6 +118,10 @@ def _install(engine: Engine) -> None:
     run([plait_command(), "docker", "plugin", str(package), "--agent", str(agent)])
     engine.docker("plugin", "create", "plait", str(package))
     engine.docker("plugin", "enable", "plait")
+
+
+def _has_ingress(engine: Engine) -> bool:
+    return "ingress-sbox" in says(engine, "network", "inspect", "docker_gwbridge")
 
 
 def _leave(engine: Engine) -> None:

@@ -11,19 +11,16 @@ from http.client import HTTPException, HTTPResponse
 from typing import NamedTuple
 
 import pytest
-from tests.lab.docker.conftest import PLUGIN, Engines, MakeNetwork
+from tests.lab.docker.conftest import Engines, MakeNetwork
 from tests.lab.docker.containers import page, start, taking
 from tests.lab.docker.resets import TCP_FIN, TCP_PSH, Client, Segment, ServerCapture, dropped_by_closing
 from tests.lab.outside.ways import exit_of
 from tests.support.tiers import sized
 
 from plait.lab import netns
-from plait.lab.engine import Engine
-from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.store import keys
 from plait.wire.internet import TCP_RST, TCP_SYN
 
 UPDATES = sized(20, quick=2)
@@ -174,38 +171,3 @@ def test_a_container_is_drained_while_it_is_paused_or_unhealthy_but_not_by_a_rel
     only("checked", "plain")
     h1.docker("exec", "checked", "busybox", "rm", "/index.html")
     only("plain")
-
-
-@pytest.mark.slow
-def test_a_swarm_loses_no_request_while_it_starts_new_tasks_first(
-    lab: Lab, engines: Engines, manager: Engine, internet: Network
-) -> None:
-    drivers = ("--driver", PLUGIN, "--ipam-driver", PLUGIN)
-    options = ("--opt", "plait.network=tasks", "--opt", f"plait.external={internet.name}")
-    manager.docker("network", "create", *drivers, *options, "tasks")
-    create = ("service", "create", "--detach", "--network=tasks")
-    manager.docker(*create, "--name=client", "--mode=global", "--stop-signal=KILL", IMAGE, "sleep", "600")
-    labels = [f"--container-label={each}" for each in SERVED]
-    rolling = ("--name=web", "--replicas=2", "--update-order=start-first", "--update-monitor=1s")
-    manager.docker(*create, *rolling, *CHECKED, *labels, IMAGE, "sh", "-c", SERVER)
-    wait_until(lambda: len(taking(lab, "web.tasks")) == 2, "both tasks serve", timeout_s=60)
-    (client,) = [at for name, at in engines["h3"].namespaces().items() if name.startswith("client")]
-    outside = wait_until(lambda: exit_of(lab, "h3", internet), "h3 is outside").address(4)
-    targets = {
-        "virtual": (str(client), address_of(lab, "web.tasks")),
-        "published": (lab.outside.far, f"{outside}:8080"),
-    }
-    with requests(targets) as lost:
-        for _ in range(2):
-            before = taking(lab, "web.tasks")
-            manager.docker("service", "update", "--force", "--quiet", "web", timeout_s=120)
-            # The command may return before Docker stops the last old task.
-            wait_until(lambda old=before: old.isdisjoint(taking(lab, "web.tasks")), "old tasks are drained")
-    manager.docker("service", "rm", "web", "client")
-    wait_until(lambda: not any(each.docker("ps", "-q") for each in engines.values()), "all end", timeout_s=60)
-    manager.docker("network", "rm", "tasks")
-    wait_until(
-        lambda: not lab.frontend.run(lambda intent: intent.store.snapshot(keys.SWARM)).items,
-        "no address is given any more",
-    )
-    assert lost == []

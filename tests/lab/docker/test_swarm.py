@@ -2,7 +2,8 @@
 
 import pytest
 from tests.lab.docker.conftest import PLUGIN, Engines
-from tests.lab.docker.containers import SERVE, page, says
+from tests.lab.docker.containers import SERVE, page, says, taking
+from tests.lab.docker.test_rolling_updates import CHECKED, SERVED, SERVER, address_of, requests
 from tests.lab.outside.ways import exit_of
 
 from plait.intent.closing import closed_group
@@ -76,3 +77,37 @@ def test_tasks_of_a_service_find_and_reach_each_other(
         lambda: not lab.frontend.run(lambda intent: intent.store.snapshot(keys.SWARM)).items,
         "no address is given any more",
     )
+
+
+def test_a_swarm_loses_no_request_while_it_starts_new_tasks_first(
+    lab: Lab, engines: Engines, manager: Engine, internet: Network
+) -> None:
+    drivers = ("--driver", PLUGIN, "--ipam-driver", PLUGIN)
+    options = ("--opt", "plait.network=tasks", "--opt", f"plait.external={internet.name}")
+    manager.docker("network", "create", *drivers, *options, "tasks")
+    create = ("service", "create", "--detach", "--network=tasks")
+    manager.docker(*create, "--name=client", "--mode=global", "--stop-signal=KILL", IMAGE, "sleep", "600")
+    labels = [f"--container-label={each}" for each in SERVED]
+    rolling = ("--name=web", "--replicas=2", "--update-order=start-first", "--update-monitor=1s")
+    manager.docker(*create, *rolling, *CHECKED, *labels, IMAGE, "sh", "-c", SERVER)
+    wait_until(lambda: len(taking(lab, "web.tasks")) == 2, "both tasks serve", timeout_s=60)
+    (client,) = [at for name, at in engines["h3"].namespaces().items() if name.startswith("client")]
+    outside = wait_until(lambda: exit_of(lab, "h3", internet), "h3 is outside").address(4)
+    targets = {
+        "virtual": (str(client), address_of(lab, "web.tasks")),
+        "published": (lab.outside.far, f"{outside}:8080"),
+    }
+    with requests(targets) as lost:
+        for _ in range(2):
+            before = taking(lab, "web.tasks")
+            manager.docker("service", "update", "--force", "--quiet", "web", timeout_s=120)
+            # The command may return before Docker stops the last old task.
+            wait_until(lambda old=before: old.isdisjoint(taking(lab, "web.tasks")), "old tasks are drained")
+    manager.docker("service", "rm", "web", "client")
+    wait_until(lambda: not any(each.docker("ps", "-q") for each in engines.values()), "all end", timeout_s=60)
+    manager.docker("network", "rm", "tasks")
+    wait_until(
+        lambda: not lab.frontend.run(lambda intent: intent.store.snapshot(keys.SWARM)).items,
+        "no address is given any more",
+    )
+    assert lost == []

@@ -82,7 +82,7 @@ def test_a_published_port_is_reached_by_both_families_and_sees_the_client(lab: L
     for at in (f"{outside.address(4)}:8080", f"[{outside.address(6)}]:8080"):
         wait_until(partial(page, lab.outside.far, at), f"{at} leads to the server")
     assert all(f"[{client}]" in logs(engine, "server") for client in (f"::ffff:{FAR_V4}", FAR_V6))
-    with pytest.raises(CommandError, match="is published at host 'h1' already"):
+    with pytest.raises(CommandError, match="is published at this host already, for port 'server'"):
         start(engine, "shop", "second", "-p", "8080:80")
     engine.docker("rm", "--force", "server", "second")
     assert not lab.frontend.run(lambda intent: intent.store.snapshot(keys.PUBLICATIONS)).items
