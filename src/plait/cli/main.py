@@ -158,6 +158,8 @@ class _CompletingSession(Session):
 
 def main() -> None:
     """The entry point of `plait`."""
+    # Modules and views have few cycles, and imports or bulk work would have them searched again and again.
+    gc.set_threshold(5000)
     interrupts.listen()
     _report_membership(sys.argv[1:])
     code = run(sys.argv[1:])

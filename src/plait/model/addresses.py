@@ -1,6 +1,5 @@
 """Addresses of a subnet that a port may have, and its MAC."""
 
-import hashlib
 import ipaddress
 from functools import lru_cache
 
@@ -118,6 +117,8 @@ def mac_of(port: str, attempt: int = 0) -> str:
     02:xx:xx:xx:xx:xx (IEEE 802, U/L bit set): 40 bits of BLAKE2b, so one in 20,000 networks of 10,000 ports
     has a collision.
     """
+    import hashlib  # It loads OpenSSL, which takes 5 ms that a listing does not need.
+
     digest = hashlib.blake2b(f"{port}/{attempt}".encode(), digest_size=5).digest()
     return ":".join(f"{byte:02x}" for byte in (2, *digest))
 

@@ -5,7 +5,6 @@ network: an agent follows whole networks, but only the ports of its own host (`b
 others come from a reach plane.
 """
 
-import hashlib
 import re
 from typing import Generic, TypeVarTuple
 
@@ -172,6 +171,8 @@ TITLED = ROOT + "titled/"
 
 def titled_prefix(kind: str, project: str, title: str) -> str:
     """The objects of a kind with this title, whose text is not part of the key."""
+    import hashlib  # It loads OpenSSL, which takes 5 ms that a listing does not need.
+
     digest = hashlib.blake2b(title.encode(), digest_size=8).hexdigest()
     return f"{TITLED}{kind.replace(' ', '-')}/{project}/{digest}/"
 

@@ -16,7 +16,7 @@ plait = {name: module for name, module in sys.modules.items() if name.startswith
 first = sorted(name for name, module in plait.items() if not hasattr(module, "__path__"))
 assert code == 0
 assert all(run([kind, "list"]) == 0 for kind in json.loads(sys.argv[1]))
-print(json.dumps([first, "asyncio" in sys.modules]), file=sys.stderr)
+print(json.dumps([first, [name for name in ("asyncio", "_hashlib") if name in sys.modules]]), file=sys.stderr)
 """
 
 INTENT = {
@@ -38,9 +38,9 @@ def test_a_listing_imports_neither_what_writes_nor_an_event_loop(plait: Cli) -> 
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM, json.dumps(LISTS)], capture_output=True, check=True, text=True
     )
-    imported, has_event_loop = json.loads(done.stderr)
+    imported, costly = json.loads(done.stderr)
     assert "web-1" in done.stdout
     of_intent = {name.removeprefix("plait.intent.") for name in imported if name.startswith("plait.intent.")}
     assert of_intent <= INTENT
     assert len(imported) <= 35, imported
-    assert not has_event_loop
+    assert costly == []

@@ -56,7 +56,6 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     extensions = _extensions(config, partial(load, flags, file=config_file))
     log.configure(level=config.log_level, format=config.log_format)
     gc.freeze()  # Modules stay for ever: full collections need not visit them.
-    gc.set_threshold(5000)  # The view has few cycles, and bulk work would have it searched again and again.
     try:
         address = _own_address(config)
         begins_anew = asyncio.run(run(config, address, extensions, choose_vtep))

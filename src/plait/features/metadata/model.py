@@ -1,6 +1,5 @@
 """Metadata of a guest: what a virtual machine or container asks its host about itself when it boots."""
 
-import hashlib
 import re
 from typing import ClassVar, Self, TypedDict
 
@@ -51,6 +50,8 @@ class Metadata(PortAnnex, frozen=True, kw_only=True, gc=False):
                 raise Invalid(f"{what} {value!r} is not valid: {way_out}")
 
     def digested(self) -> Self:
+        import hashlib  # It loads OpenSSL, which takes 5 ms that a listing does not need.
+
         return replace(self, user_data=hashlib.sha256(self.user_data).digest())
 
 

@@ -6,7 +6,6 @@ title can replace a name if only one object has it.
 """
 
 import re
-import secrets
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
@@ -36,6 +35,8 @@ _ATTEMPTS = 8
 
 def new_id(within: str = "") -> str:
     """A random id; with `within`, that of an object inside another. It is unique only once claimed."""
+    import secrets  # It loads OpenSSL, which takes 5 ms that a listing does not need.
+
     return within + secrets.token_hex(_RANDOM_BYTES)
 
 
