@@ -158,7 +158,7 @@ def join(
             say(f"{'would ' if is_dry else ''}ask {read.address} to admit host {host!r}")
             if is_dry:
                 return
-            admitted = run(join(files, read, host))
+            admitted = run(joining.join(files, read, host))
             may_manage = admitted.may_manage
             mesh = options.MeshOptions(admitted.mesh_port, admitted.mesh_network)
             mesh_options.refuse_overlap(
