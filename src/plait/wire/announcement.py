@@ -1,4 +1,4 @@
-"""What a frame says about its sender: its source addresses, and announcements of an address.
+"""The source addresses of a frame, and the announcements by which an endpoint claims an address.
 
 An announcement is a gratuitous ARP or an unsolicited neighbour advertisement. Answers to probes go to all as
 well, because a probe comes from no address.

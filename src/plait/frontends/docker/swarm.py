@@ -10,7 +10,7 @@ and removed with it.
 Limit: these addresses are not compared with ports that others create. After a clash the task is refused, and
 the swarm tries again.
 
-That service is one of Plait's, with the tasks behind it; for its own driver Docker uses IPVS in every
+The service is one of Plait's, with the tasks behind it; for its own driver Docker uses IPVS in every
 container. Managers choose the address, and don't name its service; dockerd on a task's host knows it.
 
 Docker reports a task's service only after the start, and without an event, so the agent asks several times.

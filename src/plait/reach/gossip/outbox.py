@@ -1,4 +1,4 @@
-"""What a host has yet to send: messages, queued by receiver and joined into packets, and rumours.
+"""A host's unsent messages, queued by receiver and joined into packets, and its rumours.
 
 The queue of rumours holds names of logs with recent changes, and how often each was sent. A message is made
 from the log's state when it is sent.
