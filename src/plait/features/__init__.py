@@ -167,6 +167,7 @@ FEATURES = (
             ),
         ),
     ),
+    Feature("suggest", ()),
     Feature(
         "metrics",
         (PARTS,),

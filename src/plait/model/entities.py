@@ -417,6 +417,9 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     it. While a port is not `enabled`, its device stays plugged in and no packet passes. A subport has a
     `parent` (an id): both are ports of one endpoint, on one host and behind the parent's device, where the
     subport's frames have the VLAN tag `vlan`. `has_metadata`: the port has that `PortAnnex`.
+
+    `workload`: the name of the port's container that outlasts the container: PROJECT/SERVICE of Compose, the
+    service of a swarm, or else the container's own name.
     """
 
     kind: ClassVar[str] = "port"
@@ -444,6 +447,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     vlan: int | None = None
     has_metadata: bool = False
     other_names: OtherNames = OtherNames.FORWARD
+    workload: str | None = None
 
     def __post_init__(self) -> None:
         super().__post_init__()
