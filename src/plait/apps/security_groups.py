@@ -152,8 +152,8 @@ def _decide(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: Policy) 
     if what is None:
         return
     who: Fields = {}
-    if rule.remote_set is not None:
-        number = lens.conjunction(rule.remote_set, rule.rank)
+    if rule.address_set is not None:
+        number = lens.conjunction(rule.address_set, rule.rank)
         if number is None:
             return
         who = {"conj_id": number}
@@ -174,7 +174,7 @@ def rule_slot(lens: Lens, id: str) -> Iterator[Flow]:
     side, this flow is not needed: that rule decides for all.
     """
     rules = lens.slot(id)
-    if not any(rule.remote_set for rule in rules):
+    if not any(rule.address_set for rule in rules):
         return
     slot = next(slot for slot in slots_of(rules[0]) if slot.id == id)
     about: dict[int, set[int]] = {}
@@ -183,8 +183,8 @@ def rule_slot(lens: Lens, id: str) -> Iterator[Flow]:
         for policy in lens.policies_of(rule.group):
             if other_side(rule) is None:
                 decided.add(policy.number)
-            elif rule.remote_set is not None:
-                number = lens.conjunction(rule.remote_set, rule.rank)
+            elif rule.address_set is not None:
+                number = lens.conjunction(rule.address_set, rule.rank)
                 if number is not None:
                     about.setdefault(policy.number, set()).add(number)
     for side in _SIDES[slot.direction]:

@@ -59,6 +59,15 @@ class GroupFields:
             clear=("--no-log", "Log only the packets that match a rule with --log."),
         ),
     )
+    restrict_dns: bool = option(
+        False,
+        "Whether its ports resolve only Plait's names and the domains of their rules, if any.",
+        Flag(
+            "--restrict-dns/--no-restrict-dns",
+            "Let the members resolve only Plait's names and the domains that their rules allow. A rule with "
+            "--domain implies this.",
+        ),
+    )
 
 
 class GroupRow(TypedDict):
@@ -73,6 +82,7 @@ class GroupRow(TypedDict):
     egress: str
     stateful: bool
     log: str | None
+    restrict_dns: bool
 
 
 async def group_rows(intent: Intent, groups: Sequence[Group]) -> list[GroupRow]:
@@ -118,6 +128,7 @@ class RuleRow(TypedDict):
     cidr: str | None
     remote_group: str | None
     address_group: str | None
+    domain: str | None
     log: bool
     packets: NotRequired[int | None]
     bytes: NotRequired[int | None]
@@ -149,5 +160,6 @@ def _rule_row(rule: Rule, names: Mapping[str, str], project: str) -> RuleRow:
         "cidr": rule.cidr,
         "remote_group": None if rule.remote_group is None else names[rule.remote_group],
         "address_group": None if rule.address_group is None else names[rule.address_group],
+        "domain": rule.domain,
         "log": rule.log,
     }

@@ -54,6 +54,7 @@ class Reason(StrEnum):
     NO_TUNNEL = "no_tunnel"
     LOOP = "loop"
     RATE_LIMIT = "rate_limit"
+    NAME_REFUSED = "name_refused"
     OTHER = "other"
     RECEIVED = "received"
     TUNNELLED = "tunnelled"
@@ -80,6 +81,7 @@ REASON_TEXTS = {
     Reason.NO_WAY_OUT: "no egress to an external network",
     Reason.NO_TUNNEL: "this host has no tunnel to the destination",
     Reason.LOOP: "it would loop back to its sender",
+    Reason.NAME_REFUSED: "no rule allows this DNS name",
     Reason.OTHER: "another reason",
     Reason.RECEIVED: "received",
     Reason.TUNNELLED: "sent by tunnel",
@@ -221,11 +223,15 @@ class Observation(Entity, frozen=True, kw_only=True, gc=False):
 
 
 class End(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
-    """One end of a packet: its address, its transport's port `number`, and its endpoint's `port` (id)."""
+    """One end of a packet: its address, its transport's port `number`, and its endpoint's `port` (id).
+
+    `domain`: the DNS name that the sender resolved to this outside address, or that it was refused.
+    """
 
     address: str
     number: int | None = None
     port: str | None = None
+    domain: str | None = None
 
 
 class Hop(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):

@@ -10,7 +10,7 @@ A port without a security group is not filtered at all.
 from enum import StrEnum
 from typing import ClassVar, cast
 
-from plait.model import checks
+from plait.model import checks, domains
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Entity, Titled
 
@@ -135,6 +135,9 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     `log`: the packets of its ports that are logged, whichever rule or default decides; None: only rules with
     `log` log. For an accepted connection, only the first packet is logged.
 
+    `restrict_dns`: its ports resolve only Plait's own names, and those that the rules of their groups allow.
+    A rule with a domain has the same effect.
+
     `barrier`: a number that hosts confirm when packets obey the rules (intent/policy/barriers.py). `awaited`:
     ports that a host must know with exactly these groups before it confirms, if it knows them. `chains`: ids
     of the service chains that it is an end of, sorted.
@@ -152,11 +155,12 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     barrier: int = 0
     awaited: Memberships = ()
     chains: tuple[str, ...] = ()
+    restrict_dns: bool = False
 
     @property
     def needs_schema(self) -> int:
-        """An agent that does not know chains would let packets bypass their functions."""
-        return 4 if self.chains else 1 if self.stateful else 2
+        """An older agent would resolve any name, or let packets bypass the functions of chains."""
+        return 5 if self.restrict_dns else 4 if self.chains else 1 if self.stateful else 2
 
     @property
     def is_personal(self) -> bool:
@@ -169,8 +173,10 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
 
     `family` 4, 6 or None (both). `ports`: the closed range of destination ports, of TCP, UDP and SCTP.
     `icmp_type`, `icmp_code`: need `family`, since the two ICMPs number differently. At most one of `cidr`,
-    `remote_group`, `address_group` is the remote side; without any of them the rule matches every address.
-    `log`: first packets and denied packets are logged.
+    `remote_group`, `address_group`, `domain` is the remote side; without any of them the rule matches every
+    address. `log`: first packets and denied packets are logged.
+
+    `domain` (`domains.py`) stands for the addresses that the group's ports have resolved such names to.
 
     A rule for one kind of message of both ICMPs has family 4, `icmp_type`, and `icmpv6_type`. So agents that
     don't know the latter yet apply it to IPv4.
@@ -198,6 +204,7 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
     remote_group: str | None = None
     address_group: str | None = None
     log: bool = False
+    domain: str | None = None
 
     def __post_init__(self) -> None:
         checks.name(self.id, "rule id")
@@ -210,9 +217,13 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
         self._check_ports()
         self._check_icmp()
         self._check_remote()
+        self._check_domain()
 
     @property
     def needs_schema(self) -> int:
+        """An agent that does not know `domain` or `ip_protocol` would allow every address or protocol."""
+        if self.domain is not None:
+            return 5
         return 2 if self.ip_protocol is not None and self.action is Action.ALLOW else 1
 
     @property
@@ -242,6 +253,11 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
     def remote_set(self) -> str | None:
         """The security group or address group that the remote side must be in."""
         return self.remote_group or self.address_group
+
+    @property
+    def address_set(self) -> str | None:
+        """The id of the remote side's set of addresses in a switch: `remote_set`, or that of its domain."""
+        return self.remote_set if self.domain is None else domain_set(self.group, self.domain)
 
     def _check_protocol(self) -> None:
         if self.protocol.recorded != (self.protocol, None):
@@ -299,6 +315,25 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
         for group in (self.remote_group, self.address_group):
             if group is not None:
                 checks.name(group, "group id")
+
+    def _check_domain(self) -> None:
+        if self.domain is None:
+            return
+        domains.check_canonical(self.domain)
+        if self.cidr is not None or self.remote_set is not None:
+            raise Invalid(f"a rule has only one remote side: give domain {self.domain} a rule of its own")
+        if self.direction is not Direction.EGRESS:
+            raise Invalid(f"domain {self.domain} can only be a destination: make it an egress rule")
+        if self.action is not Action.ALLOW:
+            raise Invalid(
+                f"domain {self.domain} can't be denied, because a client may know its addresses: "
+                "deny egress by default, and allow the other domains"
+            )
+
+
+def domain_set(group: str, domain: str) -> str:
+    """Return the id of the set of addresses that the ports of a security group (id) have for a domain."""
+    return f"{group}/{domain}"
 
 
 class AddressGroup(Titled, frozen=True, kw_only=True, gc=False):

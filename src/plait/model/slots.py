@@ -58,7 +58,7 @@ def other_side(rule: Rule) -> str | None:
     """Return the remote side of a rule: a prefix or the id of a set; None: any address of its families."""
     if rule.cidr is not None:
         return None if rule.cidr.endswith("/0") else rule.cidr
-    return rule.remote_set
+    return rule.address_set
 
 
 def port_prefixes(first: int, last: int) -> tuple[Masked | None, ...]:

@@ -139,13 +139,14 @@ class Packets(NamedTuple):
     ports: tuple[int, int] | None
 
 
-def packets(protocols: str | None, ports: str | None) -> list[Packets]:
+def packets(protocols: str | None, ports: str | None, *, of_domain: bool = False) -> list[Packets]:
     """Return each combination of two lists with commas, like `tcp,udp` and `53,8000-8080`.
 
-    Ports with a protocol of their own, like `53/udp`, are of that protocol alone.
+    Ports with a protocol of their own, like `53/udp`, are of that protocol alone. Other ports `of_domain`
+    are TCP's unless a protocol is named, as in a URL.
     """
     named = [] if protocols is None else [protocol(each) for each in protocols.split(",")]
-    usual = named or [KnownProtocol(Protocol.ANY)]
+    usual = named or [KnownProtocol(Protocol.TCP if of_domain and ports is not None else Protocol.ANY)]
     if ports is None:
         return list(dict.fromkeys(Packets(each, None) for each in usual))
     found: list[Packets] = []

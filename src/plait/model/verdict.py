@@ -10,7 +10,7 @@ from ipaddress import ip_network
 
 import msgspec
 
-from plait.model import checks
+from plait.model import checks, domains
 from plait.model.checks import Invalid, ip
 from plait.model.entities import Port
 from plait.model.policy import Action, Direction, Group, Protocol, Rule
@@ -25,7 +25,10 @@ CLIENT_PORT = 49152
 
 
 class Attempt(msgspec.Struct, frozen=True, kw_only=True):
-    """The first packet of a connection. `number`: the destination port, of protocols that have ports."""
+    """The first packet of a connection. `number`: the destination port, of protocols that have ports.
+
+    `domain`: the DNS name that the sender resolved to `target`, if that is an address outside of Plait.
+    """
 
     source: str
     target: str
@@ -33,6 +36,7 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
     number: int = 0
     icmp_type: int = 0
     icmp_code: int = 0
+    domain: str | None = None
 
     def __post_init__(self) -> None:
         if ip(self.source).version != ip(self.target).version:
@@ -151,6 +155,21 @@ def default_of(group: Group, direction: Direction) -> Action:
     return group.ingress if direction is Direction.INGRESS else group.egress
 
 
+def dns_restricted_by(port: Port, *, groups: Iterable[Group], rules: Iterable[Rule]) -> Group | None:
+    """Return the first security group that limits a port to the domains of its rules; None if none does."""
+    with_domains = {rule.group for rule in rules if rule.domain is not None}
+    own = (each for each in groups if port.security and each.id in port.groups)
+    restricting = (each for each in own if each.restrict_dns or each.id in with_domains)
+    return min(restricting, key=lambda each: each.id, default=None)
+
+
+def name_refused_by(port: Port, name: str, *, groups: Iterable[Group], rules: Iterable[Rule]) -> Group | None:
+    """Return the security group that keeps a port from resolving a name outside of Plait; None if it may."""
+    own, covering = [rule for rule in rules if rule.group in port.groups], set(domains.covering(name))
+    is_allowed = any(rule.domain in covering for rule in own)
+    return None if is_allowed else dns_restricted_by(port, groups=groups, rules=own)
+
+
 def mismatch(rule: Rule, attempt: Attempt, sets: RemoteSets) -> str:
     """Return why a rule does not match an attempt; "" if it does."""
     if attempt.family not in rule.families:
@@ -166,7 +185,17 @@ def mismatch(rule: Rule, attempt: Attempt, sets: RemoteSets) -> str:
         return f"it is for ICMP type {icmp_type}"
     if rule.icmp_code is not None and rule.icmp_code != attempt.icmp_code:
         return f"it is for ICMP code {rule.icmp_code}"
+    if rule.domain is not None:
+        return _not_the_domain(rule.domain, attempt)
     return _not_the_other_side(rule, attempt.other(rule.direction), sets)
+
+
+def _not_the_domain(domain: str, attempt: Attempt) -> str:
+    if attempt.domain is None:
+        return f"it is for the addresses that {domain} was resolved to"
+    if domain not in domains.covering(attempt.domain):
+        return f"it is for domain {domain}"
+    return "" if domains.is_public(attempt.target) else f"{attempt.target} is not a public address"
 
 
 def _not_the_other_side(rule: Rule, other: str, sets: RemoteSets) -> str:

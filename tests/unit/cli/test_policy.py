@@ -29,7 +29,7 @@ def test_a_group_is_shown_with_its_members_and_rules(plait) -> None:
         ("members", "allow", "group web"),
     ]
     text = plait.ok("group", "show", "web").out
-    assert "members   2 ports (p-1, p-2)\n" in text
+    assert "members       2 ports (p-1, p-2)\n" in text
     assert "no-bad   ingress    deny    9" in text
     assert plait.ok("group", "set", "web", "--name", "front", "--egress", "deny", "-o", "json").json[
         "egress"

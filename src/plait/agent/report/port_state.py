@@ -144,9 +144,9 @@ class PortEvaluator:
             for group in policy.split(",") if policy else ():
                 for id, rule in view.members("rules", group).items():
                     owners[Key("rule", id)] = None
-                    if isinstance(rule, Rule) and rule.remote_set is not None:
+                    if isinstance(rule, Rule) and rule.address_set is not None:
                         owners.update(dict.fromkeys(Key("slot", slot.id) for slot in slots_of(rule)))
-                        owners.update(dict.fromkeys(readers(Key("ranks", rule.remote_set))))
+                        owners.update(dict.fromkeys(readers(Key("ranks", rule.address_set))))
             self._of_policies[policy] = tuple(owners)
         return self._of_policies[policy]
 

@@ -93,7 +93,8 @@ class RequestField:
                 if limit is not None
             }
         if isinstance(self.param, CommaList):
-            schema = {"anyOf": [*schema["anyOf"], {"type": "array", "items": schema, "minItems": 1}]}
+            several = {"type": "array", "items": schema, "minItems": 1}
+            schema = {"anyOf": [*schema.get("anyOf", [schema]), several]}
         if self.is_list:
             schema = {"type": "array", "items": schema}
         if self.clearing is not None:

@@ -15,11 +15,16 @@ if TYPE_CHECKING:
 
 
 class EndRow(TypedDict):
-    """`name` is null for an external address, or one of another project."""
+    """`name` is null for an external address, or one of another project.
+
+    `domain`: the DNS name by which the sender learned an external address, or the name of a refused query.
+    Characters other than letters, digits, `-` and `_` are escaped as in zone files, like `\\042`.
+    """
 
     name: str | None
     address: str
     port: int | None
+    domain: str | None
 
 
 class CountRow(TypedDict):
@@ -152,7 +157,8 @@ def _silent_rows(silent: Mapping[str, str]) -> list[SilentHostRow]:
 
 
 def _end_row(end: End, names: "NameCache") -> EndRow:
-    return {"name": names.ports.get(end.port or ""), "address": end.address, "port": end.number}
+    name = names.ports.get(end.port or "")
+    return {"name": name, "address": end.address, "port": end.number, "domain": end.domain}
 
 
 def _count_row(host: str, cause: Cause, packets: int, names: "NameCache") -> CountRow:
@@ -178,6 +184,8 @@ def _text(cause: Cause, group: str | None) -> str:
             return f"{cause.direction} default of {owner}"
         case Reason.NO_GROUP:
             return f"the {end} is in no security group"
+        case Reason.NAME_REFUSED:
+            return f"{owner} restricts DNS, and no rule allows this name"
         case Reason.RATE_LIMIT:
             return f"the rate limit of the {end}"
     return REASON_TEXTS[cause.reason]
@@ -193,7 +201,13 @@ def flow_line(row: FlowRow) -> str:
     # If port security drops a packet, its source address is the cause.
     forged = f", sent as {row['source']['address']}" if row["reason"] == Reason.PORT_SECURITY else ""
     many = f" ({row['packets']} packets)" if row["packets"] > 1 else ""
-    ends = " -> ".join(_end(each, each["name"]) for each in (row["source"], row["destination"]))
+    source, destination = row["source"], row["destination"]
+    target = _end(destination, destination["name"] or destination["domain"])
+    if row["reason"] == Reason.NAME_REFUSED:
+        target = f"DNS query for {destination['domain']}"
+    elif destination["domain"] is not None:
+        target += f" ({destination['address']})"
+    ends = f"{_end(source, source['name'])} -> {target}"
     return (
         f"{time}  {row['host']}  {row['verdict']:<5}  {row['protocol']} {ends}  {row['text']}{forged}{many}"
     )

@@ -60,6 +60,7 @@ class Groups(NamedObjects[Group]):
         title: str = "",
         stateful: bool = True,
         log: Logged | None = None,
+        restrict_dns: bool = False,
     ) -> Group:
         """A new group whose members reach each other, unless `isolated`. Raises Taken, Invalid."""
         check_group_name(name)
@@ -75,6 +76,7 @@ class Groups(NamedObjects[Group]):
                 title=title,
                 stateful=stateful,
                 log=log,
+                restrict_dns=restrict_dns,
             )
             rules = [] if isolated else [_members_rule(names.new_id(group.id), group.id)]
             compares, writes = born(records_of_all((group, *rules)))
@@ -103,6 +105,7 @@ class Groups(NamedObjects[Group]):
         title: str | UnsetType = UNSET,
         stateful: bool | UnsetType = UNSET,
         log: Logged | UnsetType | None = UNSET,
+        restrict_dns: bool | UnsetType = UNSET,
     ) -> Group:
         """Change the given fields; `stateful` only while no port is in it. Raises NotFound, Taken, InUse,
         Invalid."""
@@ -112,6 +115,7 @@ class Groups(NamedObjects[Group]):
             "egress": egress,
             "title": title,
             "log": log,
+            "restrict_dns": restrict_dns,
         }
         if name is not UNSET:
             check_group_name(name)

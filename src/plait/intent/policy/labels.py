@@ -46,6 +46,8 @@ def other_side_text(rule: Rule, names: Mapping[str, str]) -> str:
         return f"{'port' if rule.remote_group.startswith(PERSONAL) else 'group'} {names[rule.remote_group]}"
     if rule.address_group is not None:
         return f"addresses {names[rule.address_group]}"
+    if rule.domain is not None:
+        return f"domain {rule.domain}"
     return rule.cidr or "everybody"
 
 

@@ -12,7 +12,7 @@ from plait.intent.errors import InUse, NotFound, SoughtName, Taken
 from plait.intent.lookup import names
 from plait.intent.objects import InProject
 from plait.intent.policy.connections import pair_policy
-from plait.model import checks
+from plait.model import checks, domains
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Port
@@ -40,6 +40,7 @@ class RuleSettings(TypedDict, total=False):
     cidr: str | None
     remote_group: str | None
     address_group: str | None
+    domain: str | None
     log: bool
 
 
@@ -49,6 +50,8 @@ def make_rule(settings: RuleSettings, *, id: str, name: str, group: str, directi
     fields["protocol"], fields["ip_protocol"] = settings.get("protocol", Protocol.ANY).recorded
     if (cidr := settings.get("cidr")) is not None:
         fields["cidr"] = str(checks.prefix(cidr))
+    if (domain := settings.get("domain")) is not None:
+        fields["domain"] = domains.domain(domain)
     return Rule(id=id, name=name, group=group, direction=direction, **fields)
 
 

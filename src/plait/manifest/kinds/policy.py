@@ -25,7 +25,7 @@ from plait.manifest.kinds.objects import (
     ObjectKey,
     differing,
 )
-from plait.model import checks, spelling
+from plait.model import checks, domains, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.policy import (
@@ -115,7 +115,7 @@ def _range_text(first: int, last: int) -> str:
 
 @dataclass(frozen=True, kw_only=True)
 class RuleObject(ManifestObject):
-    """A rule. Without cidr, group and addresses it matches any other side. Lists expand to several rules."""
+    """A rule. Without cidr, group, addresses and domain it matches any address. Lists make several rules."""
 
     kind, section, part_of = "rule", "rules", "group"
     entity = Rule
@@ -149,6 +149,12 @@ class RuleObject(ManifestObject):
         stored="address_group",
         is_joined=True,
     )
+    domain: str | None = option(
+        None,
+        "DNS name that egress may go to, like api.example.com or '*.example.com'; ports default to tcp.",
+        domains.domain,
+        is_joined=True,
+    )
     log: bool = option(False, "Whether first packets and denied packets are logged.")
     twins: int = 0
     """The number of equal rules without a name before this one."""
@@ -169,8 +175,8 @@ class RuleObject(ManifestObject):
 
     @property
     def other_side(self) -> str | None:
-        """The prefix, group or address group; None is any address."""
-        return self.cidr or self.group or self.addresses
+        """The prefix, group, address group or domain; None is any address."""
+        return self.cidr or self.group or self.addresses or self.domain
 
     @cached_property
     def record(self) -> Rule:
@@ -210,14 +216,14 @@ class RuleObject(ManifestObject):
                 "this rule would allow every protocol for everybody: write 'protocol: any' if that is meant, "
                 "or remove the dash that separates it from the rest of the rule"
             )
-        sides = (self.cidr, self.group, self.addresses)
-        lists: list[Sequence[Any]] = [spelling.packets(self.protocol, self.port)]
+        sides = (self.cidr, self.group, self.addresses, self.domain)
+        lists: list[Sequence[Any]] = [spelling.packets(self.protocol, self.port, of_domain=bool(self.domain))]
         lists += ([None] if each is None else list(dict.fromkeys(each.split(","))) for each in sides)
         if (count := prod(map(len, lists))) > MAX_COMBINATIONS:
             raise Invalid(f"the lists expand to {count:,} rules: use ranges of ports, or an address group")
-        for index, (packets, cidr, group, addresses) in enumerate(product(*lists)):
+        for index, (packets, cidr, group, addresses, domain) in enumerate(product(*lists)):
             name = self.name and rule_name(numbered_name(self.name, index))
-            rule = replace(self, name=name, cidr=cidr, group=group, addresses=addresses)
+            rule = replace(self, name=name, cidr=cidr, group=group, addresses=addresses, domain=domain)
             yield rule._of_packets(packets, world)
 
     def shortened(self, world: ObjectIndex) -> Self:
@@ -271,6 +277,7 @@ class RuleObject(ManifestObject):
             cidr=self.cidr,
             remote_group=self.group,
             address_group=self.addresses,
+            domain=self.domain,
             log=self.log,
         )
 

@@ -329,6 +329,8 @@ class _PolicyState:
                     yield _TrafficFact(True, "allows incoming packets that no rule matches")
                 if thing.egress is Action.DENY:
                     yield _TrafficFact(False, "denies outgoing packets that no rule matches")
+                if thing.restrict_dns:
+                    yield _TrafficFact(False, "refuses DNS names that no rule allows")
                 if thing.isolated:
                     yield _TrafficFact(False, "isolates its members from each other")
             case PrefixObject():

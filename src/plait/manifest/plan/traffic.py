@@ -14,6 +14,7 @@ from itertools import product
 from typing import NamedTuple
 
 from plait.manifest.kinds.objects import Entities
+from plait.model import domains
 from plait.model.entities import FixedAddress, Network, Port
 from plait.model.external import FloatingAddress, Publication
 from plait.model.policy import Action, AddressEntry, Direction, Group, Protocol, Rule
@@ -228,13 +229,16 @@ def clauses(
     """Return the filter of a port in these security groups, which have these rules."""
     allows = all(default_of(each, direction) is Action.ALLOW for each in groups)
     of_rules = (
-        Clause(
-            rule.rank, rule.action is Action.ALLOW, matched(rule, version), rule.cidr or rule.remote_set or ""
-        )
+        Clause(rule.rank, rule.action is Action.ALLOW, matched(rule, version), _label(rule))
         for rule in rules
         if rule.direction is direction and version in rule.families
     )
     return frozenset((Clause(-1, allows, ALL_PACKETS), *of_rules))
+
+
+def _label(rule: Rule) -> str:
+    """Return the label of a rule's other side. No prefix and no id is written like a domain."""
+    return rule.cidr or rule.remote_set or rule.domain or ""
 
 
 def matched(rule: Rule, version: int) -> Packets:
@@ -289,6 +293,12 @@ def _histories(moments: Sequence[Traffic], version: int) -> dict[_History, list[
     for labels, edge in outside.items():
         name = str((IPv4Address if version == 4 else IPv6Address)(edge)) if edge else "outside"
         found[tuple(map(TrafficEnd, labels))] = [name]
+    public = span(domains.SOME_PUBLIC_ADDRESS[version]).first
+    for domain in sorted(
+        {rule.domain for each in moments for rule in each.entities.all(Rule) if rule.domain}
+    ):
+        of_domain = (each.labels(version, public).union(domains.covering(domain)) for each in moments)
+        found[tuple(map(TrafficEnd, of_domain))] = [domain]
     return found
 
 

@@ -9,13 +9,14 @@ from plait.manifest.kinds.objects import ObjectIndex, ObjectKey
 from plait.manifest.kinds.policy import GroupObject, RuleObject
 from plait.manifest.plan.desired import DesiredState
 from plait.manifest.plan.traffic import enclosing, matched
+from plait.model import domains
 from plait.model.policy import Action
 from plait.model.topology import Span, span
 
 _NAMED_AT_MOST = 3
 
 _Side = Span | tuple[str, str]
-"""The other side of a rule: a prefix, or the field and the name of a group. Any address is the prefix /0."""
+"""The other side of a rule: a prefix, or a field and its value. Any address is the prefix /0."""
 
 
 def warnings(desired: DesiredState, world: ObjectIndex) -> Iterator[str]:
@@ -26,6 +27,10 @@ def warnings(desired: DesiredState, world: ObjectIndex) -> Iterator[str]:
             for rule, winners in _outranked(world.section(RuleObject, thing.name).values()):
                 place = desired.statements.get(rule.key, statement).place
                 yield f"{place}: {_never_decides(rule, winners)}"
+            rules = world.section(RuleObject, thing.name).values()
+            if thing.egress is Action.ALLOW and any(each.domain for each in rules):
+                problem = f"{key} has rules with domains, but allows egress to all other addresses"
+                yield f"{statement.place}: {problem}: write 'egress: deny'"
         for name, annex in (
             statement.object.annexes.items() if isinstance(statement.object, PortObject) else ()
         ):
@@ -102,6 +107,8 @@ class _HigherRules:
 
     def _sides(self, rule: RuleObject, version: int) -> Sequence[_Side]:
         """Return the other side of a rule, and then those that contain it."""
+        if rule.domain:
+            return [*(("domain", each) for each in domains.covering(rule.domain)), Span(version, 0, 0)]
         if rule.group or rule.addresses:
             return [("group" if rule.group else "addresses", rule.other_side or ""), Span(version, 0, 0)]
         own = span(rule.cidr) if rule.cidr else Span(version, 0, 0)

@@ -143,8 +143,10 @@ def _of_rule(rule: Rule) -> Iterator[Key]:
     yield Key("rules", rule.group)
     if rule.log:
         yield Key("logging", rule.group)
-    if rule.remote_set is not None:
-        yield Key("uses", f"{rule.remote_set}@{rule.rank}")
+    if rule.address_set is not None:
+        yield Key("uses", f"{rule.address_set}@{rule.rank}")
+    if rule.domain is not None:
+        yield Key("domain rules", rule.group)
     for slot in slots_of(rule):
         yield Key("slot", slot.id)
         yield twins(slot.id, rule)

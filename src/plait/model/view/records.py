@@ -57,6 +57,7 @@ _CoreKey = Literal[
     "backends",
     "backends of port",
     "direct macs",
+    "domain rules",
     "endpoints",
     "entries",
     "filtered",

@@ -16,7 +16,10 @@ from plait.operations.project.counters import RULE_COLUMNS, counted, counters_op
 from plait.operations.project.ports import warn_of_lost_groups
 from plait.operations.results import Block, Columns, Details, Result, Table
 
-LIST = ListOf(GroupRow, Columns(("name", "id", "ingress", "egress"), wide=("isolated", "stateful", "log")))
+LIST = ListOf(
+    GroupRow,
+    Columns(("name", "id", "ingress", "egress"), wide=("isolated", "stateful", "log", "restrict_dns")),
+)
 
 
 class GroupDetails(GroupRow):
@@ -28,7 +31,7 @@ class GroupDetails(GroupRow):
 
 group = Operations("group", "Manage security groups and their members.", "GROUP is a name or an id.")
 GROUPS = Collection(group, Group, lambda intent: intent.groups, group_rows, GroupRow)
-_FLAGS = "isolated ingress egress stateful log"
+_FLAGS = "isolated ingress egress stateful log restrict_dns"
 
 
 @group.operation("create", "plait group create web", "plait group create db --isolated --egress deny")

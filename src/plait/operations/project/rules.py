@@ -13,7 +13,7 @@ from plait.intent.policy.barriers import wait_in_force
 from plait.intent.policy.connections import Connection, PairPolicy
 from plait.intent.policy.labels import effect_text, labels
 from plait.intent.policy.rules import RuleSettings
-from plait.model import spelling
+from plait.model import domains, spelling
 from plait.model.policy import Action, Direction, Protocol, Rule
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import (
@@ -46,6 +46,7 @@ STATES = {PairPolicy.CONNECT: "connected", PairPolicy.DISCONNECT: "disconnected"
     "add",
     "plait rule add db --name postgres --group web --protocol tcp --port 5432",
     "plait rule add web --protocol tcp --port 80,443",
+    "plait rule add web --egress --domain '*.example.com' --port 443",
     "plait rule add web --egress --deny --cidr 192.168.0.0/16 --priority 10 --log",
 )
 @click.argument("group", shell_complete=names_of("group"))
@@ -88,6 +89,13 @@ STATES = {PairPolicy.CONNECT: "connected", PairPolicy.DISCONNECT: "disconnected"
 )
 @object_option("--group", "remote", help="The remote security group.")
 @object_option("--addresses", of="address-group", metavar="NAME", help="The remote address group.")
+@click.option(
+    "--domain",
+    cls=CommaList,
+    metavar="DOMAIN",
+    help="The DNS name that egress may go to, or several; *.example.com covers all names below example.com. "
+    "Its ports are TCP's unless you name a protocol.",
+)
 @click.option("--log", is_flag=True, help="Log the first packets of connections, and all denied packets.")
 @_wait_options
 async def add(
@@ -106,17 +114,20 @@ async def add(
     cidr: str | None,
     remote: str | None,
     addresses: str | None,
+    domain: str | None,
     log: bool,
     wait: bool,
     timeout_s: float,
 ) -> Result[RuleRow | list[RuleRow]]:
     """Add a firewall rule to a security group.
 
-    Without --cidr, --group or --addresses, the rule matches any remote address. Several ports or protocols
-    create one rule each, named NAME, NAME:2 and so on.
+    Without --cidr, --group, --addresses or --domain, the rule matches any remote address. Several ports,
+    protocols or domains create one rule each, named NAME, NAME:2 and so on. With --domain, the group's ports
+    resolve only Plait's names and the domains of their rules.
     """
     # A direction or an action makes a rule for all packets deliberate.
-    if is_allowed is None and not any((direction, protocol, ports, icmp_type, cidr, remote, addresses)):
+    sides = cidr, remote, addresses, domain
+    if is_allowed is None and not any((direction, protocol, ports, icmp_type, *sides)):
         raise click.UsageError(
             "this rule would allow all traffic from anywhere: name a protocol or the remote side, "
             "or write protocol 'any'"
@@ -130,7 +141,11 @@ async def add(
         address_group=addresses,
         log=log,
     )
-    wanted = [shared | _packets(each, family, icmp_type, cidr) for each in spelling.packets(protocol, ports)]
+    wanted = [
+        shared | _packets(packets, family, icmp_type, cidr) | RuleSettings(domain=each)
+        for packets in spelling.packets(protocol, ports, of_domain=domain is not None)
+        for each in ([None] if domain is None else dict.fromkeys(map(domains.domain, domain.split(","))))
+    ]
     intent = context.intent
     made = await intent.rules.add_all(group, Direction(direction or Direction.INGRESS), wanted, name=name)
     if wait:
@@ -142,6 +157,9 @@ async def add(
         Remark(f"rule {row['name']} of {row['group']} {effect_text(each, names)}")
         for row, each in zip(rows, made, strict=True)
     ]
+    if domain is not None and (of := await intent.groups.get(group)).egress is Action.ALLOW:
+        remedy = f"'plait group set {of.name} --egress deny' closes them"
+        effects.append(Remark(f"group {of.name} still allows egress to all other addresses: {remedy}"))
     return Result(rows if len(rows) > 1 else rows[0], [*(row["name"] for row in rows), *effects])
 
 
