@@ -8,12 +8,13 @@ from itertools import combinations
 
 from tests.lab.mesh.devices import at_device, way_of
 
-from plait.features.encryption.kernel import mesh_detour, wireguard
+from plait.features.encryption.kernel import mesh_detour
 from plait.lab import netns
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
+from plait.net import wireguard
 
 PATIENCE_S = 120
 

@@ -11,7 +11,6 @@ from tests.lab.mesh.conftest import PORT
 from tests.lab.mesh.devices import at_device
 
 from plait.agent.api.calls import CallFailed
-from plait.features.encryption.kernel import wireguard
 from plait.lab import netns
 from plait.lab.errors import LabError
 from plait.lab.host import UNDERLAY_LINK, LabHost
@@ -19,6 +18,7 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Transport
+from plait.net import wireguard
 from plait.net.sockets import in_use
 from plait.store import keys
 

@@ -21,13 +21,13 @@ from tests.lab.mesh.rotating import (
 )
 from tests.support.traffic.capture import Capture
 
-from plait.features.encryption.kernel import wireguard
 from plait.intent.cluster.mesh_keys import request_keys
 from plait.lab.errors import CommandError
 from plait.lab.host import UNDERLAY_LINK
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.mesh import KEY_COMPONENT, KEY_LASTS_S
+from plait.net import wireguard
 
 OPTIONS: dict[str, str | int] = {"reach": "watch,gossip", "lease_ttl_s": 60}
 FIREWALL = f"""table ip firewall {{

@@ -11,7 +11,7 @@ from tests.lab.mesh.devices import NETWORK, address_of, at_device, way_of
 from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
 
-from plait.features.encryption.kernel import mesh_path, wireguard
+from plait.features.encryption.kernel import mesh_path
 from plait.intent import IntentError
 from plait.lab import netns
 from plait.lab.errors import CommandError
@@ -21,6 +21,7 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
+from plait.net import wireguard
 from plait.net.vswitch.types import KERNEL
 
 

@@ -7,12 +7,12 @@ from tests.lab.conftest import lab_name
 from tests.lab.mesh.devices import at_device
 from tests.lab.mesh.rotating import lossless, rotate
 
-from plait.features.encryption.kernel import wireguard
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.codec import decode
 from plait.model.mesh import MeshHost
+from plait.net import wireguard
 from plait.store import keys
 
 

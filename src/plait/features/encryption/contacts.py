@@ -19,13 +19,13 @@ from zlib import crc32
 
 import structlog
 
-from plait.features.encryption.kernel.wireguard import DeviceState, Peer
 from plait.features.encryption.peers import KEEPALIVE_S, PeerLiveness, endpoints, guides, others
 from plait.features.encryption.questions import RELAY, WHERE
 from plait.model.checks import Invalid
 from plait.model.entities import Contact
 from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint, endpoint_text
 from plait.net.process_id import ProcessId
+from plait.net.wireguard import DeviceState, Peer
 from plait.own_modules import environment
 from plait.retry import Retry
 from plait.tasks import until_one_ends

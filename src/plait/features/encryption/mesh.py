@@ -29,10 +29,9 @@ from plait.agent.driver import Driver
 from plait.agent.part import Part
 from plait.agent.switch.database import SwitchTrouble
 from plait.features.encryption.contacts import Contacts, Relays
-from plait.features.encryption.kernel import mesh_detour, mesh_guards, mesh_path, wireguard
+from plait.features.encryption.kernel import mesh_detour, mesh_guards, mesh_path
 from plait.features.encryption.kernel.mesh_guards import MeshGuards
 from plait.features.encryption.kernel.mesh_path import UNUSABLE, MeshPath
-from plait.features.encryption.kernel.wireguard import DeviceState, Peer
 from plait.features.encryption.membership import (
     AGAIN_S,
     Membership,
@@ -49,13 +48,14 @@ from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost
 from plait.model.mesh import MeshHost, endpoint
-from plait.net import links, netlink, nftables
+from plait.net import links, netlink, nftables, wireguard
 from plait.net.appctl import AppctlError
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.stream import Unreachable
 from plait.net.threads import to_its_end
 from plait.net.vswitch.connection import Vswitch
 from plait.net.vswitch.types import SwitchMisconfigured, Underlay
+from plait.net.wireguard import DeviceState, Peer
 from plait.retry import LAST_RETRY_S, Retry
 from plait.store import keys
 from plait.store.api import StoreError

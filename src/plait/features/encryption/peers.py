@@ -14,8 +14,8 @@ from ipaddress import ip_address, ip_network
 import msgspec
 from msgspec.structs import replace
 
-from plait.features.encryption.kernel.wireguard import Peer, PeerState
 from plait.model.mesh import MeshHost, endpoint
+from plait.net.wireguard import Peer, PeerState
 
 KEEPALIVE_S = 25
 """NATs forget UDP after 30 s or more (wg(8), PersistentKeepalive)."""

@@ -26,15 +26,16 @@ from typing import TYPE_CHECKING
 from plait.agent.engine import Engine
 from plait.features.encryption import handover
 from plait.features.encryption.handover import HandoverReply, HandoverState, PairEnd, Phase
-from plait.features.encryption.kernel import mesh_detour, mesh_path, wireguard
+from plait.features.encryption.kernel import mesh_detour, mesh_path
 from plait.features.encryption.kernel.mesh_path import UNUSABLE, MeshPath
-from plait.features.encryption.kernel.wireguard import DeviceState, Peer
 from plait.features.encryption.peers import PeerLiveness
 from plait.features.encryption.questions import DETOUR, Questions
 from plait.intent.errors import some
 from plait.model.entities import LiveHost
 from plait.model.mesh import KEY_COMPONENT, KEY_LASTS_S, QUESTIONS_PORT, KeyRequest, MeshHost
+from plait.net import wireguard
 from plait.net.threads import to_its_end
+from plait.net.wireguard import DeviceState, Peer
 from plait.reach.refusals import Refusals
 from plait.store import keys
 from plait.store.api import Store

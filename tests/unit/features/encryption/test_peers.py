@@ -4,9 +4,9 @@ import base64
 
 from msgspec.structs import replace
 
-from plait.features.encryption.kernel.wireguard import Peer
 from plait.features.encryption.peers import PeerDelta, difference, endpoints, guides, others, peers
 from plait.model.mesh import MeshHost
+from plait.net.wireguard import Peer
 
 
 def host(number: int, **fields: str) -> MeshHost:

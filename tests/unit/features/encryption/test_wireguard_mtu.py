@@ -2,7 +2,7 @@
 
 import pytest
 
-from plait.features.encryption.kernel.wireguard import mtu_bytes_within
+from plait.net.wireguard import mtu_bytes_within
 
 
 @pytest.mark.parametrize(

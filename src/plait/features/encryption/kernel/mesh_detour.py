@@ -19,11 +19,11 @@ from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
-from plait.features.encryption.kernel import mesh_path, wireguard
+from plait.features.encryption.kernel import mesh_path
 from plait.features.encryption.kernel.mesh_path import MeshPath
-from plait.features.encryption.kernel.wireguard import DeviceState
-from plait.net import links, namespaces, nftables
+from plait.net import links, namespaces, nftables, wireguard
 from plait.net.namespaces import run
+from plait.net.wireguard import DeviceState
 
 _MARK = "@th,80,16"
 """Behind the UDP header, the kind of message and one reserved byte; offset and length in bits."""

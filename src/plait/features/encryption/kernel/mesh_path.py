@@ -18,15 +18,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import IPv4Network, ip_address, ip_network
 from pathlib import Path
-from time import monotonic, sleep
 from typing import TypeVar
 
-from plait.features.encryption.kernel import wireguard
-from plait.features.encryption.kernel.wireguard import WireguardUnusable
-from plait.net import links, namespaces, netlink
+from plait.net import links, namespaces, netlink, wireguard
 from plait.net.links import Reached
 from plait.net.namespaces import NamespaceUnusable, batch, inside, make, output, run
-from plait.net.sockets import in_use
+from plait.net.wireguard import WireguardUnusable
 
 T = TypeVar("T")
 
@@ -43,7 +40,6 @@ _SYSCTL = Path("/proc/sys/net")
 _SHORTEST_RIVAL = 8
 """Shorter prefixes are parts of a default route, such as the two halves of a VPN's."""
 _DISCARD_PORT = 9
-_FREE_WITHIN_S = 1.0
 _SETTINGS = {
     "ipv4/ip_forward": "1",
     "ipv4/conf/all/rp_filter": "1",
@@ -151,7 +147,7 @@ def make_device(path: MeshPath, device: str, *, key: str, port: int, mtu_bytes: 
     """Make a WireGuard device in its place; its UDP socket stays with the host. Raises `UNUSABLE`."""
     # It may be half made, or on the other side if the datapath has changed.
     wireguard.remove(device)
-    _refuse_taken(port)
+    wireguard.refuse_taken(port, "mesh_port")
     wireguard.make(device)
     try:
         exempt_from_policy(device)
@@ -162,17 +158,6 @@ def make_device(path: MeshPath, device: str, *, key: str, port: int, mtu_bytes: 
     except UNUSABLE:
         wireguard.remove(device)
         raise
-
-
-def _refuse_taken(port: int) -> None:
-    """A former device may keep its port for a moment. `wireguard-go` would choose another one by itself."""
-    until = monotonic() + _FREE_WITHIN_S
-    while in_use([port]):
-        if monotonic() > until:
-            raise WireguardUnusable(
-                f"another program of this host has UDP port {port}: choose another one (option mesh_port)"
-            )
-        sleep(0.02)
 
 
 def rival(network: IPv4Network, digest: str) -> Reached | None:

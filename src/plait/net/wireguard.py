@@ -8,13 +8,15 @@ calling thread. Source: wg(8), "show ... dump" and "set"; wireguard-go's README.
 import os
 import shutil
 import subprocess
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
+from time import monotonic, sleep
 
 import msgspec
 
 from plait.net import links
+from plait.net.sockets import in_use
 
 KERNEL, USERSPACE = "kernel", "wireguard-go"
 OVERHEAD_BYTES = 80
@@ -26,6 +28,7 @@ _SOCKETS = Path("/var/run/wireguard")
 _AT_ONCE = 5000
 """Peers that fit into the arguments of one call (execve(2): 2 MB)."""
 _TIMEOUT_S = 30
+_FREE_WITHIN_S = 1.0
 
 
 class WireguardUnusable(Exception):
@@ -49,6 +52,7 @@ class PeerState(msgspec.Struct, frozen=True):
     received_bytes: int
     sent_bytes: int
     keepalive_s: int
+    allowed_ips: frozenset[str] = frozenset()
 
 
 class DeviceState(msgspec.Struct, frozen=True):
@@ -89,6 +93,20 @@ def make(device: str) -> None:
     _run("wireguard-go", device)
 
 
+def refuse_taken(port: int, option: str) -> None:
+    """Raise WireguardUnusable if a UDP port is in use, because `wireguard-go` would choose another one.
+
+    A former device may keep its port for a moment. `option` is the agent's option that has the port.
+    """
+    until = monotonic() + _FREE_WITHIN_S
+    while in_use([port]):
+        if monotonic() > until:
+            raise WireguardUnusable(
+                f"another program of this host has UDP port {port}: choose another one (option {option})"
+            )
+        sleep(0.02)
+
+
 def kind(device: str) -> str:
     """Return `KERNEL` or `USERSPACE`."""
     return USERSPACE if (_SOCKETS / f"{device}.sock").exists() else KERNEL
@@ -117,17 +135,32 @@ def set_peers(device: str, changes: Mapping[str, Peer | None], *, anew: Iterable
 
     Those in `anew` first forget their sessions and the time of the last handshake. Raises WireguardUnusable.
     """
+
+    def words(peer: Peer) -> list[str]:
+        endpoint = [] if peer.endpoint is None else ["endpoint", peer.endpoint]
+        return ["allowed-ips", f"{peer.address}/32", "persistent-keepalive", str(peer.keepalive_s), *endpoint]
+
+    _set_peers(device, {key: None if peer is None else words(peer) for key, peer in changes.items()}, anew)
+
+
+def set_allowed_ips(
+    device: str, changes: Mapping[str, Iterable[str] | None], *, anew: Iterable[str] = ()
+) -> None:
+    """As `set_peers`, for peers that have only their allowed prefixes, and that begin each session."""
+    settings = {key: None if ips is None else ["allowed-ips", ",".join(ips)] for key, ips in changes.items()}
+    _set_peers(device, settings, anew)
+
+
+def _set_peers(device: str, changes: Mapping[str, Sequence[str] | None], anew: Iterable[str]) -> None:
     forgotten = frozenset(anew)
     left = iter(changes.items())
     while portion := list(islice(left, _AT_ONCE)):
         arguments: list[str] = []
-        for key, peer in portion:
-            if peer is None or key in forgotten:
+        for key, settings in portion:
+            if settings is None or key in forgotten:
                 arguments += ["peer", key, "remove"]
-            if peer is not None:
-                arguments += ["peer", key, "allowed-ips", f"{peer.address}/32"]
-                arguments += ["persistent-keepalive", str(peer.keepalive_s)]
-                arguments += [] if peer.endpoint is None else ["endpoint", peer.endpoint]
+            if settings is not None:
+                arguments += ["peer", key, *settings]
         _run("wg", "set", device, *arguments)
 
 
@@ -154,6 +187,7 @@ def _states(lines: Iterable[str]) -> Iterator[tuple[str, PeerState]]:
                 received_bytes=int(received),
                 sent_bytes=int(sent),
                 keepalive_s=0 if keepalive == "off" else int(keepalive),
+                allowed_ips=frozenset(allowed.split(",")) - {"(none)"},
             ),
         )
 
