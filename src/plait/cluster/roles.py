@@ -30,7 +30,7 @@ OF_MANAGERS = (
 )
 """Prefixes that only managers write."""
 _KEY_PER_HOST = (keys.HOSTS, keys.HEALTH, keys.MESH, keys.WRITTEN, keys.HELD)
-_FOLDER_PER_HOST = (keys.STATUSES, keys.ANNOUNCED, keys.OBSERVED)
+_FOLDER_PER_HOST = (keys.STATUSES, keys.ANNOUNCED, keys.OBSERVED, keys.HOST_REPORTS)
 OF_HOSTS = (*_KEY_PER_HOST, *_FOLDER_PER_HOST, keys.REACH)
 """Prefixes of the hosts' records. Managers write `reach/` for the members (`reports.py`)."""
 

@@ -45,6 +45,13 @@ class Diagnosis:
         """Return notes for the trace of a packet between two ports."""
         return []
 
+    async def refusal(self, store: "Store", port: "Port", *, is_external: bool) -> str:
+        """Return why a port takes no part in a connection, whatever its rules are; "" if it does.
+
+        `is_external`: the connection passes an external network.
+        """
+        return ""
+
     # -- for a feature that sends packets through further ports
 
     def ports_passed(self, stored: "Stored") -> Iterable[str]:

@@ -170,6 +170,8 @@ async def _completed(
 ) -> WhyVerdict:
     """Ask, and add the faults that agents report. If a port is down, ask again as if it were up."""
     answer = await ask()
+    if refusal := await _refusal(records.store, answer):
+        return replace(answer, reason=refusal)
     if not answer.reason:
         answer.reason = await _reported_fault(records, answer, is_by_name=is_by_name)
         return _with_replaced(answer)
@@ -181,6 +183,16 @@ async def _completed(
         return _with_replaced(answer)
     records.taken_for_up = frozenset(down)
     return _with_replaced(_while_down(await ask(), answer, down))
+
+
+async def _refusal(store: Store, answer: WhyVerdict) -> str:
+    """Return why a feature keeps one of the ends out of the connection; "" if none does."""
+    is_external = answer.entering is not None or (answer.there is not None and bool(answer.there.leaving))
+    for port in filter(None, (answer.source, answer.target)):
+        for feature in features.DIAGNOSIS:
+            if reason := await feature.refusal(store, port, is_external=is_external):
+                return reason
+    return ""
 
 
 def _while_down(judged: WhyVerdict, actual: WhyVerdict, down: Mapping[str, str]) -> WhyVerdict:

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from plait import features
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
 from plait.cluster.etcd import ETCD_PORT, PEER_PORT
@@ -54,6 +55,7 @@ def of_tunnel(tunnel: Tunnel) -> Opening:
 def needs(config: Config, living: Collection[LiveHost], *, is_manager: bool = False) -> Needs:
     """Return all that this host's own firewall must allow. Blocks."""
     ports = [*between_hosts(config, living), *(OF_MANAGERS if is_manager else ())]
+    ports += (each for openings in features.OPENINGS for each in openings(config))
     if config.encryption is Encryption.OFF:
         return on_underlay(config, ports)
     inside = [*_plain(config, living), Opening("udp", QUESTIONS_PORT)]

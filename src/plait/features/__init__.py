@@ -14,16 +14,19 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NewType, TypeVar, ca
 
 if TYPE_CHECKING:
     from plait.agent.driver import Extension
+    from plait.agent.options.config import Config
     from plait.agent.options.option import FeatureOptions
     from plait.api.resource import ApiExtension
     from plait.apps import PortTap
     from plait.diagnose.extension import Diagnosis, ObjectOverview
     from plait.features.chains.intent import Chains, Functions
+    from plait.features.devices.intent import Devices
     from plait.features.metadata.intent import GuestMetadata
     from plait.features.mirrors.intent import Mirrors
     from plait.manifest.kinds.objects import AnnexFields, ManifestObject
     from plait.model.numbers import Space
     from plait.model.view.kinds import ViewExtension
+    from plait.net.firewall.openings import Opening
     from plait.operations.operation import Work
     from plait.store.api import Store
     from plait.store.kinds import RecordKind
@@ -95,6 +98,10 @@ DIAGNOSIS: "Hook[Diagnosis]" = Hook("diagnose:DIAGNOSIS")
 """Contributions to events, `plait why` and `plait trace`."""
 STATUS: "Hook[Callable[[Store], Awaitable[Sequence[ObjectOverview]]]]" = Hook("states:overviews")
 """Objects whose state is a part of `plait status`."""
+OPENINGS: "Hook[Callable[[Config], Iterable[Opening]]]" = Hook("host:openings")
+"""Ports that the host's firewall must allow, for `plait cluster firewall`."""
+REMOVAL: "Hook[Callable[[Config], None]]" = Hook("host:remove")
+"""The removal of its devices and keys from a host that leaves. Raises NamespaceUnusable, OSError."""
 
 
 class Command(NamedTuple):
@@ -148,6 +155,11 @@ FEATURES = (
         (RECORDS, VIEW, PORT_TAPS, PARTS, API, MANIFEST, DIAGNOSIS),
         (Command("mirror", "Port mirroring to another port or a collector.", _ENDPOINTS, before="group"),),
     ),
+    Feature(
+        "devices",
+        (RECORDS, VIEW, SOURCES, PARTS, OPTIONS, API, MANIFEST, DIAGNOSIS, STATUS, OPENINGS, REMOVAL),
+        (Command("device", "Laptops and phones that join a network by WireGuard.", _ENDPOINTS, "group"),),
+    ),
     Feature("encryption", (PARTS,)),
     Feature("direct", (PARTS,)),
     Feature("on_demand", (PARTS,)),
@@ -198,3 +210,7 @@ class FeatureIntents:
     @cached_property
     def mirrors(self) -> "Mirrors":
         return cast("type[Mirrors]", load("mirrors.intent:Mirrors"))(self.store, self.project, self._vnis)
+
+    @cached_property
+    def devices(self) -> "Devices":
+        return cast("type[Devices]", load("devices.intent:Devices"))(self.store, self.project)

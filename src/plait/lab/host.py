@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from plait.agent.api.calls import call
+from plait.features.devices.namespace import DeviceNamespace
 from plait.features.encryption.kernel.mesh_path import namespace_of
 from plait.lab import netns
 from plait.lab.errors import LabError
@@ -99,7 +100,9 @@ class LabHost:
         config.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items()))
         host = str(keys["host"])
         self.journal.namespace(self.services_of(host).namespace)
-        self.journal.namespace(namespace_of(digest_of(ovsdb=self._ovsdb, bridge=BRIDGE, host=host)))
+        digest = digest_of(ovsdb=self._ovsdb, bridge=BRIDGE, host=host)
+        self.journal.namespace(namespace_of(digest))
+        self.journal.namespace(DeviceNamespace(digest).name)
         # Not by `ip netns exec`, which gives the agent mounts of its own: its namespaces had no name outside.
         inside = ["nsenter", f"--net={netns.RUN_NETNS / self.namespace}"]
         return spawn(

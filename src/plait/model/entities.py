@@ -38,8 +38,9 @@ CONFIRMS = "confirms"
 """The ability of an agent to report `Health.barriers`."""
 ASKS = "asks"
 """The ability of an agent to join networks with `ReachMode.ASK`: it announces endpoints in the store."""
-ATTACHED_DEVICE = re.compile(r"p[0-9a-f]{4}-[0-9a-f]{9}")
-"""The devices of `frontends/attachments.py`: of Docker, podman, CNI, `plait port plug` and hosts."""
+ATTACHED_DEVICE = re.compile(r"p[0-9a-f]{4}-[0-9a-f]{9}|plait[a-z]-[0-9a-f]{8}")
+"""The devices that agents create: for Docker, podman, CNI, `plait port plug` and hosts
+(`frontends/attachments.py`), and for the endpoints of features."""
 
 
 class Transport(StrEnum):

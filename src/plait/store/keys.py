@@ -278,6 +278,10 @@ rekey = KeyPattern[str]("rekey/{host}/request")
 """The last request that a host replace its key of the mesh. The key is no prefix of another host's."""
 REKEY = rekey.prefix()
 
+report = KeyPattern[str, str]("report/{host}/{subject}")
+"""A host's report for a feature. Only that host writes it, and it lasts as long as the host is known."""
+HOST_REPORTS = report.prefix()
+
 # -- Reports of hosts about their ports
 
 status = KeyPattern[str, str]("status/{host}/{port}")

@@ -5,6 +5,7 @@ import subprocess
 
 import click
 
+from plait import features
 from plait.agent.host_uplink import uplink
 from plait.agent.options.config import Config
 from plait.cli.cluster import firewall
@@ -26,8 +27,8 @@ from plait.net.vswitch.index import OWNED
 def leave_mesh(config: Config) -> None:
     """Remove the mesh's keys and devices, the host uplink, the services' namespace, and firewall rules.
 
-    Their names follow from the host's name, which a member loses with the cluster's options. Raises
-    ClickException.
+    Features remove theirs, too. The names follow from the host's name, which a member loses with the
+    cluster's options. Raises ClickException.
     """
     firewall.close(config)
     # The next cluster must not find this one's keys and peers.
@@ -38,6 +39,8 @@ def leave_mesh(config: Config) -> None:
         if link.belongs_to(uplink.owner_of(config)):
             run(*_vsctl(config), "--if-exists", "del-port", link.TO_SWITCH, may_fail=True)
         uplink.leave(config)
+        for remove in features.REMOVAL:
+            remove(config)
         # The resolver outlives its agent, but not its socket.
         socket_of(config).unlink(missing_ok=True)
         namespaces.remove(place_of(**agent).namespace)

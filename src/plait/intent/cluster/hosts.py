@@ -162,14 +162,15 @@ class Hosts:
         raise InUse(f"host {name!r} still reaches the store", "is 'plait-manager' running on the managers?")
 
     async def _remove_reports(self, name: str) -> None:
-        """Remove the host's reports of endpoints that were removed while it was dead."""
+        """Remove the host's reports for features, and of endpoints that were removed while it was dead."""
         own = keys.announced.prefix(name)
-        announced, statuses = await self.store.snapshots([own, keys.status.prefix(name)])
+        prefixes = [own, keys.status.prefix(name), keys.report.prefix(name)]
+        announced, statuses, others = await self.store.snapshots(prefixes)
         places = (key.removeprefix(own).split("/", 1) for key in announced.items)
         reach = [keys.reach(network, port, name) for network, port in places]
         # If the host is back, its agent does this.
         is_away = KeyAt(keys.inventory(name), ABSENT)
-        await remove_all(self.store, [*announced.items, *statuses.items, *reach], is_away)
+        await remove_all(self.store, [*announced.items, *statuses.items, *others.items, *reach], is_away)
 
 
 def _of_pool(host: str) -> tuple[str, ...]:

@@ -150,7 +150,7 @@ class Ports(NamedObjects[Port]):
             after = msgspec.structs.replace(before, **changes)
             more_writes: list[Write] = []
             if groups is not None:
-                after, known = await self._in_groups(after, groups)
+                after, known = await self.in_groups(after, groups)
                 compares.extend(known)
             if address_pairs is not None or after.mac != before.mac:
                 pairs = before.address_pairs if address_pairs is None else address_pairs
@@ -221,7 +221,7 @@ class Ports(NamedObjects[Port]):
         """
         return (await wait_ports_up(self.store, [port], timeout_s=timeout_s))[0]
 
-    async def _in_groups(self, port: Port, groups: tuple[str, ...]) -> tuple[Port, Iterable[Compare]]:
+    async def in_groups(self, port: Port, groups: tuple[str, ...]) -> tuple[Port, Iterable[Compare]]:
         """A port in these groups and its own one, and compares that guard the groups. Raises NotFound."""
         found = await look_up(self.store, self.project, groups, {})
         refuse_mixed(port.name, (each.group for each in found.values()))

@@ -146,7 +146,7 @@ def way(
         return PacketPath(router=router, reason=f"{target} is not routed: it is valid only on its own link")
     known = [each for each in topology.routes(router.id) if span(each.prefix).covers(wanted)]
     longest = max((each.bits for each in known), default=-1)
-    outward = (each for each in _outward(router, subnets) if span(each).covers(wanted))
+    outward = (each for each in outward_prefixes(router, subnets) if span(each).covers(wanted))
     outside = max((span(each).bits for each in outward), default=-1)
     reaching = [each for each in learned if each.router == router.id and span(each.prefix).covers(wanted)]
     elsewhere = max(reaching, key=lambda each: span(each.prefix).bits, default=None)
@@ -178,7 +178,7 @@ def _external_subnets(router: Router, subnets: Iterable[Subnet]) -> list[Subnet]
     return [each for each in subnets if router.gateway is not None and each.network == router.gateway.network]
 
 
-def _outward(router: Router, subnets: Iterable[Subnet]) -> Iterator[str]:
+def outward_prefixes(router: Router, subnets: Iterable[Subnet]) -> Iterator[str]:
     """Yield the prefixes that the router sends to its external network, unless a route is as long."""
     if router.gateway is None:
         return

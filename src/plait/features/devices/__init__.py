@@ -1,0 +1,17 @@
+"""Devices: laptops and phones that are ports of a network, through a stock WireGuard client.
+
+    client ==WireGuard==> the host's UDP port --> a namespace --> the device's own veth --> the switch
+
+Rule 1: private keys stay where they were made. The store has public keys only, because every member reads it.
+Rule 2: each of a device's hosts accepts its handshake, and the port moves to the host that got the last one.
+So the client chooses the host, and no host has to decide whether another one is lost.
+Rule 3: a device has routes only to Plait's own networks, so it reaches no host, whatever its rules allow.
+
+model.py         the stored types; records.py: their keys; intent.py: their changes
+view.py          a host's devices and their routes; namespace.py: the kernel's side of them
+agent.py         the part that serves devices; reports.py: its writes to the store
+host.py          the host's key and UDP port; options.py: the agent's options
+fields.py        the fields that operations.py (commands, REST) and manifest.py share
+client_file.py   the client's configuration
+states.py        the state of a device, for lists and `plait status`; diagnose.py: events and `plait why`
+"""

@@ -1,0 +1,52 @@
+"""Devices in events, and the limits of a device in `plait why`."""
+
+import time
+
+from plait.diagnose.extension import Diagnosis
+from plait.diagnose.live.summaries import RecordLens, Summary, identity
+from plait.features import Placed
+from plait.features.devices.model import Device, device_of
+from plait.features.devices.records import DEVICE
+from plait.intent.cluster.silent_hosts import utc_text
+from plait.model.entities import Entity, Port
+from plait.store import keys
+from plait.store.api import Store
+from plait.store.reads import read_object
+
+
+class DeviceSummary(Summary, frozen=True, kw_only=True, tag="device"):
+    """A WireGuard client. Its port has a summary of its own."""
+
+    network: str
+    public_key: str
+    hosts: tuple[str, ...]
+    expires: str | None
+
+
+class _Devices(Diagnosis):
+    summaries = (Placed(DeviceSummary, before="floating"),)
+
+    def describe(self, lens: RecordLens, record: Entity) -> DeviceSummary | None:
+        if not isinstance(record, Device):
+            return None
+        return DeviceSummary(
+            **identity(record),
+            network=lens.name(keys.network(record.network), record.project),
+            public_key=record.public_key,
+            hosts=record.hosts,
+            expires=utc_text(record.expires_at),
+        )
+
+    async def refusal(self, store: Store, port: Port, *, is_external: bool) -> str:
+        if (id := device_of(port)) is None:
+            return ""
+        device, _ = await read_object(store, Device, DEVICE.key(id))
+        if device is not None and device.is_expired(time.time()):
+            remedy = f"'plait device set {device.name} --expires 30d' renews it"
+            return f"device {device.name!r} has expired at {utc_text(device.expires_at)}: {remedy}"
+        if is_external:
+            return f"{port.name!r} is a device, which reaches no host, and nothing outside of Plait"
+        return ""
+
+
+DIAGNOSIS = _Devices()

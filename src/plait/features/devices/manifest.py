@@ -1,0 +1,51 @@
+"""Devices in the files of `plait apply`. A file has the public key, and so no secret."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import Self
+
+from plait.features import Placed
+from plait.features.devices.fields import DeviceFields
+from plait.features.devices.model import Device
+from plait.fields.table import settings_of
+from plait.intent import Intent
+from plait.intent.closing import named_groups
+from plait.manifest.kinds.objects import Entities, NamedObject, ObjectIndex
+from plait.model.entities import Port
+from plait.model.policy import Group
+from plait.store import keys
+
+
+@dataclass(frozen=True, kw_only=True)
+class DeviceObject(DeviceFields, NamedObject):
+    """A WireGuard client that is a port of a network."""
+
+    kind, section = "device", "devices"
+    entity, collection = Device, "devices"
+    exposes = True
+
+    @classmethod
+    def stored(cls, entities: Entities) -> Iterator[Self]:
+        for each in entities.own(Device):
+            port = entities.at(Port, keys.port(each.network, each.port))
+            groups = (entities.name(Group, id) for id in (() if port is None else named_groups(port)))
+            yield cls.of(each, entities, groups=tuple(sorted(groups)))
+
+    def canonical(self, world: ObjectIndex) -> Self:
+        return replace(self, groups=tuple(sorted(set(self.groups))), hosts=tuple(dict.fromkeys(self.hosts)))
+
+    @property
+    def opens(self) -> str | None:
+        return f"admits the WireGuard key {self.public_key} to {self.network}"
+
+    async def create(self, intent: Intent) -> None:
+        await intent.devices.create(self.name, groups=self.groups, **settings_of(self))
+
+    def can_update(self, before: Self) -> bool:
+        return self.network == before.network
+
+    async def update(self, intent: Intent, before: Self) -> None:
+        await intent.devices.set(self.name, groups=self.groups, **settings_of(self, but=["network"]))
+
+
+KINDS = [Placed(DeviceObject)]

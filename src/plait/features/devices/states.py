@@ -1,0 +1,93 @@
+"""The state of a device, from its port and from the reports of its hosts."""
+
+import time
+from collections.abc import Mapping, Sequence
+from typing import Literal, NamedTuple, get_args
+
+from plait.diagnose.extension import ObjectOverview
+from plait.features.devices.model import SESSION_S, Device, DeviceHost
+from plait.features.devices.records import DEVICE, REPORT
+from plait.intent.ports.port_status import not_ready, read_statuses
+from plait.model.entities import LiveHost, Port
+from plait.model.reachability import not_lost
+from plait.store import keys
+from plait.store.api import Store
+from plait.store.reads import read_all, readable
+
+Condition = Literal["connected", "idle", "expired", "down"]
+"""`connected`: the last handshake is recent. `idle`: the device may connect. `down`: it can't."""
+CONDITIONS: tuple[Condition, ...] = get_args(Condition)
+
+
+class DeviceState(NamedTuple):
+    """`reason`: why it is down. `fault`: a mistake in its records, which no agent reports."""
+
+    device: Device
+    port: Port | None
+    condition: Condition
+    reason: str
+    fault: str
+    shook_hands_at: int | None
+
+
+async def read_reports(store: Store, hosts: Sequence[str]) -> dict[str, DeviceHost]:
+    """Return the reports of those hosts that have one, by name."""
+    return {each.host: each for each in readable(DeviceHost, await read_all(store, map(REPORT.key, hosts)))}
+
+
+async def read_states(store: Store, devices: Sequence[Device]) -> list[DeviceState]:
+    """Return the state of each device."""
+    found = await read_all(store, (keys.port(each.network, each.port) for each in devices))
+    ports = {each.id: each for each in readable(Port, found)}
+    hosts = sorted({host for each in devices for host in each.hosts})
+    reports = await read_reports(store, hosts)
+    known = await read_all(store, map(keys.inventory, hosts))
+    living = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
+    deleted = {each for each in hosts if keys.inventory(each) not in known and each not in living}
+    statuses, now = await read_statuses(store, ports.values()), time.time()
+
+    def state(device: Device) -> DeviceState:
+        port = ports.get(device.port)
+        last = max((each.handshakes.get(device.id, 0) for each in reports.values()), default=0)
+        fault = _fault(device, port, deleted)
+        reason = (
+            fault
+            if port is None
+            else _obstacle(port, reports) or not_ready(port, living, statuses.get(port.id))
+        )
+        condition: Condition = "down" if reason else "connected" if now - last < SESSION_S else "idle"
+        if device.is_expired(now):
+            condition, reason, fault = "expired", "", ""
+        return DeviceState(device, port, condition, reason or fault, fault, last or None)
+
+    return list(map(state, devices))
+
+
+def _obstacle(port: Port, reports: Mapping[str, DeviceHost]) -> str:
+    report = reports.get(port.host or "")
+    return "" if report is None else report.problem and f"host {report.host!r}: {report.problem}"
+
+
+def _fault(device: Device, port: Port | None, deleted: set[str]) -> str:
+    again = "delete the device, and add it again"
+    choose = f"choose its hosts with 'plait device set {device.name} --host HOST'"
+    if port is None:
+        return f"its port is missing: {again}"
+    if port.device != device.link:
+        return f"its port has another interface than {device.link}: {again}"
+    if lost := [each for each in device.addresses if each not in port.ips]:
+        return f"its port no longer has {lost[0]}, which is in the client's file: {again}"
+    if port.host not in device.hosts:
+        return f"its port is on none of its hosts: {choose}"
+    gone = sorted(deleted.intersection(device.hosts))
+    return f"its host {gone[0]!r} was deleted: {choose}" if gone else ""
+
+
+async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
+    """Return the devices that have a fault. Hosts report their own problems."""
+    devices = list(readable(Device, (await store.snapshot(DEVICE.prefix)).items))
+    return tuple(
+        ObjectOverview(Device.kind, each.device.name, each.device.project, each.condition, (each.fault,))
+        for each in (await read_states(store, devices) if devices else ())
+        if each.fault
+    )

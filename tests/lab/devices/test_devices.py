@@ -1,0 +1,132 @@
+"""Devices with a stock wg-quick, on two hosts that have one address each."""
+
+import json
+import re
+import socket
+import subprocess
+from functools import partial
+
+import pytest
+from tests.lab.conftest import lab_name
+from tests.lab.devices.laptop import Laptop, plait
+from tests.lab.host_uplink.servers import ask, is_silent, serving
+
+from plait.features.devices.namespace import DeviceNamespace
+from plait.intent import audit
+from plait.lab import netns
+from plait.lab.lab import Lab
+from plait.lab.waiting import wait_until
+from plait.model.host_uplink import GATEWAY
+
+slow = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def lab():
+    with Lab.up(lab_name(), hosts=2, provider=True, encryption=True, store="etcd") as lab:
+        lab.start_agents()
+        lab.network("web", "10.0.0.0/24", "fd00:10::/64")
+        for line in ("group create admins", "group create db", "rule add db --group admins --port 5432"):
+            plait(lab, line)
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def db(lab):
+    end = lab.endpoint("db", network="web", host="h2", groups=("db",))
+    with serving(end.namespace, "db", 5432):
+        yield end
+
+
+def connects(laptop, address):
+    wait_until(lambda: ask(laptop.namespace, address, 5432, patience_s=1), "an answer", timeout_s=30)
+
+
+def is_cut(laptop, address):
+    wait_until(partial(is_silent, laptop.namespace, address, 5432), "no answer", timeout_s=20)
+
+
+def shown(lab, name):
+    return json.loads(plait(lab, f"device show {name} -o json").stdout)
+
+
+def namespace_on(lab, host):
+    return DeviceNamespace(lab.host(host).services.namespace.removeprefix("plait-")).name
+
+
+def test_a_device_reaches_a_database_by_name_until_it_is_deleted(lab, db):
+    config = plait(lab, "device add ana --network web --group admins").stdout
+    laptop, own = Laptop(lab).up(config), re.findall(r"([\w.:]+)/(?:32|128)", config)
+    assert laptop.run("timeout 20 bash -c 'cat </dev/tcp/db/5432'").split() in (["db", each] for each in own)
+    assert [ask(laptop.namespace, each, 5432).client for each in (db.v4, db.v6)] == own
+    wait_until(lambda: shown(lab, "ana")["state"] == "connected", "the handshake is reported")
+    private_key = re.findall(r"PrivateKey = (\S+)", config)[0]
+    stored = lab.frontend.run(lambda intent: intent.store.snapshot("plait/")).items.values()
+    logs = [each.agent_log.read_bytes() for each in lab.hosts.values()]
+    assert not any(private_key.encode() in each for each in (*(item.value for item in stored), *logs))
+    plait(lab, "device delete ana")
+    is_cut(laptop, db.v4)
+    wait_until(lambda: not netns.exists(namespace_on(lab, "h1")), "the namespace is removed")
+    assert lab.frontend.run(lambda intent: audit(intent.store)) == []
+
+
+@slow
+def test_rules_apply_to_devices_and_none_reaches_a_host_the_store_or_the_mesh(lab, db):
+    lab.enable_host_uplink()
+    plait(lab, "host-uplink enable web")
+    h1 = lab.host("h1")
+    mesh = lab.frontend.run(lambda intent: intent.hosts.get("h1")).live.vtep
+    store = lab.settings.underlay_address(0)
+    config = plait(lab, "device add eve --network web").stdout
+    wide = f"AllowedIPs = {GATEWAY[4]}, {mesh}, {store}, "
+    eve = Laptop(lab).up(config.replace("AllowedIPs = ", wide))
+    bob = Laptop(lab).up(plait(lab, "device add bob --network web --group db").stdout)
+    of_eve, of_bob = (shown(lab, each)["addresses"][0] for each in ("eve", "bob"))
+    with serving(h1.namespace, "h1", 5432), serving(bob.namespace, "bob", 5432):
+        assert "10.0.0" in eve.run("getent ahostsv4 db")
+        assert is_silent(eve.namespace, db.v4, 5432)
+        assert is_silent(eve.namespace, of_bob, 5432)
+        assert "db" in plait(lab, "why eve db --port 5432", status=1).stdout
+        assert ask(db.namespace, GATEWAY[4], 5432)
+        assert is_silent(eve.namespace, GATEWAY[4], 5432)
+        assert is_silent(eve.namespace, mesh, 5432)
+        with netns.inside(eve.namespace, socket.socket) as client:
+            client.settimeout(1)
+            assert client.connect_ex((store, 2379))
+        assert "is a device" in plait(lab, f"why eve {store} --port 2379", status=1).stdout
+        plait(lab, "device set eve --group admins")
+        connects(eve, of_bob)
+        assert ask(eve.namespace, of_bob, 5432).client == of_eve
+    plait(lab, "device delete eve bob")
+
+
+@slow
+def test_a_taken_port_is_reported_and_adds_nothing(lab):
+    wait_until(lambda: not netns.exists(namespace_on(lab, "h2")), "h2 has no devices")
+    with serving(lab.host("h2").namespace, "other", 7953):
+        assert "UDP port 7953" in plait(lab, "device add x --network web --host h2", status=1).stderr
+    assert plait(lab, "device list -q").stdout == ""
+
+
+@slow
+def test_a_standby_takes_over_and_a_device_expires_without_agent_and_store(lab, db):
+    key = subprocess.getoutput("wg genkey")
+    public = subprocess.run(["wg", "pubkey"], input=key, text=True, capture_output=True, check=True).stdout
+    line = f"device add kim --network web --group admins --host h1 --host h2 --public-key {public}"
+    config = plait(lab, line).stdout.replace("PRIVATE_KEY", key)
+    laptop = Laptop(lab).up(config)
+    connects(laptop, db.v4)
+    lab.host("h1").kill_agent()
+    connects(laptop, db.v4)
+    netns.ip_batch(["link set h1 down"], namespace=lab.settings.fabric)
+    is_cut(laptop, db.v4)
+    second = re.sub(r"(?m)^(PublicKey|Endpoint).*\n", "", config)
+    connects(laptop.up(re.sub(r"(?m)^# (PublicKey|Endpoint)", r"\1", second)), db.v4)
+    assert shown(lab, "kim")["host"] == "h2"
+    plait(lab, "device set kim --expires 8s")
+    rules = ("ip", "netns", "exec", namespace_on(lab, "h2"), "nft", "list", "ruleset")
+    wait_until(lambda: "meta time" in subprocess.check_output(rules, text=True), "the host has the expiry")
+    lab.host("h2").kill_agent()
+    lab.storage.stop()
+    connects(laptop, db.v4)
+    is_cut(laptop, db.v4)
