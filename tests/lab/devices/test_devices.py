@@ -26,7 +26,7 @@ def lab():
     with Lab.up(lab_name(), hosts=2, provider=True, encryption=True, store="etcd") as lab:
         lab.start_agents()
         lab.network("web", "10.0.0.0/24", "fd00:10::/64")
-        for line in ("group create admins", "group create db", "rule add db --group admins --port 5432"):
+        for line in ("group create admins", "group create db", "rule add db --group admins --protocol tcp --port 5432"):
             plait(lab, line)
         yield lab
 
@@ -87,6 +87,7 @@ def test_rules_apply_to_devices_and_none_reaches_a_host_the_store_or_the_mesh(la
         assert is_silent(eve.namespace, db.v4, 5432)
         assert is_silent(eve.namespace, of_bob, 5432)
         assert "db" in plait(lab, "why eve db --port 5432", status=1).stdout
+        db.exec("ip", "route", "replace", "default", "via", "10.0.0.1")
         assert ask(db.namespace, GATEWAY[4], 5432)
         assert is_silent(eve.namespace, GATEWAY[4], 5432)
         assert is_silent(eve.namespace, mesh, 5432)
@@ -98,6 +99,50 @@ def test_rules_apply_to_devices_and_none_reaches_a_host_the_store_or_the_mesh(la
         connects(eve, of_bob)
         assert ask(eve.namespace, of_bob, 5432).client == of_eve
     plait(lab, "device delete eve bob")
+
+
+@slow
+def test_devices_of_projects_with_one_subnet_reach_their_own_networks_also_after_a_boot(lab, db):
+    with lab.frontend.in_project("other"):
+        lab.network("web", "10.0.0.0/24")
+        twin = lab.endpoint("twin", network="web", host="h1", addresses=(db.v4,))
+    ours = Laptop(lab).up(plait(lab, "device add one --network web --group admins").stdout)
+    theirs = Laptop(lab).up(plait(lab, "device add one --network web -p other").stdout)
+    with serving(twin.namespace, "twin", 5432):
+        assert [ask(each.namespace, db.v4, 5432).server for each in (ours, theirs)] == ["db", "twin"]
+        lab.host("h1").kill_agent()
+        netns.ip_batch([f"netns del {namespace_on(lab, 'h1')}"])
+        is_cut(ours, db.v4)
+        lab.start_agents()
+        connects(ours, db.v4)
+    plait(lab, "device delete one")
+    plait(lab, "device delete one -p other")
+
+
+@slow
+def test_a_device_reaches_a_network_that_is_routed_later(lab):
+    lab.network("front", "10.1.0.0/24")
+    lab.network("back", "10.2.0.0/24")
+    end = lab.endpoint("behind", network="back", host="h2")
+    end.exec("ip", "route", "replace", "default", "via", "10.2.0.1")
+    first = plait(lab, "device add lee --network front").stdout
+    for line in ("create r", "interface add r 10.1.0.0/24", "interface add r 10.2.0.0/24"):
+        plait(lab, f"router {line}")
+    later = plait(lab, "device config lee").stdout
+    assert "10.2.0.0/24" not in first
+    with serving(end.namespace, "behind", 5432):
+        connects(Laptop(lab).up(later.replace("PRIVATE_KEY", re.findall(r"PrivateKey = (\S+)", first)[0])), end.v4)
+    plait(lab, "device delete lee")
+
+
+@slow
+def test_add_prints_the_command_that_opens_a_firewall(lab):
+    h2 = lab.host("h2")
+    h2.run("nft", "table inet own { chain in { type filter hook input priority 0; udp dport 7953 drop; }; }")
+    warning = plait(lab, "device add x --network web --host h2").stderr
+    assert "nft insert rule inet own in udp dport 7953 accept" in warning
+    h2.run("nft", "delete table inet own")
+    plait(lab, "device delete x")
 
 
 @slow

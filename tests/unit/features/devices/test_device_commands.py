@@ -1,0 +1,102 @@
+"""Devices in files, commands and the API's rights, without a host that serves them."""
+
+import random
+import subprocess
+from base64 import b64encode
+from contextlib import suppress
+
+import pytest
+from msgspec.structs import replace
+
+from plait.api.access.audit import Edit
+from plait.features.devices.fields import expiry
+from plait.features.devices.model import Device, split_endpoint, with_port
+from plait.features.devices.operations import API, _text
+from plait.model.checks import Invalid
+from plait.operations.results import Remark
+
+ONE, TWO = (b64encode(bytes([each]) * 32).decode() for each in (1, 2))
+FILE = """
+networks:
+  web: {subnets: [10.0.0.0/24]}
+groups:
+  admins: {}
+devices:
+  ana: {network: web, groups: [admins], hosts: [h1], public-key: "%s", expires: 2100-01-31}
+"""
+
+
+@pytest.fixture
+def ana(plait, tmp_path):
+    plait.ok("host", "create", "h1")
+    (file := tmp_path / "ana.yaml").write_text(FILE % ONE)
+    assert plait("apply", "-f", str(file)).code == 0
+    return file
+
+
+def test_an_export_has_the_device_and_not_its_port(plait, ana):
+    ana.write_text(exported := plait("export").out)
+    assert ONE in exported
+    assert "ports:" not in exported
+    assert plait("diff", "-f", str(ana)).code == 0
+    row = plait.ok("device", "show", "ana", "-o", "json").json
+    assert (row["groups"], row["expires"]) == (["admins"], "2100-01-31T00:00:00Z")
+
+
+def test_devices_of_projects_with_one_subnet_get_distinct_addresses_and_keys(plait, ana):
+    assert "another device has this public key" in plait("apply", "-f", str(ana), "-p", "other").err
+    ana.write_text(FILE % TWO)
+    assert plait("apply", "-f", str(ana), "-p", "other").code == 0
+    one, other = plait.ok("device", "list", "-A", "-o", "json").json
+    assert one["addresses"] != other["addresses"]
+    assert plait.audit() == []
+
+
+def test_a_device_moves_with_its_hosts_and_is_deleted_with_its_port(plait, ana):
+    plait.ok("host", "create", "h2")
+    assert plait("device", "set", "ana", "--host", "h2", "--name", "bob").code == 0
+    assert plait.ok("port", "show", "bob", "-o", "json").json["host"] == "h2"
+    plait.ok("port", "delete", "bob")
+    assert plait.ok("device", "list", "-o", "json").json == []
+    assert plait.audit() == []
+
+
+def test_why_names_the_expiry(plait, ana):
+    plait.ok("port", "create", "db", "--network", "web")
+    plait.ok("device", "set", "ana", "--expires", "0s")
+    assert "device 'ana' has expired" in plait("why", "ana", "db").out
+
+
+@pytest.mark.parametrize(
+    ("option", "value"), [("--expires", "2030"), ("--endpoint", "a\nPostUp = b"), ("--public-key", "abc")]
+)
+def test_a_bad_value_is_refused(ana, refused, option, value):
+    refused("device", "set", "ana", option, value, says=option[2:7].replace("expir", "expiry"))
+
+
+def test_a_member_may_only_restrict_a_device():
+    old = Device(id="0a", name="a", network="n", port="p", public_key=ONE, addresses=(), hosts=("h1",), expires_at=9)
+    wider = [{"expires_at": None}, {"expires_at": 10}, {"public_key": TWO}, {"hosts": ("h2",)}]
+    refused = [Edit(None, old), *(Edit(old, replace(old, **each)) for each in wider)]
+    assert all(list(API.privileges(each)) for each in refused)
+    assert not [*API.privileges(Edit(old, None)), *API.privileges(Edit(old, replace(old, expires_at=8)))]
+
+
+def test_parsers_raise_only_invalid_and_endpoints_stay_one_word():
+    chance = random.Random(1)
+    for _ in range(5000):
+        text = "".join(chance.choices([*"[]:.-1dh \n%²", "::1", "2030-01-31", "9" * 30], k=chance.randint(0, 5)))
+        with suppress(Invalid):
+            expiry(text, 0)
+        with suppress(Invalid):
+            split_endpoint(text)
+            assert len(with_port(text, 1).split()) == 1
+
+
+def test_a_scanner_reads_the_file_from_the_qr_code(tmp_path):
+    config = f"[Interface]\nPrivateKey = {ONE}\n\n[Peer]\nPublicKey = {TWO}\n"
+    lines = [each.line for each in _text({"config": config, "warnings": []}, has_qr=True) if isinstance(each, Remark)]
+    rows = [bytes(255 * (each in lit) for each in line for _ in range(4)) * 4 for line in lines for lit in ("█▀", "█▄")]
+    image = tmp_path / "code.pgm"
+    image.write_bytes(b"P5 %d %d 255\n" % (4 * len(lines[0]), 4 * len(rows)) + b"".join(rows))
+    assert subprocess.check_output(["zbarimg", "-q", "--raw", "--nodbus", image], text=True) == config + "\n"
